@@ -182,7 +182,7 @@ async fn founding_members_have_etcds_ids() {
         let nodes = running(dir.path(), size);
         for node in &nodes {
             let config = settings(&node.config, Path::new("nowhere"));
-            let founding = initial_cluster::found(&config, &system_resolve, Duration::ZERO).unwrap();
+            let founding = initial_cluster::found(&config.founding(), &system_resolve, Duration::ZERO).unwrap();
             let mut etcds = members(&node.config).unwrap();
             let ours = etcds
                 .members
@@ -209,7 +209,7 @@ async fn members_that_start_later_found_the_same_cluster() {
         let (prepared, _dir) = prepare(config).await;
         let prepared = prepared.unwrap();
         assert_eq!((prepared.start, prepared.identity.boot), (Start::Found, 1));
-        let Origin::Founded(members) = prepared.origin else {
+        let Origin::Founded(members) = prepared.record.origin else {
             panic!()
         };
         let cluster = prepared.identity.cluster;

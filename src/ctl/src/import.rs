@@ -10,7 +10,7 @@ mod v2;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
-use quorate_server::restore::Input;
+use quorate_datadir::restore::Input;
 
 use crate::etcdctl::Global;
 use crate::new_member::NewMember;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use quorate_server::restore::{self, Input};
+use quorate_datadir::restore::{self, Input};
 
 use crate::Output;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use quorate_server::offline::{self, Fault, Place};
-use quorate_server::restore;
+use quorate_datadir::offline::{self, Fault, Place};
+use quorate_datadir::restore;
 use serde_json::json;
 
 use crate::snapshot::{Format, size, table};

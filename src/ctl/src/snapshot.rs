@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use quorate_datadir::restore::Input;
 use quorate_etcdfile::snapshot::Status;
-use quorate_server::restore::Input;
 use serde_json::json;
 
 use crate::new_member::NewMember;

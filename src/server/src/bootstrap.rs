@@ -9,23 +9,17 @@
 //!        └─ auto ─► write a promise ─► ask all founders, and wait ──────┘
 //! ```
 //!
-//! * [`data_dir`] — the data directory, its locks and its identity file;
 //! * [`founders`] — chooses where the founding members are listed; [`srv`] — in DNS; [`discovery`] — at a discovery
 //!   service;
-//! * [`initial_cluster`] — checks that list, and computes the ids;
 //! * [`running`] — checks that the cluster is not running yet; [`existing`] — finds this member in a running cluster;
 //! * [`auto`] — finds out whether this member founds or joins;
 //! * [`standing`] — what the member knows of itself meanwhile;
-//! * [`peers`] — requests to other members; [`addresses`] — compares peer URLs;
-//! * [`identity`] — ids of members and clusters, computed as etcd computes them.
+//! * [`peers`] — requests to other members.
 
-pub mod addresses;
 pub mod auto;
-pub mod data_dir;
 pub mod discovery;
 pub mod existing;
 mod founders;
-pub mod initial_cluster;
 pub mod peers;
 pub mod running;
 #[cfg(test)]
@@ -34,10 +28,10 @@ pub mod srv;
 pub mod standing;
 
 use crate::config::{ClusterState, Config, Discovery};
-use addresses::Resolve;
 use auto::said::Said;
-use data_dir::{DataDir, Origin, Record};
 use peers::Peers;
+use quorate_datadir::addresses::Resolve;
+use quorate_datadir::{Contents, DataDir, Origin, Record, initial_cluster, inspect};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
 use standing::Standing;
@@ -49,7 +43,7 @@ use tracing::{info, warn};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    DataDir(#[from] data_dir::Error),
+    DataDir(#[from] quorate_datadir::Error),
     #[error(transparent)]
     Srv(#[from] srv::Error),
     #[error("failed to join discovery cluster ({0})")]
@@ -106,11 +100,8 @@ pub struct Prepared {
     pub data_dir: DataDir,
     pub identity: Identity,
     pub start: Start,
-    /// How the member came into its cluster. A restarted member needs it again if it crashed before its first log
-    /// entry.
-    pub origin: Origin,
-    /// The incarnations of the founders' data directories, if this member has asked for them.
-    pub founded_with: BTreeMap<u64, u64>,
+    /// The content of the identity file.
+    pub record: Record,
 }
 
 /// Identifies this process among all starts of all members.
@@ -144,10 +135,10 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         DataDir::set_removed_aside(root, wal_dir)?;
     }
     let decide = || decide(config, sources).inspect_err(advise);
-    let is_new = match DataDir::is_new(root, wal_dir) {
+    let is_new = match inspect(root, wal_dir) {
         // Another process may just be moving the files. With the lock, no other one does.
         Err(error) if is_auto && error.is_damage() => DataDir::open(root, wal_dir)?.record()?.is_none(),
-        found => found?,
+        found => found? == Contents::Empty,
     };
     let decided = match is_new {
         true if config.force_new_cluster => return Err(Error::NothingToForce(root.to_path_buf())),
@@ -203,25 +194,16 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
 }
 
 fn prepared(data_dir: DataDir, record: Record, start: Start, boot: u64) -> Prepared {
-    let Record {
-        cluster,
-        member,
-        incarnation,
-        log_made: _,
-        origin,
-        founded_with,
-    } = record;
     Prepared {
         data_dir,
         identity: Identity {
-            cluster,
-            member,
-            incarnation,
+            cluster: record.cluster,
+            member: record.member,
+            incarnation: record.incarnation,
             boot,
         },
         start,
-        origin,
-        founded_with,
+        record,
     }
 }
 
@@ -251,7 +233,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
     let (cluster, member, origin) = match config.initial_cluster_state {
         // `auto` decides by itself, with a data directory.
         ClusterState::New | ClusterState::Auto => {
-            let founding = initial_cluster::found(config, resolve, patience)?;
+            let founding = initial_cluster::found(&config.founding(), resolve, patience)?;
             running::wait_for_others(&founding, peers, patience)?;
             let founders = founding.membership();
             (

@@ -8,7 +8,6 @@
 //! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `reconfigure` — changes of the cluster's membership;
-//! * [`restore`] — makes a data directory from a snapshot; [`offline`] — checks and mends one;
 //! * `compactor` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `quota` — ends the alarm NOSPACE when there is room again;
 //! * `peer` — connections to and from other members;
@@ -26,11 +25,9 @@ mod defragment;
 mod integrity;
 mod member;
 mod metrics;
-pub mod offline;
 mod peer;
 mod quota;
 mod reconfigure;
-pub mod restore;
 mod run;
 mod tls;
 
@@ -41,14 +38,15 @@ pub use run::main;
 #[doc(hidden)]
 pub mod internals {
     pub use crate::api::ops;
-    pub use crate::bootstrap::addresses::system_resolve;
-    pub use crate::bootstrap::data_dir::Origin;
     pub use crate::bootstrap::peers::http::HttpPeers;
     pub use crate::bootstrap::peers::{Failure, Membership, Peers, Reply};
-    pub use crate::bootstrap::{Error, Prepared, Sources, Start, existing, initial_cluster, prepare};
+    pub use crate::bootstrap::{Error, Prepared, Sources, Start, existing, prepare};
     pub use crate::config::{Config, load};
     pub use crate::metrics::peers::Peers as PeerMetrics;
     pub use crate::peer::dial::{Dialer, Names, PeerStream};
     pub use crate::peer::serve::PeerPort;
     pub use crate::tls::peer_listeners;
+    pub use quorate_datadir::Origin;
+    pub use quorate_datadir::addresses::system_resolve;
+    pub use quorate_datadir::initial_cluster;
 }

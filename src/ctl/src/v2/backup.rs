@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_server::restore::{self, Input, Settings};
+use quorate_datadir::restore::{self, Input, Settings};
 
 use super::{BAD_ARGS, Done, Failure, Session};
 

@@ -16,7 +16,7 @@ mod parts;
 mod queue;
 mod range;
 mod reflection;
-pub mod snapshot;
+mod snapshot;
 mod watch;
 
 use super::ops::state::State;

@@ -18,12 +18,12 @@ use tracing::{info, warn};
 
 use self::said::{Listed, Said};
 use self::sources::{Contact, Seeker, Sought};
-use super::addresses::Addresses;
-use super::data_dir::{DataDir, Origin, Promise, Promised, Record};
 use super::peers::{Failure, Reply};
 use super::standing::{Lost, Stage, Standing};
 use super::{Error, Sources};
 use crate::config::Config;
+use quorate_datadir::addresses::Addresses;
+use quorate_datadir::{DataDir, Origin, Promise, Promised, Record};
 
 /// Pause between two rounds of questions. It doubles up to the maximum, because founders usually start together.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

@@ -17,10 +17,10 @@ use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::version::CLUSTER_VERSION;
 use tracing::warn;
 
-use super::addresses::{Addresses, Resolve};
-use super::initial_cluster::{self, FoundingMember, InitialCluster};
 use super::peers::{self, Failure, Membership, Peers, Reply};
 use crate::config::{Config, QUORATE_VERSION};
+use quorate_datadir::addresses::{Addresses, Resolve};
+use quorate_datadir::initial_cluster::{self, FoundingMember, InitialCluster};
 use quorate_types::Url;
 
 /// How long other members may take to return the member list. Connecting alone may take five seconds.
@@ -73,7 +73,7 @@ pub fn join(config: &Config, resolve: Resolve<'_>, peers: &dyn Peers, patience: 
             place.by
         )));
     }
-    check_versions(&initial_cluster::join(config)?.other_urls(), peers)?;
+    check_versions(&initial_cluster::join(&config.founding())?.other_urls(), peers)?;
     Ok(place)
 }
 
@@ -84,7 +84,7 @@ pub fn find_place(
     peers: &dyn Peers,
     patience: Duration,
 ) -> Result<JoinInfo, Error> {
-    let listed = initial_cluster::join(config)?;
+    let listed = initial_cluster::join(&config.founding())?;
     let addresses = Addresses::new(resolve, patience);
     let mut refused = BTreeMap::new();
     let mut found = None;

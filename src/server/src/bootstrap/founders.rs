@@ -32,7 +32,7 @@ pub fn entry(config: &Config, token: &str, sources: &Sources<'_>) -> Result<(Con
         initial_cluster_token: token.to_owned(),
         ..config.clone()
     };
-    let alone = initial_cluster::found(&settings, sources.resolve, sources.patience)?;
+    let alone = initial_cluster::found(&settings.founding(), sources.resolve, sources.patience)?;
     let ours = Entry {
         id: alone.member_id(),
         value: settings.initial_cluster.clone(),
@@ -49,4 +49,16 @@ fn meet<'c>(config: &Config, token: &str, sources: &Sources<'_>) -> Result<Cow<'
         settings.initial_cluster = discovery::join(&*service, &ours)?;
     }
     Ok(Cow::Owned(settings))
+}
+
+impl Config {
+    /// The flags from which the founders follow.
+    pub fn founding(&self) -> initial_cluster::Flags<'_> {
+        initial_cluster::Flags {
+            name: &self.name,
+            initial_cluster: &self.initial_cluster,
+            initial_cluster_token: &self.initial_cluster_token,
+            initial_advertise_peer_urls: &self.initial_advertise_peer_urls,
+        }
+    }
 }

@@ -15,6 +15,7 @@ use quorate_types::ClusterId;
 use quorate_types::proto::etcdserverpb::Member;
 use serde::Deserialize;
 
+pub use quorate_datadir::initial_cluster::Membership;
 use quorate_types::Url;
 
 /// Sends requests to other members while this one starts.
@@ -84,14 +85,6 @@ pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// Marks a member of Quorate. etcd's members lack it, and their peer protocol is a different one.
 pub const QUORATE_VERSION: HeaderName = HeaderName::from_static("x-quorate-version");
-
-/// The cluster's id and members, as `/members` reports them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Membership {
-    pub cluster: ClusterId,
-    /// Voters and learners, by id.
-    pub members: Vec<Member>,
-}
 
 pub(super) const MEMBERS: &str = "/members";
 pub(super) const VERSION: &str = "/version";

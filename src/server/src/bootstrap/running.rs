@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use quorate_types::{ClusterId, MemberId};
 use tracing::{info, warn};
 
-use super::initial_cluster::InitialCluster;
 use super::peers::{self, Membership, Peers};
+use quorate_datadir::initial_cluster::InitialCluster;
 use quorate_types::Url;
 
 /// Short, because members that start at the same time do not answer each other yet.

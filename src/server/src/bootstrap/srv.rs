@@ -16,8 +16,8 @@ use quorate_client::srv::{Target, record_name};
 use quorate_types::{Scheme, Url};
 use tracing::{info, warn};
 
-use super::addresses::Resolve;
 use crate::config::{Config, Srv};
+use quorate_datadir::addresses::Resolve;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

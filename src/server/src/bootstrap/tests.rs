@@ -1,3 +1,5 @@
+mod initial_cluster;
+
 use super::scripted::{Scripted, config, member, nowhere};
 use super::*;
 use std::path::Path;
@@ -73,14 +75,14 @@ fn founders_remember_each_other() {
     let temp = tempfile::tempdir().unwrap();
     let first = prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap();
     assert_eq!((first.start, first.identity.boot), (Start::Found, 1));
-    let Origin::Founded(founders) = &first.origin else {
-        panic!("{:?}", first.origin)
+    let Origin::Founded(founders) = &first.record.origin else {
+        panic!("{:?}", first.record.origin)
     };
     let names: std::collections::BTreeSet<_> = founders.iter().map(|member| member.name.as_str()).collect();
     assert_eq!(names, ["a", "b"].into());
     assert!(founders.is_sorted_by_key(|member| member.id));
     assert!(founders.iter().any(|member| member.id == first.identity.member.0));
-    let (identity, origin) = (first.identity, first.origin.clone());
+    let (identity, origin) = (first.identity, first.record.origin.clone());
     drop(first);
 
     // The member stopped before its first log entry. Flags and other members' answers have changed, but it founds the
@@ -90,7 +92,7 @@ fn founders_remember_each_other() {
         let again = prepare_with(temp.path(), &EXISTING, &peers).unwrap();
         assert_eq!(again.start, Start::Restart);
         assert_eq!(again.identity, Identity { boot, ..identity });
-        assert_eq!(again.origin, origin);
+        assert_eq!(again.record.origin, origin);
     }
     assert!(peers.asked.borrow().is_empty(), "a member with data asks nobody");
 }
@@ -104,14 +106,14 @@ fn a_joining_member_remembers_whom_it_was_told_of() {
         (first.identity.member, first.identity.cluster),
         (MemberId(2), ClusterId(0xc1))
     );
-    let origin = first.origin.clone();
+    let origin = first.record.origin.clone();
     let Origin::Joined(told) = &origin else {
         panic!("{origin:?}")
     };
     assert_eq!(told[0].peer_ur_ls, [A]);
     drop(first);
     let again = prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap();
-    assert_eq!((again.start, again.origin), (Start::Restart, origin));
+    assert_eq!((again.start, again.record.origin), (Start::Restart, origin));
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn a_member_of_the_first_format_goes_on() {
             boot,
         };
         assert_eq!((prepared.start, prepared.identity), (Start::Restart, wanted));
-        let Origin::Founded(founders) = prepared.origin else {
+        let Origin::Founded(founders) = prepared.record.origin else {
             panic!()
         };
         assert_eq!((founders.len(), founders[0].id), (1, 0x8e9));

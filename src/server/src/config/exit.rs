@@ -78,6 +78,7 @@ impl Exit {
     }
 
     /// The field `error` of the last record, if it has one.
+    #[cfg(test)]
     pub fn error(&self) -> Option<&str> {
         self.records.last()?.get("error")?.as_str()
     }

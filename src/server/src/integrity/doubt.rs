@@ -10,9 +10,9 @@
 
 use super::verdict::Verdict;
 use super::{Compared, compare, others};
-use crate::bootstrap::data_dir::DataDir;
 use crate::member::Member;
 use parking_lot::Mutex;
+use quorate_datadir::DataDir;
 use quorate_raft::node::copy::Copied;
 use quorate_store::Received;
 use std::path::{Path, PathBuf};

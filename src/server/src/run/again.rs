@@ -4,9 +4,9 @@
 //! instead, Kubernetes would start it again ever more slowly.
 
 use super::exit_by_signal;
-use crate::bootstrap::data_dir::DataDir;
 use crate::config::Config;
 use nix::sys::signal::{SigSet, Signal};
+use quorate_datadir::DataDir;
 use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
 use std::convert::Infallible;
 use std::ffi::{CString, OsStr, OsString};

@@ -3,11 +3,11 @@
 
 use crate::api::ops::state::State;
 use crate::bootstrap::Sources;
-use crate::bootstrap::addresses::{RESOLVE_TIMEOUT, system_resolve};
 use crate::bootstrap::discovery;
 use crate::bootstrap::peers::http::HttpPeers;
 use crate::peer::dial::Dialer;
 use anyhow::Context;
+use quorate_datadir::addresses::{RESOLVE_TIMEOUT, system_resolve};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 

@@ -4,10 +4,10 @@
 //! After its election, this module removes the others from the members table. If one of them comes back, it is refused
 //! and ends. The flag takes effect only once, because a restart must not remove the members that were added since.
 
-use crate::bootstrap::data_dir::DataDir;
 use crate::config::Config;
 use crate::member::Member;
 use anyhow::Context;
+use quorate_datadir::DataDir;
 use quorate_store::command::Command;
 use quorate_types::proto::quorate::{MemberPromote, MemberRemove};
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The member while its files are being opened. That happens on a blocking thread, and the node may be stopped
 //! meanwhile.
 
-use super::CLOSE_TIMEOUT;
-use crate::bootstrap::data_dir::DataDir;
+use super::shutdown::CLOSE_TIMEOUT;
 use crate::member::Member;
 use parking_lot::Mutex;
+use quorate_datadir::DataDir;
 use std::sync::Arc;
 
 /// Keeps the data directory locked until the process has exited. A next process opens the files as soon as it gets the

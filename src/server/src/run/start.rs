@@ -1,20 +1,23 @@
 //! Opens the files and starts consensus.
 
-use super::damage::Mixed;
+use super::events::{Ended, Reporter};
+use super::failure::Failure;
+use super::hub;
 use super::limits::{limits, message_bytes_max};
-use super::{PURGE_INTERVAL, hub};
+use super::observers::Observers;
 use crate::access::Users;
-use crate::api::ops::state::{Roster, State};
+use crate::api::ops::state::Roster;
 use crate::api::v2::events::KeyEvents;
 use crate::bootstrap::Prepared;
-use crate::bootstrap::data_dir::{DataDir, Origin};
 use crate::config::{ByteSize, ClusterState, Config};
 use crate::member::Member;
-use crate::metrics::{self, counts::Counts};
+use crate::metrics::counts::Counts;
 use crate::peer::dial::Dialer;
 use crate::peer::link::{self, Links, PeerUrls};
 use crate::peer::serve::PeerPort;
 use anyhow::{Context, anyhow};
+use quorate_datadir::open::{self, Files};
+use quorate_datadir::{DataDir, Origin};
 use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
 use quorate_raft::log_store::make_alone;
@@ -33,80 +36,127 @@ use quorate_types::Url;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
-use quorate_wal::{LogPos, RealDisk, Wal};
+use quorate_wal::{LogPos, Wal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tracing::{info, warn};
+
+/// How often the log is checked for segments that can be purged.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything a member is built from, besides its files.
 pub(super) struct Starting {
     pub config: Config,
     pub plan: Plan,
     pub users: Users,
-    pub state: Arc<State>,
-    pub disk: Arc<metrics::disk::Disk>,
-    pub counts: Arc<Counts>,
-    pub applied: Arc<metrics::applied::Applied>,
+    pub observers: Observers,
     /// Receives the changes of v2 keys.
     pub keys: KeyEvents,
-    pub peer_metrics: Arc<metrics::peers::Peers>,
     pub peers: PeerPort,
     pub dialer: Dialer,
     /// The node takes these threads over.
     pub threads: Threads,
-    pub on_fatal: Arc<dyn Fn(String) + Send + Sync>,
-    pub on_removed: Arc<dyn Fn() + Send + Sync>,
+    pub reporter: Reporter,
 }
 
 impl Starting {
     /// Opens store and log, replays the log, and starts the peer links. Blocks.
-    pub(super) fn open(self, prepared: Prepared) -> anyhow::Result<(Arc<Member>, DataDir)> {
+    pub(super) fn open(self, prepared: &Prepared) -> Result<Arc<Member>, Failure> {
         let Prepared {
             data_dir,
             identity,
-            start: _,
-            origin,
-            founded_with,
+            record,
+            ..
         } = prepared;
         let config = &self.config;
         let hub: Arc<OnceLock<Hub>> = Arc::default();
-        let (store, applier) = open_store(
-            &data_dir,
-            config,
-            &self.plan,
-            self.disk.clone(),
-            hub.clone(),
-            self.counts.clone(),
-            self.keys,
-        )?;
-        if let Some(found) = store.cluster_id().filter(|cluster| *cluster != identity.cluster) {
-            let (store, own) = (data_dir.store(), identity.cluster);
-            return Err(Mixed::OtherCluster { store, found, own }.into());
-        }
+        let Files {
+            store,
+            applier,
+            wal,
+            is_quarantined,
+        } = open::open(data_dir, record, self.file_options(data_dir, hub.clone()))?;
         if let Some(threshold) = config.bootstrap_defrag_threshold {
             defragment(&store, threshold);
         }
-        self.state.opened(Roster {
+        self.observers.state.opened(Roster {
             cluster: identity.cluster,
-            told: origin.members().to_vec(),
-            founded_with: founded_with.clone(),
+            told: record.origin.members().to_vec(),
+            founded_with: record.founded_with.clone(),
             store: store.clone(),
         });
-        let wal = open_wal(
-            &data_dir,
-            &self.plan,
-            identity.incarnation,
-            &store,
-            self.disk,
-            self.on_fatal.clone(),
-        )?;
-        check_gap(&data_dir, &store, &wal)?;
-        data_dir.mark_log_made()?;
         if config.force_new_cluster && !data_dir.is_forced() {
             force_alone(&wal, &store, identity.member)?;
         }
+        let options = self.raft_options(prepared, &store);
+        let node = Node::start(self.threads, options, wal, store.clone(), applier)
+            .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
+        if is_quarantined {
+            node.doubt();
+            warn!(
+                "this member's data differ from the cluster's, so it serves none; disarm the CORRUPT alarm to let it take \
+                 a copy of the leader's"
+            );
+        }
+        let hub = hub::start(
+            Arc::new(store),
+            hub::options(message_bytes_max(config), self.plan.events),
+            &hub,
+        )?;
+        let member = Member::new(
+            *identity,
+            first_command(identity.cluster, record.origin.members(), &record.founded_with),
+            node,
+            hub,
+            limits(config),
+            self.users,
+            self.observers.counts,
+            &self.plan,
+        );
+        Ok(Arc::new(member))
+    }
+
+    fn file_options(&self, data_dir: &DataDir, hub: Arc<OnceLock<Hub>>) -> open::Options {
+        let Self {
+            config,
+            plan,
+            observers,
+            ..
+        } = self;
+        let mut store = quorate_store::Options::default();
+        store.backend.observer = observers.disk.clone();
+        if let Some(interval) = config.backend_batch_interval {
+            store.backend.commit_interval = interval;
+        }
+        store.backend.cache_bytes = plan.pages;
+        store.backend.commit_bytes = plan.commit;
+        store.backend.pending_bytes_max = plan.pending;
+        store.value_cache_bytes = plan.values;
+        store.range_bytes_max = store.range_bytes_max.min(plan.answers);
+        let mut log = quorate_wal::Options::new(data_dir.wal());
+        log.cache_bytes = plan.log;
+        log.observer = observers.disk.clone();
+        let on_fatal = self.reporter.on_fatal();
+        // `{:#}` adds the causes, which the text of the error itself leaves out.
+        log.on_fatal = Arc::new(move |error| on_fatal(format!("log: {:#}", anyhow::Error::new(error.clone()))));
+        let (counts, keys) = (observers.counts.clone(), self.keys.clone());
+        open::Options {
+            store,
+            log,
+            events: Box::new(ToHub { hub, counts, keys }),
+            // Only with `auto` does a member go on when this finds damage.
+            verify: config.initial_cluster_state == ClusterState::Auto,
+        }
+    }
+
+    /// Also starts the links to the peers.
+    fn raft_options(&self, prepared: &Prepared, store: &Store) -> quorate_raft::Options {
+        let (config, identity, origin) = (&self.config, prepared.identity, &prepared.record.origin);
+        let reporter = self.reporter.clone();
+        let on_removed = Arc::new(move || reporter.report(Ended::Removed));
         let ids = |members: &[pb::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
-        let founders = match &origin {
+        let founders = match origin {
             Origin::Founded(members) => ids(members),
             Origin::Joined(_) => BTreeSet::new(),
         };
@@ -123,8 +173,8 @@ impl Starting {
                 level,
                 on_refused: on_refused(
                     config.initial_cluster_state,
-                    self.on_fatal.clone(),
-                    self.on_removed.clone(),
+                    self.reporter.on_fatal(),
+                    on_removed.clone(),
                 ),
                 is_known: is_known(store.clone(), seen.clone()),
                 needed_level: {
@@ -134,13 +184,13 @@ impl Starting {
                 port: self.peers.clone(),
                 clocks: clocks.clone(),
             },
-            self.dialer,
-            self.peer_metrics,
+            self.dialer.clone(),
+            self.observers.peers.clone(),
             book(store.clone(), origin.members().to_vec()),
             config.election_timeout,
             self.threads.handle().clone(),
         );
-        let options = quorate_raft::Options {
+        quorate_raft::Options {
             identity: quorate_raft::node::Identity {
                 cluster: identity.cluster.0,
                 member: identity.member.0,
@@ -153,11 +203,11 @@ impl Starting {
             election: config.election_timeout,
             snapshot_count: config.snapshot_count,
             catchup_entries: config.snapshot_catchup_entries,
-            observer: self.applied,
+            observer: self.observers.applied.clone(),
             purge_interval: PURGE_INTERVAL,
             lease_checkpoint_period: quorate_raft::lessor::CHECKPOINT_PERIOD,
-            on_fatal: self.on_fatal,
-            on_removed: self.on_removed,
+            on_fatal: self.reporter.on_fatal(),
+            on_removed,
             network: Arc::new(network),
             seen,
             clock: Arc::new(Monotonic::default()),
@@ -167,32 +217,7 @@ impl Starting {
             queued_bytes: QUEUED_BYTES.min(self.plan.writes * 2),
             read_bytes: self.plan.entries,
             level,
-        };
-        let node = Node::start(self.threads, options, wal, store.clone(), applier)
-            .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
-        if data_dir.is_doubted() {
-            node.doubt();
-            warn!(
-                "this member's data differ from the cluster's, so it serves none; disarm the CORRUPT alarm to let it take \
-                 a copy of the leader's"
-            );
         }
-        let hub = hub::start(
-            Arc::new(store),
-            hub::options(message_bytes_max(config), self.plan.events),
-            &hub,
-        )?;
-        let member = Member::new(
-            identity,
-            first_command(identity.cluster, origin.members(), &founded_with),
-            node,
-            hub,
-            limits(config),
-            self.users,
-            self.counts,
-            &self.plan,
-        );
-        Ok((Arc::new(member), data_dir))
     }
 }
 
@@ -236,20 +261,6 @@ fn book(store: Store, told: Vec<pb::Member>) -> PeerUrls {
 
 fn is_known(store: Store, seen: Seen) -> link::IsKnown {
     Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
-}
-
-/// The log is purged only up to entries that are durable in the store.
-fn check_gap(data_dir: &DataDir, store: &Store, wal: &Wal) -> Result<(), Mixed> {
-    let applied = store.durable().last.index;
-    match wal.state().0 {
-        Some(purged) if purged.index > applied => Err(Mixed::Gap {
-            store: data_dir.store(),
-            applied,
-            wal: data_dir.wal().to_path_buf(),
-            first: purged.index + 1,
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// Lets this member go on without the others, see [`super::forced`].
@@ -297,41 +308,6 @@ fn on_refused(
     })
 }
 
-fn open_store(
-    data_dir: &DataDir,
-    config: &Config,
-    plan: &Plan,
-    disk: Arc<metrics::disk::Disk>,
-    hub: Arc<OnceLock<Hub>>,
-    counts: Arc<Counts>,
-    keys: KeyEvents,
-) -> anyhow::Result<(Store, quorate_store::Applier)> {
-    let mut options = quorate_store::Options::default();
-    options.backend.observer = disk;
-    // Only with `auto` does a member go on when this finds damage.
-    let check_all = config.initial_cluster_state == ClusterState::Auto && DataDir::is_unchecked(&config.data_dir);
-    options.backend.check_all = check_all;
-    if let Some(interval) = config.backend_batch_interval {
-        options.backend.commit_interval = interval;
-    }
-    options.backend.cache_bytes = plan.pages;
-    options.backend.commit_bytes = plan.commit;
-    options.backend.pending_bytes_max = plan.pending;
-    options.value_cache_bytes = plan.values;
-    options.range_bytes_max = options.range_bytes_max.min(plan.answers);
-    let path = data_dir.store();
-    if check_all {
-        info!("checking the whole store, because a read has found damage in it");
-    }
-    let opened = Store::open(&path, options, Box::new(ToHub { hub, counts, keys }))
-        .with_context(|| format!("open {}", path.display()))?;
-    if check_all {
-        warn!("the check has found no damage in the store, so the member goes on with it");
-        DataDir::mark_checked(&config.data_dir)?;
-    }
-    Ok(opened)
-}
-
 /// `--bootstrap-defrag-threshold-megabytes`. If the defragmentation fails the member starts all the same, with its file
 /// unchanged.
 fn defragment(store: &Store, threshold: ByteSize) {
@@ -353,36 +329,6 @@ fn defragment(store: &Store, threshold: ByteSize) {
         ),
         Err(error) => warn!(%error, "failed to defragment"),
     }
-}
-
-fn open_wal(
-    data_dir: &DataDir,
-    plan: &Plan,
-    owner: u64,
-    store: &Store,
-    disk: Arc<metrics::disk::Disk>,
-    on_fatal: Arc<dyn Fn(String) + Send + Sync>,
-) -> anyhow::Result<Wal> {
-    let mut options = quorate_wal::Options::new(data_dir.wal());
-    options.owner = owner;
-    options.cache_bytes = plan.log;
-    options.observer = disk;
-    // `{:#}` adds the causes, which the text of the error itself leaves out.
-    options.on_fatal = Arc::new(move |error| on_fatal(format!("log: {:#}", anyhow::Error::new(error.clone()))));
-    // After a snapshot install the log may end before the last entry in the store, so it is not checked against that.
-    let durable = store.durable().last;
-    let log_may_end_before = store.installed() == Some(durable);
-    options.applied = (durable.index > 0 && !log_may_end_before).then_some(LogPos {
-        term: durable.term,
-        index: durable.index,
-    });
-    let (wal, recovered) = Wal::open(options, Arc::new(RealDisk))
-        .with_context(|| format!("open the log in {}", data_dir.wal().display()))?;
-    if let Some(torn) = recovered.torn {
-        let (segment, offset) = (torn.segment, torn.offset);
-        warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
-    }
-    Ok(wal)
 }
 
 /// Passes applied events on to the hub. Events from before the hub's start are not lost, because watchers read them

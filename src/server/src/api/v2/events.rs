@@ -16,6 +16,7 @@ enum Told {
 }
 
 /// The applying thread's end.
+#[derive(Clone)]
 pub struct KeyEvents {
     waiters: Arc<Waiters>,
     counts: Arc<KeyCounts>,

@@ -1,9 +1,10 @@
 //! Maintenance: status, leader transfer, alarms, hashes and defragmentation.
 
-use super::{decode, decode_command, mismatched, range, reply, snapshot};
+use super::{decode, decode_command, mismatched, range, reply};
 use crate::defragment;
 use crate::member::Member;
 use bytes::Bytes;
+use quorate_datadir::export;
 use quorate_edge::rpc::{Caller, Method, Reply as RpcReply};
 use quorate_raft::node::TransferError;
 use quorate_store::command::{Command, Reply};
@@ -112,7 +113,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
 /// suits comparisons better.
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let _: pb::HashRequest = decode(member, caller, Method::MaintenanceHash, message)?;
-    let ((hash, revision), _slot) = range::off_thread(member, snapshot::hash).await?;
+    let ((hash, revision), _slot) = range::off_thread(member, export::hash).await?;
     reply(&pb::HashResponse {
         header: Some(member.header(revision)),
         hash,

@@ -8,13 +8,13 @@ use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::error;
 
-use super::super::data_dir::{DataDir, Record};
 use super::super::standing::{Stage, Standing};
 use super::super::{Error, Sources};
 use super::said::{Hex, Listed, Said};
 use super::sources::{Contact, Seeker, contact};
 use super::{Row, Waiting, ask, how_to_add, row};
 use crate::config::Config;
+use quorate_datadir::{DataDir, Record};
 
 /// A cluster's id and its members, as a quorum confirmed them.
 type Table = (u64, Vec<Listed>);

@@ -5,10 +5,10 @@ use quorate_types::Url;
 
 use super::super::discovery::{self, Entry, Failed};
 use super::super::founders;
-use super::super::initial_cluster::{self, InitialCluster};
 use super::super::srv;
 use super::super::{Error, Sources};
 use crate::config::{Config, Discovery};
+use quorate_datadir::initial_cluster::{self, InitialCluster};
 
 /// Another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +169,7 @@ fn look(service: &dyn discovery::Service, ours: &Entry, may_found: bool) -> Resu
 
 /// `--initial-cluster` as the list of founders. A member that is not in it can only join.
 fn listed(config: &Config, sources: &Sources<'_>) -> Result<Sought, Error> {
-    let founders = match initial_cluster::found(config, sources.resolve, sources.patience) {
+    let founders = match initial_cluster::found(&config.founding(), sources.resolve, sources.patience) {
         Ok(founders) => founders,
         Err(initial_cluster::Error::NotListed(_)) => {
             return Ok(Sought {
@@ -192,7 +192,7 @@ fn listed(config: &Config, sources: &Sources<'_>) -> Result<Sought, Error> {
 
 /// The members in `--initial-cluster` that this one may ask, if it is not a founder.
 fn others(config: &Config) -> Result<Vec<Contact>, Error> {
-    let others = initial_cluster::others(config)?;
+    let others = initial_cluster::others(&config.founding())?;
     Ok(others.into_iter().map(|urls| contact(None, urls)).collect())
 }
 

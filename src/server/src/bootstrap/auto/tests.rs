@@ -105,7 +105,7 @@ fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<Said>]) 
 /// The ids that `--initial-cluster` gives.
 fn founded() -> (u64, u64, u64) {
     let settings = config(&["--name=a", "--initial-advertise-peer-urls=http://127.0.0.1:1", FOUNDERS]);
-    let founders = crate::bootstrap::initial_cluster::found(&settings, &nowhere, Duration::ZERO).unwrap();
+    let founders = quorate_datadir::initial_cluster::found(&settings.founding(), &nowhere, Duration::ZERO).unwrap();
     let other = founders.members.iter().find(|member| member.id != founders.member_id);
     (founders.cluster_id, founders.member_id, other.unwrap().id)
 }
@@ -119,7 +119,7 @@ fn founders_keep_their_promise() {
     let prepared = outcome.prepared.unwrap();
     assert_eq!((prepared.start, prepared.identity.cluster.0), (Start::Found, cluster));
     let incarnation = prepared.identity.incarnation;
-    assert_eq!(prepared.founded_with, [(a, incarnation), (b, 20)].into());
+    assert_eq!(prepared.record.founded_with, [(a, incarnation), (b, 20)].into());
     assert_eq!(outcome.said[0], Some(Said::promise(cluster, incarnation)));
     assert_eq!(outcome.said.last().unwrap(), &None, "its data speaks for it now");
     assert_eq!(outcome.promises.len(), 2);
@@ -127,7 +127,7 @@ fn founders_keep_their_promise() {
     drop(prepared);
     let again = start(temp.path(), &[FOUNDERS], &[], &[None]).prepared.unwrap();
     assert_eq!((again.start, again.identity.incarnation), (Start::Restart, incarnation));
-    assert_eq!(again.founded_with.len(), 2);
+    assert_eq!(again.record.founded_with.len(), 2);
 }
 
 fn running(cluster: u64, urls: &[&str], incarnation: Option<u64>) -> Option<Said> {
@@ -156,7 +156,7 @@ fn a_member_joins_when_it_is_added() {
         let outcome = start(temp.path(), &[list], &[], &lines);
         let prepared = outcome.prepared.unwrap();
         assert_eq!((prepared.start, prepared.identity.member), (Start::Join, MemberId(2)));
-        let Origin::Joined(members) = prepared.origin else {
+        let Origin::Joined(members) = prepared.record.origin else {
             panic!()
         };
         assert_eq!(members.len(), 2);

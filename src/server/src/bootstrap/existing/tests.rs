@@ -82,7 +82,7 @@ fn mismatches_are_told_of_etcd_tells_them() {
     let mut other = three();
     other[2] = member(0x1f, &["http://10.0.0.9:2380", "http://10.0.1.9:2380"], false);
     let refused = refusal(&Scripted::default().members(A, CLUSTER, &other));
-    let last = initial_cluster::join(&joining()).unwrap();
+    let last = initial_cluster::join(&joining().founding()).unwrap();
     let last = &last.members.last().unwrap().peer_urls[0];
     let wanted = format!(
         "}}: PeerURLs: no match found for existing member (1f, [http://10.0.0.9:2380 http://10.0.1.9:2380]), last \

@@ -1,6 +1,6 @@
-use super::super::initial_cluster::found;
 use super::super::scripted::{Scripted, config, member, nowhere};
 use super::*;
+use quorate_datadir::initial_cluster::found;
 
 const A: &str = "http://10.0.0.1:2380";
 const B: &str = "http://10.0.0.2:2380";
@@ -12,12 +12,12 @@ fn founding() -> InitialCluster {
         &format!("--initial-advertise-peer-urls={A}"),
         &format!("--initial-cluster=a={A},b={B},c={C}"),
     ];
-    found(&config(&args), &nowhere, Duration::ZERO).unwrap()
+    found(&config(&args).founding(), &nowhere, Duration::ZERO).unwrap()
 }
 
 /// The three members. Those in `served` have client URLs, as members have that served.
 fn list(founding: &InitialCluster, served: &[&str]) -> Vec<String> {
-    let of = |founder: &super::super::initial_cluster::FoundingMember| {
+    let of = |founder: &quorate_datadir::initial_cluster::FoundingMember| {
         let url = founder.peer_urls[0].raw.as_str();
         member(founder.id, &[url], served.contains(&url))
     };

@@ -1,10 +1,8 @@
 //! Works on the data directory of a stopped member: says whether it is whole, mends what can be mended, and gives free
 //! space back to the disk.
 //!
-//! * [`examine`] changes nothing: the store is opened on an [`overlay`], which keeps writes in memory;
+//! * [`examine`] changes nothing: the store is opened on an [`Overlay`], which keeps writes in memory;
 //! * [`mend`] changes only what a [`Fault`] names.
-
-mod overlay;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,9 +15,9 @@ use quorate_types::MemberId;
 use quorate_wal::check::{Report, check, cut};
 use quorate_wal::{LogPos, RealDisk, SegmentId, Wal};
 
-use crate::bootstrap::data_dir::{DataDir, Record};
+use crate::{Contents, DataDir, Record, inspect};
 
-use self::overlay::Overlay;
+use crate::overlay::Overlay;
 
 /// Where the files of a member are.
 #[derive(Clone, Debug)]
@@ -91,9 +89,9 @@ pub fn examine(place: &Place) -> anyhow::Result<Examined> {
     let Place { data_dir, wal_dir } = place;
     let (store, wal) = DataDir::files(data_dir, wal_dir.as_deref());
     let mut found = Examined::default();
-    match DataDir::is_new(data_dir, wal_dir.as_deref()) {
-        Ok(false) => {}
-        Ok(true) => bail!("{} has no data of a member", data_dir.display()),
+    match inspect(data_dir, wal_dir.as_deref()) {
+        Ok(Contents::Empty) => bail!("{} has no data of a member", data_dir.display()),
+        Ok(_) => {}
         Err(error) if error.is_damage() => {
             let remedy = format!("{FROM_PEERS}. If there are none, {FROM_BACKUP}");
             found.fault(error.to_string(), remedy, None);
@@ -294,7 +292,7 @@ pub fn hash(place: &Place, revision: i64) -> anyhow::Result<HashKv> {
 pub fn defragment(place: &Place) -> anyhow::Result<(u64, u64)> {
     refuse_running(place)?;
     let Place { data_dir, wal_dir } = place;
-    if DataDir::is_new(data_dir, wal_dir.as_deref())? {
+    if inspect(data_dir, wal_dir.as_deref())? == Contents::Empty {
         bail!("{} has no data of a member", data_dir.display());
     }
     let locked = DataDir::open(data_dir, wal_dir.as_deref())?;

@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 
 use private::Dir;
 
+pub(crate) use aside::MARK as REMOVED;
 pub use identity::{Origin, Record};
 pub use promise::{Promise, Promised};
 
@@ -53,6 +54,13 @@ pub enum Error {
         path.display()
     )]
     Foreign { path: PathBuf },
+    #[error(
+        "{0} holds data of Quorate, and {1} a log of etcd, which may have writes of its own. To go on with Quorate's \
+         data, move {0}/snap and the files {1}/*-*.wal elsewhere",
+        member.display(),
+        wal.display()
+    )]
+    SharedWithEtcd { member: PathBuf, wal: PathBuf },
     #[error(
         "{} has format {found}, and this version reads formats up to {known}: start the newer version that wrote it",
         path.display()
@@ -83,7 +91,11 @@ impl Error {
                 path.with_file_name("store.redb").exists() || has_log()
             }
             Self::LogMissing { path, .. } => path.join(lock::WAL).exists(),
-            Self::Io { .. } | Self::Owner { .. } | Self::Foreign { .. } | Self::Newer { .. } => false,
+            Self::Io { .. }
+            | Self::Owner { .. }
+            | Self::Foreign { .. }
+            | Self::SharedWithEtcd { .. }
+            | Self::Newer { .. } => false,
         }
     }
 
@@ -100,14 +112,14 @@ impl Error {
 const FORCED: &str = "forced";
 
 /// Exists since a read of the store has found damage, until a start has checked the whole file.
-const UNCHECKED: &str = "unchecked";
+pub(crate) const UNCHECKED: &str = "unchecked";
 
-/// Exists while this member's data differ from the cluster's. See [`crate::integrity`].
-const DOUBTED: &str = "doubted";
+/// Exists while this member's data differ from the cluster's.
+pub(crate) const DOUBTED: &str = "doubted";
 
 /// The paths of a member's files. The directory may not exist yet.
 #[derive(Clone, Debug)]
-struct Places {
+pub(crate) struct Places {
     root: PathBuf,
     member: PathBuf,
     boot: PathBuf,
@@ -118,7 +130,7 @@ struct Places {
 }
 
 impl Places {
-    fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
+    pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
         let member = root.join("member");
         Self {
             root: root.to_path_buf(),
@@ -132,7 +144,7 @@ impl Places {
     }
 
     /// Refuses directories of another owner and data of etcd. Reads only.
-    fn check(&self) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Error> {
         private::check_place(&self.root)?;
         // `fixtures` holds the certificates that the member generates for itself.
         for made in [&self.member, &self.root.join("fixtures")] {
@@ -143,6 +155,10 @@ impl Places {
             Dir::Made => private::check_owner(&self.wal)?,
         }
         self.refuse_etcd()
+    }
+
+    pub fn has_marker(&self, name: &str) -> bool {
+        self.member.join(name).exists()
     }
 
     fn wal_kind(&self) -> Dir {
@@ -156,7 +172,9 @@ impl Places {
     /// etcd keeps `member/snap/db` (bbolt) and names its log segments `<16 hex>-<16 hex>.wal`.
     fn refuse_etcd(&self) -> Result<(), Error> {
         let db = self.member.join("snap/db");
-        if db.exists() {
+        // An etcd that was started here by mistake creates its database, fails to read our log, and exits.
+        let is_ours = self.identity.exists();
+        if db.exists() && !is_ours {
             return Err(Error::Foreign { path: db });
         }
         let is_segment = |name: &str| {
@@ -165,6 +183,10 @@ impl Places {
             stem.is_some_and(|(sequence, index)| hex(sequence) && hex(index))
         };
         match entries(&self.wal)?.into_iter().find(|name| is_segment(name)) {
+            Some(_) if is_ours => Err(Error::SharedWithEtcd {
+                member: self.member.clone(),
+                wal: self.wal.clone(),
+            }),
             Some(name) => Err(Error::Foreign {
                 path: self.wal.join(name),
             }),
@@ -182,7 +204,7 @@ impl Places {
 
     /// The identity file, or `None` if there is no data. Refuses a member whose log existed and is missing now, because
     /// the member has lost writes that it acknowledged.
-    fn record(&self) -> Result<Option<Record>, Error> {
+    pub fn record(&self) -> Result<Option<Record>, Error> {
         match identity::read(&self.identity)? {
             Some(record) if record.log_made && !self.has_log()? => Err(Error::LogMissing {
                 member: record.member,
@@ -197,12 +219,12 @@ impl Places {
     }
 }
 
-fn is_log_file(name: &str) -> bool {
+pub(crate) fn is_log_file(name: &str) -> bool {
     name.ends_with(".wal") || name.ends_with(".spare")
 }
 
 /// The names in a directory; empty if it does not exist.
-fn entries(dir: &Path) -> Result<Vec<String>, Error> {
+pub(crate) fn entries(dir: &Path) -> Result<Vec<String>, Error> {
     let names = match std::fs::read_dir(dir) {
         Ok(found) => found
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
@@ -221,14 +243,6 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Whether the directory holds no identity, no store and no log. Writes nothing, and refuses what [`Self::open`]
-    /// would refuse.
-    pub fn is_new(root: &Path, wal_dir: Option<&Path>) -> Result<bool, Error> {
-        let places = Places::new(root, wal_dir);
-        places.check()?;
-        Ok(places.record()?.is_none())
-    }
-
     /// Creates missing directories and takes the locks. Waits if another process holds them. Restricts the mode of
     /// existing files and directories that belong to a member.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
@@ -308,11 +322,6 @@ impl DataDir {
         durable::replace(&path, b"").map_err(Error::io("write", &path))
     }
 
-    /// Whether [`Self::mark_doubted`] was called for this directory, and not [`Self::forget_doubt`] since.
-    pub fn is_doubted(&self) -> bool {
-        self.places.member.join(DOUBTED).exists()
-    }
-
     /// Notes durably that this member's data differ from the cluster's.
     pub fn mark_doubted(root: &Path) -> Result<(), Error> {
         let path = Places::new(root, None).member.join(DOUBTED);
@@ -377,6 +386,14 @@ impl DataDir {
     /// Whether the directory holds a member's identity. Reads only.
     pub fn is_initialized(root: &Path) -> bool {
         Places::new(root, None).identity.exists()
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.places.root
+    }
+
+    pub(crate) fn places(&self) -> &Places {
+        &self.places
     }
 
     pub fn wal(&self) -> &Path {

@@ -1,13 +1,39 @@
-//! Tells damaged data from everything else that keeps a member from starting. A disk that is full, busy, read-only or
-//! answers with I/O errors has not lost the data. Neither are they damaged if another release has written them, or if a
+//! Tells corrupt data from everything else that keeps a directory from opening. A disk that is full, busy, read-only or
+//! returns I/O errors has not lost the data. Neither are they corrupt if another release has written them, or if a
 //! setting leads to the wrong place.
 
-use crate::bootstrap::{self, data_dir};
 use std::path::{Path, PathBuf};
+
+use quorate_types::ClusterId;
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Bytes have changed or are missing for certain, so no retry can succeed.
+    #[error(transparent)]
+    Corrupt(Cause),
+    /// The data may be intact. The caller must not replace them.
+    #[error(transparent)]
+    Unavailable(Cause),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Cause {
+    #[error(transparent)]
+    Directory(crate::Error),
+    #[error("open {}", path.display())]
+    Store {
+        path: PathBuf,
+        source: quorate_store::Error,
+    },
+    #[error("open the log in {}", path.display())]
+    Log { path: PathBuf, source: quorate_wal::Error },
+    #[error(transparent)]
+    Mismatch(Mismatch),
+}
 
 /// Files that are valid, and can't be of one member.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Mixed {
+pub enum Mismatch {
     #[error(
         "{} holds data of cluster {found}, and this member is of cluster {own}: the files in the data directory do not \
          belong together",
@@ -15,8 +41,8 @@ pub(super) enum Mixed {
     )]
     OtherCluster {
         store: PathBuf,
-        found: quorate_types::ClusterId,
-        own: quorate_types::ClusterId,
+        found: ClusterId,
+        own: ClusterId,
     },
     #[error(
         "{} ends at entry {applied}, and the log in {} has none before {first}: the store has lost data, or the two do \
@@ -32,45 +58,51 @@ pub(super) enum Mixed {
     },
 }
 
-/// Whether this failure to start proves that the member's data are damaged.
-pub(super) fn is_proven(error: &anyhow::Error, data_dir: &Path) -> bool {
-    error.chain().any(|cause| {
-        if let Some(bootstrap::Error::DataDir(error)) = cause.downcast_ref() {
-            return error.is_damage();
-        }
-        if let Some(error) = cause.downcast_ref::<data_dir::Error>() {
-            return error.is_damage();
-        }
-        match (cause.downcast_ref(), cause.downcast_ref()) {
-            (Some(quorate_store::Error::Backend(error)), _) => error.is_damage(),
-            (_, Some(quorate_wal::Error::Damage { .. })) => true,
-            // Elsewhere, `--wal-dir` may name the log of another member.
-            (_, Some(quorate_wal::Error::Owner { dir, .. })) => dir.starts_with(data_dir),
-            _ => cause.is::<Mixed>(),
-        }
-    })
-}
+impl OpenError {
+    pub fn is_corrupt(&self) -> bool {
+        matches!(self, Self::Corrupt(_))
+    }
 
-/// The failure with its causes, each once, because some texts contain that of their cause.
-pub(super) fn in_words(error: &anyhow::Error) -> String {
-    let mut words = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if !words.contains(&cause) {
-            words = if words.is_empty() {
-                cause
-            } else {
-                format!("{words}: {cause}")
-            };
+    fn new(is_corrupt: bool, cause: Cause) -> Self {
+        match is_corrupt {
+            true => Self::Corrupt(cause),
+            false => Self::Unavailable(cause),
         }
     }
-    words
+
+    pub(crate) fn of_store(source: quorate_store::Error, path: &Path) -> Self {
+        let is_corrupt = matches!(&source, quorate_store::Error::Backend(error) if error.is_damage());
+        let path = path.to_owned();
+        Self::new(is_corrupt, Cause::Store { path, source })
+    }
+
+    pub(crate) fn of_log(source: quorate_wal::Error, path: &Path, root: &Path) -> Self {
+        let is_corrupt = match &source {
+            quorate_wal::Error::Damage { .. } => true,
+            // Elsewhere, `--wal-dir` may name the log of another member.
+            quorate_wal::Error::Owner { dir, .. } => dir.starts_with(root),
+            _ => false,
+        };
+        let path = path.to_owned();
+        Self::new(is_corrupt, Cause::Log { path, source })
+    }
+}
+
+impl From<crate::Error> for OpenError {
+    fn from(error: crate::Error) -> Self {
+        Self::new(error.is_damage(), Cause::Directory(error))
+    }
+}
+
+impl From<Mismatch> for OpenError {
+    fn from(mismatch: Mismatch) -> Self {
+        Self::Corrupt(Cause::Mismatch(mismatch))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bootstrap::data_dir::DataDir;
-    use anyhow::Context;
     use quorate_store::backend;
     use quorate_wal::Error::{Io, NoSpace, Owner, Version};
     use std::fs;
@@ -79,14 +111,13 @@ mod tests {
 
     const DATA: &str = "/data";
 
-    fn is_damage(error: impl std::error::Error + Send + Sync + 'static) -> bool {
-        let error = Err::<(), _>(error).context("open the files").unwrap_err();
-        is_proven(&error, Path::new(DATA))
+    fn is_damage(error: quorate_wal::Error) -> bool {
+        OpenError::of_log(error, Path::new(DATA), Path::new(DATA)).is_corrupt()
     }
 
     #[test]
     fn only_bytes_that_have_changed_or_are_missing_are_damage() {
-        let store = |error| is_damage(quorate_store::Error::Backend(error));
+        let store = |error| OpenError::of_store(quorate_store::Error::Backend(error), Path::new(DATA)).is_corrupt();
         let disk = |kind: io::ErrorKind| backend::Error::Disk {
             doing: "read",
             source: Arc::new(kind.into()),
@@ -106,17 +137,6 @@ mod tests {
         assert!(
             !store(backend::Error::Format { found: 9, known: 1 }),
             "of a newer release"
-        );
-    }
-
-    #[test]
-    fn each_cause_is_named_once() {
-        let error = backend::Error::Corrupt { what: "page 7".into() };
-        let error = anyhow::Error::new(quorate_store::Error::Backend(error)).context("open the store");
-        assert_eq!(
-            in_words(&error),
-            "open the store: the storage backend failed: backend is damaged: page 7; restore this member from its peers or \
-             from a snapshot"
         );
     }
 
@@ -149,10 +169,8 @@ mod tests {
     #[test]
     fn a_missing_file_is_damage_if_others_show_that_it_was_there() {
         let temp = tempfile::tempdir().unwrap();
-        let refusal = |wal_dir: Option<&Path>| {
-            let error = DataDir::is_new(temp.path(), wal_dir).map_err(bootstrap::Error::from);
-            is_proven(&error.map(drop).unwrap_err().into(), temp.path())
-        };
+        let refusal =
+            |wal_dir: Option<&Path>| OpenError::from(crate::inspect(temp.path(), wal_dir).unwrap_err()).is_corrupt();
         let member = temp.path().join("member");
         fs::create_dir_all(member.join("wal")).unwrap();
         let elsewhere = temp.path().join("elsewhere");

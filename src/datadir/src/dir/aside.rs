@@ -23,7 +23,7 @@ use super::{Error, Places, Promise, Record, durable, entries, identity, is_log_f
 pub(super) const KEPT: &str = "member.removed";
 pub(super) const NEXT: &str = "member.next";
 
-const MARK: &str = "removed";
+pub(crate) const MARK: &str = "removed";
 
 pub(super) fn mark(places: &Places, by: Option<ClusterId>) -> Result<(), Error> {
     let path = places.member.join(MARK);

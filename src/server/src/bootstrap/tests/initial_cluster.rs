@@ -2,8 +2,12 @@ use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
 
-use super::*;
-use crate::config::load;
+use std::time::Duration;
+
+use quorate_datadir::initial_cluster::*;
+use quorate_types::founding::member_id;
+
+use crate::config::{Config, load};
 
 fn config(args: &[&str]) -> Config {
     let args = std::iter::once("quorate")
@@ -17,7 +21,7 @@ fn nowhere(_: &str) -> io::Result<Vec<IpAddr>> {
 }
 
 fn found_with(args: &[&str]) -> Result<InitialCluster, Error> {
-    found(&config(args), &nowhere, Duration::ZERO)
+    found(&config(args).founding(), &nowhere, Duration::ZERO)
 }
 
 #[test]
@@ -102,11 +106,11 @@ fn names_and_addresses_of_one_host_are_the_same() {
         "m1.example" => Ok(vec!["fd00::1".parse().unwrap(), "10.0.0.1".parse().unwrap()]),
         _ => nowhere(host),
     };
-    let cluster = found(&config(&args), &resolve, Duration::ZERO).unwrap();
+    let cluster = found(&config(&args).founding(), &resolve, Duration::ZERO).unwrap();
     // The id is computed from the URL in `--initial-cluster`.
     assert_eq!(cluster.member_id, member_id(["http://10.0.0.1:2380"], "etcd-cluster"));
 
-    let unresolved = found(&config(&args), &nowhere, Duration::ZERO).unwrap_err();
+    let unresolved = found(&config(&args).founding(), &nowhere, Duration::ZERO).unwrap_err();
     assert_eq!(
         unresolved.to_string(),
         "--initial-cluster has default=http://10.0.0.1:2380 but missing from \
@@ -169,7 +173,7 @@ fn another_token_makes_another_cluster() {
 
 #[test]
 fn who_joins_must_be_listed_once_and_is_not_asked_what_it_advertises() {
-    let with = |args: &[&str]| join(&config(args));
+    let with = |args: &[&str]| join(&config(args).founding());
     let joining = with(&["--name=c", THREE]).unwrap();
     assert_eq!(joining.other_urls().len(), 2);
     assert_eq!(

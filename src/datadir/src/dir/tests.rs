@@ -6,6 +6,10 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::time::{Duration, Instant};
 
+fn is_new(root: &Path, wal_dir: Option<&Path>) -> Result<bool, Error> {
+    Ok(crate::inspect(root, wal_dir)? == crate::Contents::Empty)
+}
+
 fn new_record() -> Record {
     Record {
         cluster: ClusterId(0xc1),
@@ -133,7 +137,7 @@ fn a_fresh_file_system_is_an_empty_directory() {
         fs::create_dir_all(dir.join("lost+found")).unwrap();
         set_mode(dir, 0o755);
     }
-    assert!(DataDir::is_new(&root, Some(&wal)).unwrap());
+    assert!(is_new(&root, Some(&wal)).unwrap());
     let dir = DataDir::open(&root, Some(&wal)).unwrap();
     assert_eq!(dir.record().unwrap(), None);
     assert_eq!((mode(&root), mode(&wal)), (0o700, 0o700));
@@ -177,7 +181,7 @@ fn a_log_that_is_elsewhere_is_not_founded_again() {
     drop(dir);
 
     let before = picture(temp.path());
-    let text = DataDir::is_new(&root, None).unwrap_err().to_string();
+    let text = is_new(&root, None).unwrap_err().to_string();
     assert_eq!(DataDir::open(&root, None).unwrap_err().to_string(), text);
     assert_eq!(picture(temp.path()), before);
     let place = root.join("member/wal");
@@ -235,7 +239,7 @@ fn data_of_etcd_is_not_touched() {
         let before = picture(temp.path());
         let wal_dir = wal_dir.map(|name| temp.path().join(name));
         assert!(matches!(
-            DataDir::is_new(temp.path(), wal_dir.as_deref()),
+            is_new(temp.path(), wal_dir.as_deref()),
             Err(Error::Foreign { .. })
         ));
         assert!(matches!(
@@ -250,14 +254,14 @@ fn data_of_etcd_is_not_touched() {
 fn looking_changes_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().join("a/b");
-    assert!(DataDir::is_new(&root, Some(&temp.path().join("wal"))).unwrap());
+    assert!(is_new(&root, Some(&temp.path().join("wal"))).unwrap());
     assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0);
 
     drop(DataDir::open(&root, None).unwrap());
-    assert!(DataDir::is_new(&root, None).unwrap(), "locks alone are no member");
+    assert!(is_new(&root, None).unwrap(), "locks alone are no member");
     let before = picture(temp.path());
     fs::write(root.join("member/store.redb"), b"").unwrap();
-    assert!(matches!(DataDir::is_new(&root, None), Err(Error::IdentityLost { .. })));
+    assert!(matches!(is_new(&root, None), Err(Error::IdentityLost { .. })));
     fs::remove_file(root.join("member/store.redb")).unwrap();
     assert_eq!(picture(temp.path()), before);
 }
@@ -310,10 +314,7 @@ fn the_data_of_a_removed_member_is_moved_aside() {
             dir.mark_log_made().unwrap();
             drop(dir);
             DataDir::set_removed_aside(&root, wal).unwrap();
-            assert!(
-                !DataDir::is_new(&root, wal).unwrap(),
-                "only a removed member loses its data"
-            );
+            assert!(!is_new(&root, wal).unwrap(), "only a removed member loses its data");
             DataDir::mark_removed(&root, None).unwrap();
             if wal.is_some() {
                 // As after a crash between two steps.
@@ -321,7 +322,7 @@ fn the_data_of_a_removed_member_is_moved_aside() {
                 fs::create_dir(root.join("member.next")).unwrap();
             }
             DataDir::set_removed_aside(&root, wal).unwrap();
-            assert!(DataDir::is_new(&root, wal).unwrap());
+            assert!(is_new(&root, wal).unwrap());
             let promise = open().promise().unwrap().unwrap();
             assert_eq!((promise.list, promise.belongs_to), (None, Some(ClusterId(0xc1))));
             let kept = match wal {

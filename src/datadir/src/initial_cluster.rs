@@ -9,8 +9,6 @@ use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
 
 use super::addresses::{Addresses, Resolve};
-use super::peers::Membership;
-use crate::config::Config;
 use quorate_types::Url;
 use quorate_types::founding::{cluster_id, member_id};
 
@@ -38,6 +36,24 @@ pub enum Error {
     },
     #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
+}
+
+/// The flags from which the founders follow.
+#[derive(Clone, Copy, Debug)]
+pub struct Flags<'a> {
+    pub name: &'a str,
+    pub initial_cluster: &'a str,
+    pub initial_cluster_token: &'a str,
+    /// Sorted.
+    pub initial_advertise_peer_urls: &'a [Url],
+}
+
+/// The cluster's id and members, as `/members` reports them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Membership {
+    pub cluster: ClusterId,
+    /// Voters and learners, by id.
+    pub members: Vec<Member>,
 }
 
 /// The listed members, with the ids that they have if they found the cluster. Every member with the same settings
@@ -95,38 +111,38 @@ impl InitialCluster {
 
 /// Checks the settings of a founding member. Blocks up to `patience` while names don't resolve, so call it on a
 /// blocking thread.
-pub fn found(config: &Config, resolve: Resolve<'_>, patience: Duration) -> Result<InitialCluster, Error> {
-    let (listed, ours) = parse_with_us(config)?;
-    compare_own_urls(config, &ours, Addresses::new(resolve, patience))?;
-    with_ids(config, listed)
+pub fn found(flags: &Flags<'_>, resolve: Resolve<'_>, patience: Duration) -> Result<InitialCluster, Error> {
+    let (listed, ours) = parse_with_us(flags)?;
+    compare_own_urls(flags, &ours, Addresses::new(resolve, patience))?;
+    with_ids(flags, listed)
 }
 
 /// Checks the settings of a joining member. Its advertised URLs are not compared, because the cluster already has the
 /// URLs that `member add` was given.
-pub fn join(config: &Config) -> Result<InitialCluster, Error> {
-    let (listed, _) = parse_with_us(config)?;
-    with_ids(config, listed)
+pub fn join(flags: &Flags<'_>) -> Result<InitialCluster, Error> {
+    let (listed, _) = parse_with_us(flags)?;
+    with_ids(flags, listed)
 }
 
 /// The peer URLs of each listed member but this one, which may be missing.
-pub fn others(config: &Config) -> Result<Vec<Vec<Url>>, Error> {
-    let listed = parse(&config.initial_cluster)?;
-    let others = listed.into_iter().filter(|(name, _)| *name != config.name);
+pub fn others(flags: &Flags<'_>) -> Result<Vec<Vec<Url>>, Error> {
+    let listed = parse(flags.initial_cluster)?;
+    let others = listed.into_iter().filter(|(name, _)| *name != flags.name);
     Ok(others.map(|(_, urls)| urls).collect())
 }
 
 type Listed = BTreeMap<String, Vec<Url>>;
 
-fn parse_with_us(config: &Config) -> Result<(Listed, Vec<Url>), Error> {
-    let listed = parse(&config.initial_cluster)?;
-    match listed.get(&config.name).cloned() {
+fn parse_with_us(flags: &Flags<'_>) -> Result<(Listed, Vec<Url>), Error> {
+    let listed = parse(flags.initial_cluster)?;
+    match listed.get(flags.name).cloned() {
         Some(ours) => Ok((listed, ours)),
-        None => Err(Error::NotListed(config.name.clone())),
+        None => Err(Error::NotListed(flags.name.to_owned())),
     }
 }
 
 /// Refuses a URL that is listed twice, and computes all ids.
-fn with_ids(config: &Config, listed: Listed) -> Result<InitialCluster, Error> {
+fn with_ids(flags: &Flags<'_>, listed: Listed) -> Result<InitialCluster, Error> {
     let all: Vec<_> = listed.values().flatten().collect();
     if all.iter().collect::<BTreeSet<_>>().len() != all.len() {
         let pairs = listed
@@ -135,7 +151,7 @@ fn with_ids(config: &Config, listed: Listed) -> Result<InitialCluster, Error> {
             .collect::<BTreeSet<_>>();
         return Err(Error::DuplicateUrl(pairs.into_iter().collect::<Vec<_>>().join(",")));
     }
-    let token = &config.initial_cluster_token;
+    let token = flags.initial_cluster_token;
     let mut members: Vec<_> = listed
         .into_iter()
         .map(|(name, peer_urls)| FoundingMember {
@@ -145,10 +161,10 @@ fn with_ids(config: &Config, listed: Listed) -> Result<InitialCluster, Error> {
         })
         .collect();
     members.sort_by_key(|member| member.id);
-    let own = members.iter().find(|member| member.name == config.name);
+    let own = members.iter().find(|member| member.name == flags.name);
     let member_id = own
         .map(|member| member.id)
-        .ok_or_else(|| Error::NotListed(config.name.clone()))?;
+        .ok_or_else(|| Error::NotListed(flags.name.to_owned()))?;
     Ok(InitialCluster {
         cluster_id: cluster_id(members.iter().map(|member| member.id)),
         member_id,
@@ -181,8 +197,8 @@ fn pairs<'a>(name: &'a str, urls: &'a [Url]) -> impl Iterator<Item = String> + '
 }
 
 /// Checks that the advertised URLs and those in `--initial-cluster` have the same addresses. Their texts may differ.
-fn compare_own_urls(config: &Config, listed: &[Url], addresses: Addresses<'_>) -> Result<(), Error> {
-    let advertised = &config.initial_advertise_peer_urls;
+fn compare_own_urls(flags: &Flags<'_>, listed: &[Url], addresses: Addresses<'_>) -> Result<(), Error> {
+    let advertised = flags.initial_advertise_peer_urls;
     let Err(difference) = addresses.same(advertised, listed) else {
         return Ok(());
     };
@@ -194,14 +210,14 @@ fn compare_own_urls(config: &Config, listed: &[Url], addresses: Addresses<'_>) -
     let advertised_text = texts(advertised).join(",");
     let missing = without(listed, advertised);
     if !missing.is_empty() {
-        let missing: Vec<_> = missing.iter().map(|url| format!("{}={url}", config.name)).collect();
+        let missing: Vec<_> = missing.iter().map(|url| format!("{}={url}", flags.name)).collect();
         return Err(Error::NotAdvertised {
             missing: missing.join(","),
             advertised: advertised_text,
             difference,
         });
     }
-    let expected = pairs(&config.name, advertised).collect::<Vec<_>>().join(",");
+    let expected = pairs(flags.name, advertised).collect::<Vec<_>>().join(",");
     let missing = without(advertised, listed);
     if !missing.is_empty() {
         return Err(Error::NotInCluster {
@@ -219,6 +235,3 @@ fn compare_own_urls(config: &Config, listed: &[Url], addresses: Addresses<'_>) -
 fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
-
-#[cfg(test)]
-mod tests;

@@ -21,13 +21,13 @@ pub fn system_resolve(host: &str) -> io::Result<Vec<IpAddr>> {
 
 /// Resolves host names. A name that doesn't resolve is retried until `deadline`. Blocks.
 #[derive(Clone, Copy)]
-pub(super) struct Addresses<'a> {
+pub struct Addresses<'a> {
     resolve: Resolve<'a>,
     deadline: Instant,
 }
 
 impl<'a> Addresses<'a> {
-    pub(super) fn new(resolve: Resolve<'a>, patience: Duration) -> Self {
+    pub fn new(resolve: Resolve<'a>, patience: Duration) -> Self {
         Self {
             resolve,
             deadline: Instant::now() + patience,
@@ -35,7 +35,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// Compares two sorted lists. If their texts are equal, nothing is resolved. `Err` describes the first difference.
-    pub(super) fn same(&self, ours: &[Url], theirs: &[Url]) -> Result<(), String> {
+    pub fn same(&self, ours: &[Url], theirs: &[Url]) -> Result<(), String> {
         if ours.len() != theirs.len() {
             return Err(format!(
                 "len({}) != len({})",

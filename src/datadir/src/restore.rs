@@ -21,9 +21,9 @@ mod member;
 mod own;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use quorate_etcdfile::snapshot;
@@ -32,16 +32,15 @@ use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
 use quorate_store::{Applier, HashKv, Store};
 use quorate_types::proto::quorate::ClusterInit;
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::{ClusterId, MemberId, url};
 
-use crate::bootstrap::addresses::system_resolve;
-use crate::bootstrap::data_dir::{DataDir, Origin, Record};
-use crate::bootstrap::initial_cluster::{self, InitialCluster};
-use crate::config::{self, Config};
+use crate::addresses::system_resolve;
+use crate::initial_cluster::{self, InitialCluster};
+use crate::scratch::Scratch;
+use crate::{DataDir, Origin, Record};
 
 use self::database::Database;
 use self::member::{Places, Rest};
-use self::own::Scratch;
 
 /// The position of raft's first entry, which names the founders.
 const FIRST: Applied = Applied { index: 1, term: 0 };
@@ -150,7 +149,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
 /// The hash of all keys in a snapshot or in a database of etcd, as members compute it. `revision` 0: of the newest state.
 pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
     let mut database = Database::open(file)?;
-    let scratch = own::Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
+    let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
     let (store, mut applier) = open(&scratch.path().join("store.redb"))?;
     let mut filling = store.fill(FIRST, database.revision, database.compacted)?;
     database.copy(&mut filling)?;
@@ -162,26 +161,19 @@ pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
 /// Checks the new membership as a founding member does. `mark` goes into the id of the cluster.
 fn founders(settings: &Settings, mark: &str) -> anyhow::Result<InitialCluster> {
     let token = format!("{}{mark}", settings.initial_cluster_token);
-    let flags = [
-        ("name", &settings.name),
-        ("initial-cluster", &settings.initial_cluster),
-        ("initial-cluster-token", &token),
-        ("initial-advertise-peer-urls", &settings.initial_advertise_peer_urls),
-    ];
-    let args = flags.map(|(flag, value)| OsString::from(format!("--{flag}={value}")));
-    let args = std::iter::once(OsString::from("quorate")).chain(args);
-    let loaded = config::load(args, std::iter::empty());
-    let loaded = loaded.map_err(|exit| anyhow!("{}", exit.error().unwrap_or("a flag is invalid")))?;
-    let config = Config {
-        // Not the default that a member takes if it has only a name.
-        initial_cluster: settings.initial_cluster.clone(),
-        ..loaded.config
+    let urls = &settings.initial_advertise_peer_urls;
+    let invalid = |reason| anyhow!("invalid value {urls:?} for --initial-advertise-peer-urls: {reason}");
+    let urls = url::parse_list(urls).map_err(invalid)?;
+    if let Some(url) = urls.iter().find(|url| !url.scheme.is_unix() && url.host.is_empty()) {
+        return Err(invalid(format!("unexpected empty host ({url})")));
+    }
+    let flags = initial_cluster::Flags {
+        name: &settings.name,
+        initial_cluster: &settings.initial_cluster,
+        initial_cluster_token: &token,
+        initial_advertise_peer_urls: &urls,
     };
-    Ok(initial_cluster::found(
-        &config,
-        &system_resolve,
-        std::time::Duration::ZERO,
-    )?)
+    Ok(initial_cluster::found(&flags, &system_resolve, Duration::ZERO)?)
 }
 
 /// Checked data, not yet copied.

@@ -1,0 +1,114 @@
+//! Writes the data of a store as a database file of etcd, which is also etcd's snapshot.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+
+use quorate_etcdfile::Writer;
+use quorate_etcdfile::schema::{self, Lease, Tables};
+use quorate_store::{Error, Image, Store};
+use quorate_types::{Revision, version};
+
+/// Bytes that the sink gets at a time.
+pub const PIECE_BYTES: usize = 256 << 10;
+
+pub enum Part {
+    /// The length of the file in bytes. It comes first.
+    Size(u64),
+    Piece(Vec<u8>),
+}
+
+/// Takes the parts of the file. With [`ControlFlow::Break`] it refuses the rest.
+pub type Sink<'a> = &'a mut dyn FnMut(Part) -> ControlFlow<()>;
+
+/// Writes the file in pieces. Ends early when the sink wants no more.
+pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
+    // Include everything that was acknowledged before the call.
+    store.flush()?;
+    let image = store.image()?;
+    let tables = tables(&image)?;
+    let mut counting = Writer::counting();
+    tables.write(&mut counting, |writer| versions(&image, writer, None))?;
+    let size = counting.end();
+    if sink(Part::Size(size.bytes())).is_break() {
+        return Ok(());
+    }
+    let mut writing = Writer::writing(size);
+    tables.write(&mut writing, |writer| versions(&image, writer, Some(sink)))?;
+    writing.end();
+    let _ = sink(Part::Piece(writing.take()));
+    Ok(())
+}
+
+/// Writes the file to a disk, without the hash that follows it in an answer. Blocks.
+pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
+    let mut failed = None;
+    write(store, &mut |part| match part {
+        Part::Size(_) => ControlFlow::Continue(()),
+        Part::Piece(piece) => match out.write_all(&piece) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(error) => {
+                failed = Some(error);
+                ControlFlow::Break(())
+            }
+        },
+    })?;
+    match failed {
+        Some(error) => Err(error.into()),
+        None => Ok(()),
+    }
+}
+
+/// Writes all versions of all keys, and passes on what is finished.
+fn versions(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> Result<(), Error> {
+    image.each_version(sink.is_some(), |version, value| {
+        let (key, len) = schema::revision(version.main, version.sub, version.tombstone);
+        writer.put(&key[..len], version.encoded_len(), |out| version.encode(value, out));
+        match &mut sink {
+            Some(sink) if writer.ready() >= PIECE_BYTES => sink(Part::Piece(writer.take())),
+            _ => ControlFlow::Continue(()),
+        }
+    })
+}
+
+/// The CRC-32C of everything that is in the file, except how far the log was applied. Returns the revision, too. Blocks.
+pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
+    store.flush()?;
+    let image = store.image()?;
+    let (mut hash, mut pair) = (0, Vec::new());
+    image.each_version(true, |version, value| {
+        let (key, len) = schema::revision(version.main, version.sub, version.tombstone);
+        pair.clear();
+        version.encode(value, &mut pair);
+        hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key[..len]), &pair);
+        ControlFlow::Continue(())
+    })?;
+    let tables = Tables {
+        applied: (0, 0),
+        ..tables(&image)?
+    };
+    let mut counting = Writer::counting();
+    tables.write(&mut counting, |_| Ok::<_, Error>(()))?;
+    let mut writing = Writer::writing(counting.end());
+    tables.write(&mut writing, |_| Ok::<_, Error>(()))?;
+    writing.end();
+    Ok((crc32c::crc32c_append(hash, &writing.take()), Revision(image.revision())))
+}
+
+fn tables(image: &Image) -> Result<Tables, Error> {
+    let contents = image.contents()?;
+    let lease = |lease: &quorate_store::LeaseInfo| Lease {
+        id: lease.id.0,
+        ttl_secs: lease.ttl_secs,
+        remaining_secs: lease.remaining_secs.unwrap_or(0),
+    };
+    Ok(Tables {
+        members: contents.members,
+        removed: contents.removed,
+        leases: contents.leases.iter().map(lease).collect(),
+        alarms: contents.alarms,
+        auth: contents.auth,
+        applied: image.applied().map_or((0, 0), |applied| (applied.index, applied.term)),
+        compacted: Some(image.compacted()).filter(|compacted| *compacted > 0),
+        storage_version: version::STORAGE_VERSION.to_owned(),
+    })
+}

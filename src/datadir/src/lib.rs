@@ -1,0 +1,26 @@
+//! The data directory of a member. Start, check, repair, restore and import all reach it through this package, so they
+//! agree on what it contains and on what counts as corrupt. `FORMAT.md` describes the files.
+//!
+//! * [`inspect()`] — what a directory contains, without a write;
+//! * [`DataDir`] — its layout, locks, identity and markers;
+//! * [`open`] — opens store and log, and checks that they belong together;
+//! * [`offline`] — checks, repairs and defragments a stopped member;
+//! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
+//! * [`initial_cluster`] — the founders and their ids; [`addresses`] — compares their URLs.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod addresses;
+mod dir;
+pub mod export;
+pub mod initial_cluster;
+mod inspect;
+pub mod offline;
+pub mod open;
+mod overlay;
+pub mod restore;
+mod scratch;
+
+pub use dir::{DataDir, Error, Origin, Promise, Promised, Record};
+pub use inspect::{Contents, inspect};
+pub use open::OpenError;

@@ -1,0 +1,112 @@
+//! Opens the store and the log of a member, and checks that they belong to its identity and to each other.
+
+mod error;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_store::{Applier, EventSink, Store};
+use quorate_wal::{LogPos, RealDisk, Wal};
+use tracing::{info, warn};
+
+use crate::dir::{DOUBTED, UNCHECKED};
+use crate::{DataDir, Record};
+
+pub use error::{Cause, Mismatch, OpenError};
+
+pub struct Options {
+    pub store: quorate_store::Options,
+    /// [`open`] sets its owner and its applied position.
+    pub log: quorate_wal::Options,
+    pub events: Box<dyn EventSink>,
+    /// Checks the whole store if an earlier read has found corruption.
+    pub verify: bool,
+}
+
+impl Options {
+    pub fn new(dir: &DataDir) -> Self {
+        Self {
+            store: quorate_store::Options::default(),
+            log: quorate_wal::Options::new(dir.wal()),
+            events: Box::new(()),
+            verify: false,
+        }
+    }
+}
+
+pub struct Files {
+    pub store: Store,
+    pub applier: Applier,
+    pub wal: Wal,
+    /// See [`Contents::Quarantined`](crate::Contents::Quarantined).
+    pub is_quarantined: bool,
+}
+
+/// Recovers both files from a crash, and creates those of a new member. Blocks.
+pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
+    let path = dir.store();
+    let verifies = options.verify && dir.places().has_marker(UNCHECKED);
+    if verifies {
+        info!("checking the whole store, because a read has found damage in it");
+        options.store.backend.check_all = true;
+    }
+    let (store, applier) =
+        Store::open(&path, options.store, options.events).map_err(|error| OpenError::of_store(error, &path))?;
+    if verifies {
+        warn!("the check has found no damage in the store, so the member goes on with it");
+        DataDir::mark_checked(dir.root())?;
+    }
+    check_store(&store, &path, record)?;
+
+    options.log.owner = record.incarnation;
+    options.log.applied = required_entry(&store);
+    let (wal, recovered) =
+        Wal::open(options.log, Arc::new(RealDisk)).map_err(|error| OpenError::of_log(error, dir.wal(), dir.root()))?;
+    if let Some(torn) = recovered.torn {
+        let (segment, offset) = (torn.segment, torn.offset);
+        warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
+    }
+    check_gap(&store, &path, wal.state().0, dir.wal())?;
+    dir.mark_log_made()?;
+    Ok(Files {
+        store,
+        applier,
+        wal,
+        is_quarantined: dir.places().has_marker(DOUBTED),
+    })
+}
+
+/// Checks that the store belongs to this identity.
+pub(crate) fn check_store(store: &Store, path: &Path, record: &Record) -> Result<(), Mismatch> {
+    match store.cluster_id() {
+        Some(found) if found != record.cluster => Err(Mismatch::OtherCluster {
+            store: path.to_owned(),
+            found,
+            own: record.cluster,
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// The entry that the log must reach. After a snapshot install the log may end before the last entry in the store.
+pub(crate) fn required_entry(store: &Store) -> Option<LogPos> {
+    let durable = store.durable().last;
+    (durable.index > 0 && store.installed() != Some(durable)).then_some(LogPos {
+        term: durable.term,
+        index: durable.index,
+    })
+}
+
+/// The log is purged only up to entries that are durable in the store.
+pub(crate) fn check_gap(store: &Store, path: &Path, purged: Option<LogPos>, wal: &Path) -> Result<(), Mismatch> {
+    let applied = store.durable().last.index;
+    match purged {
+        Some(purged) if purged.index > applied => Err(Mismatch::Gap {
+            store: path.to_owned(),
+            applied,
+            wal: wal.to_owned(),
+            first: purged.index + 1,
+        }),
+        _ => Ok(()),
+    }
+}

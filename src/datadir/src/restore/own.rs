@@ -1,0 +1,91 @@
+//! A stopped member of Quorate as a source. Its files are copied first, because opening them writes to them.
+
+use std::fs;
+use std::io::{BufWriter, Write};
+use std::path::Path;
+
+use anyhow::{Context, bail};
+use quorate_raft::offline::replay;
+use quorate_types::proto::quorate::V2UsersRecord;
+
+use super::Source;
+use super::database::Database;
+use crate::dir::{entries, is_log_file};
+use crate::export::write_to;
+use crate::open::{self, Files};
+use crate::scratch::Scratch;
+use crate::{Contents, DataDir, Record, inspect};
+
+pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Result<Source> {
+    if DataDir::is_in_use(data_dir) {
+        bail!("a member is running with {}: stop it first", data_dir.display());
+    }
+    let record = match inspect(data_dir, wal_dir)? {
+        Contents::Empty => bail!("{} has no data of a member", data_dir.display()),
+        Contents::Quarantined(_) => bail!(
+            "the data in {0} differ from those of the other members: take one of these. If none is left, remove \
+             {0}/member/doubted",
+            data_dir.display()
+        ),
+        Contents::Ready(record) | Contents::Removed(record) | Contents::Unverified(record) => record,
+    };
+    let mut name = place.file_name().unwrap_or_default().to_owned();
+    name.push(".importing");
+    let scratch = Scratch::new(&place.with_file_name(name))?;
+    let folder = scratch.path();
+    let copy = copy(data_dir, wal_dir, &record, folder)?;
+    let opened = open::open(&copy, &record, open::Options::new(&copy));
+    let Files {
+        store,
+        mut applier,
+        wal,
+        ..
+    } = opened.with_context(|| {
+        let source = data_dir.display();
+        format!("a member could not start on a copy of {source}; see `quoratectl check --data-dir={source}`")
+    })?;
+    replay(&wal, &mut applier).context("apply the log")?;
+    let last = applier.applied().unwrap_or_default();
+    let path = folder.join("db");
+    let mut out = BufWriter::new(fs::File::create(&path)?);
+    write_to(&store, &mut out).with_context(|| format!("write {}", path.display()))?;
+    out.flush()?;
+    drop(out);
+    let mut database = Database::open(&path)?;
+    database.beside.v2_users = store.auth(|auth| {
+        let record = |(name, value): (&String, &bytes::Bytes)| V2UsersRecord {
+            name: name.clone(),
+            value: Some(value.clone()),
+        };
+        auth.v2.records().map(record).collect()
+    });
+    let mut tree = store.v2(Clone::clone);
+    tree.touch_all();
+    applier.close()?;
+    drop(store);
+    wal.close()?;
+    Ok(Source {
+        path,
+        database,
+        rest: None,
+        v2: (tree.index() > 0).then_some(tree),
+        scratch: Some(scratch),
+        mark: format!("/{}/{}", last.term, last.index),
+    })
+}
+
+/// Copies identity, store and log into a new data directory.
+fn copy(data_dir: &Path, wal_dir: Option<&Path>, record: &Record, to: &Path) -> anyhow::Result<DataDir> {
+    let copy = DataDir::open(to, None)?;
+    copy.write_record(record)?;
+    let (store, wal) = DataDir::files(data_dir, wal_dir);
+    let copy_file = |from: &Path, to: &Path| fs::copy(from, to).with_context(|| format!("copy {}", from.display()));
+    // Without a store, the log may still have every write.
+    if store.exists() {
+        copy_file(&store, &copy.store())?;
+    }
+    for name in entries(&wal)?.iter().filter(|name| is_log_file(name)) {
+        copy_file(&wal.join(name), &copy.wal().join(name))?;
+    }
+    Ok(copy)
+}

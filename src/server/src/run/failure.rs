@@ -1,0 +1,59 @@
+//! Why a start has failed.
+
+use crate::bootstrap;
+use quorate_datadir::OpenError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error(transparent)]
+    DataDir(#[from] OpenError),
+    #[error(transparent)]
+    Other(#[from] anyhow::Error),
+}
+
+impl From<bootstrap::Error> for Failure {
+    fn from(error: bootstrap::Error) -> Self {
+        match error {
+            bootstrap::Error::DataDir(error) => error.into(),
+            other => Self::Other(other.into()),
+        }
+    }
+}
+
+impl From<quorate_datadir::Error> for Failure {
+    fn from(error: quorate_datadir::Error) -> Self {
+        Self::DataDir(error.into())
+    }
+}
+
+/// The failure with its causes, each once, because some texts contain that of their cause.
+pub(super) fn in_words(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut words = String::new();
+    for cause in anyhow::Chain::new(error).map(ToString::to_string) {
+        if !words.contains(&cause) {
+            words = if words.is_empty() {
+                cause
+            } else {
+                format!("{words}: {cause}")
+            };
+        }
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_store::backend;
+
+    #[test]
+    fn each_cause_is_named_once() {
+        let error = backend::Error::Corrupt { what: "page 7".into() };
+        let error = anyhow::Error::new(quorate_store::Error::Backend(error)).context("open the store");
+        assert_eq!(
+            in_words(&Failure::Other(error)),
+            "open the store: the storage backend failed: backend is damaged: page 7; restore this member from its peers or \
+             from a snapshot"
+        );
+    }
+}

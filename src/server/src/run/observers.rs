@@ -1,0 +1,71 @@
+//! Registers the metrics, and creates the observers through which the member's parts report to them.
+
+use super::events::Reporter;
+use crate::api::ops::live::Live;
+use crate::api::ops::state::State;
+use crate::api::v2::counts::KeyCounts;
+use crate::config::{ClusterState, Config, MetricsLevel};
+use crate::metrics::{self, applied::Applied, counts::Counts, disk::Disk, peers::Peers, requests::Slow, rpc::Rpc};
+use quorate_datadir::DataDir;
+use quorate_runtime::metrics::Registry;
+use quorate_runtime::telemetry::Telemetry;
+use std::sync::Arc;
+use tracing::warn;
+
+pub(super) struct Observers {
+    pub registry: Arc<Registry>,
+    pub state: Arc<State>,
+    pub peers: Arc<Peers>,
+    pub disk: Arc<Disk>,
+    pub rpc: Arc<Rpc>,
+    pub counts: Arc<Counts>,
+    pub v2_keys: Arc<KeyCounts>,
+    pub applied: Arc<Applied>,
+}
+
+impl Observers {
+    pub fn new(config: &Config, telemetry: &Telemetry, reporter: &Reporter) -> anyhow::Result<Self> {
+        let registry = Arc::new(Registry::new());
+        let peers = Arc::new(Peers::new(&registry, config.heartbeat_interval)?);
+        let disk = Arc::new(Disk::new(&registry, reporter.on_fatal(), on_damage(config))?);
+        let is_extensive = config.metrics == MetricsLevel::Extensive;
+        let rpc = Arc::new(Rpc::new(
+            &registry,
+            is_extensive,
+            config.warning_unary_request_duration,
+        )?);
+        let slow = Slow::new(&registry, config.warning_apply_duration)?;
+        let counts = Arc::new(Counts::new(&registry, slow.clone())?);
+        let v2_keys = Arc::<KeyCounts>::default();
+        let (ranges, txns) = (counts.ranges.clone(), counts.txns.clone());
+        let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
+        registry.add_source(Arc::new(metrics::log::Log(telemetry.clone())));
+        let state = Arc::new(State::new(&config.name, &registry)?);
+        metrics::absent::register(&registry)?;
+        registry.add_source(Arc::new(Live {
+            state: state.clone(),
+            quota_bytes: config.quota_backend.map(|quota| quota.0),
+            gates: config.gates.clone(),
+        }));
+        Ok(Self {
+            registry,
+            state,
+            peers,
+            disk,
+            rpc,
+            counts,
+            v2_keys,
+            applied,
+        })
+    }
+}
+
+/// Lets the next start check the whole store. Only with `auto` a member goes on when that finds damage.
+fn on_damage(config: &Config) -> metrics::disk::OnDamage {
+    let root = (config.initial_cluster_state == ClusterState::Auto).then(|| config.data_dir.clone());
+    Arc::new(move || {
+        if let Some(Err(error)) = root.as_deref().map(DataDir::mark_unchecked) {
+            warn!(%error, "can't note that the store is damaged");
+        }
+    })
+}

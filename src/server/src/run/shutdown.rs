@@ -1,0 +1,81 @@
+//! Stops the member from the outside in, within a time limit.
+
+use super::bind::Frontend;
+use super::events::Ended;
+use super::{exit_by_signal, fatal};
+use crate::member::Member;
+use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
+use signal_hook::consts::SIGTERM;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tracing::{info, warn};
+
+/// How long running requests may take to finish after the signal. All timeouts together keep the shutdown below the
+/// 1.5 s that etcd's own test suites allow.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a stopping leader waits for another voter to take over. [`Node::hand_over`](quorate_raft::Node::hand_over)
+/// adds the time that the most distant voter needs.
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long peer connections may take to close in order, so that peers see a regular end and no broken connection.
+const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
+/// Log and store are closed by this time after the signal.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(1000);
+
+/// The process exits at this time after the signal, whatever still runs. Acknowledged writes are in the log.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1300);
+
+pub(super) fn shut_down(member: &Member, frontend: &Frontend, ended: &Ended, runtime: &Runtime, telemetry: &Telemetry) {
+    let Frontend { ports, waiters, .. } = frontend;
+    let asked = Instant::now();
+    start_shutdown_watchdog(telemetry, ended.clone());
+    if let Ended::Removed = ended {
+        // Lets the MemberRemove calls return that wait for this member to leave.
+        member.node.leave();
+    }
+    if let Ended::Signal(number) = ended {
+        let name = if *number == SIGTERM { "terminated" } else { "interrupt" };
+        info!(signal = name, "received signal; shutting down");
+        // Transfer leadership before the ports close, so that clients learn the new leader and pending writes complete
+        // there.
+        runtime.block_on(member.node.hand_over(LEADER_TRANSFER_TIMEOUT));
+    }
+    // Clients that wait for a v2 key ask another member.
+    waiters.close();
+    // Pending client writes are answered when this member applies them, so its peer ports serve until consensus has
+    // ended.
+    runtime.block_on(ports.server.shutdown(DRAIN_TIMEOUT));
+    let parting = async {
+        // The connection of a peer that takes longer breaks.
+        let _in_time = ports.peer_server.shutdown(PEER_CLOSE_TIMEOUT).await;
+    };
+    member
+        .node
+        .stop_then(CLOSE_TIMEOUT.saturating_sub(asked.elapsed()), parting);
+    member.hub.stop();
+}
+
+/// Exits the process at [`SHUTDOWN_TIMEOUT`] if it still runs then, because a call to a hanging disk cannot be
+/// interrupted.
+fn start_shutdown_watchdog(telemetry: &Telemetry, ended: Ended) {
+    let telemetry = telemetry.clone();
+    let watch = move || {
+        std::thread::sleep(SHUTDOWN_TIMEOUT);
+        warn!("shutdown timed out; exiting now, recovery runs at the next start");
+        if let Ended::Fatal(reason) = &ended {
+            fatal(&telemetry, "stopping after a fatal error", reason);
+        }
+        telemetry.flush(LOG_FLUSH_TIMEOUT / 2);
+        match ended {
+            Ended::Signal(signal) => {
+                exit_by_signal(signal);
+                std::process::exit(0)
+            }
+            Ended::Removed => std::process::exit(0),
+            // Then a supervisor starts it again.
+            Ended::Fatal(_) | Ended::Again => std::process::exit(1),
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(watch) {
+        warn!(%error, "could not start the shutdown watchdog thread");
+    }
+}
