@@ -26,6 +26,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     schema::write(&descriptors, Path::new(&std::env::var("OUT_DIR")?))?;
     prost_build::Config::new()
         .bytes(["."])
+        // Only handshakes and pings carry it, so it must not enlarge every request between members.
+        .boxed(".quorate.peer.Request.state")
+        .boxed(".quorate.peer.Answer.state")
         .include_file("messages.rs")
         .compile_fds(descriptors)?;
     Ok(())

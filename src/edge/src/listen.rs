@@ -57,30 +57,46 @@ const KILL_GRACE: Duration = Duration::from_millis(200);
 /// Delays connections until the member can serve them. They are accepted but get no answer, except to the requests that an
 /// [`HttpService`] answers early.
 #[derive(Clone, Debug)]
-pub struct Gate(watch::Receiver<bool>);
+pub struct Gate(watch::Receiver<Admits>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Admits {
+    Nothing,
+    Grpc,
+    All,
+}
 
 /// Opens a [`Gate`], which cannot be closed again.
 #[derive(Debug)]
-pub struct GateKey(watch::Sender<bool>);
+pub struct GateKey(watch::Sender<Admits>);
 
 impl Gate {
     pub fn closed() -> (GateKey, Gate) {
-        let (key, gate) = watch::channel(false);
+        let (key, gate) = watch::channel(Admits::Nothing);
         (GateKey(key), Gate(gate))
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        *self.0.borrow()
+        *self.0.borrow() == Admits::All
     }
 
     /// A gate for ports that answer from the start.
     pub fn open() -> Gate {
-        Gate(watch::channel(true).1)
+        Gate(watch::channel(Admits::All).1)
     }
 
     /// Never returns if the key was dropped before it opened the gate, because the server is then shutting down.
     pub(crate) async fn pass(&mut self) {
-        if self.0.wait_for(|open| *open).await.is_err() {
+        self.wait_for(Admits::All).await;
+    }
+
+    /// [`Gate::pass`] for a connection of HTTP/2.
+    pub(crate) async fn pass_grpc(&mut self) {
+        self.wait_for(Admits::Grpc).await;
+    }
+
+    async fn wait_for(&mut self, needed: Admits) {
+        if self.0.wait_for(|admits| *admits >= needed).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -88,7 +104,12 @@ impl Gate {
 
 impl GateKey {
     pub fn open(&self) {
-        self.0.send_replace(true);
+        self.0.send_replace(Admits::All);
+    }
+
+    /// Admits connections of HTTP/2, while requests of HTTP/1 go on waiting.
+    pub fn open_for_grpc(&self) {
+        self.0.send_modify(|admits| *admits = Admits::Grpc.max(*admits));
     }
 }
 

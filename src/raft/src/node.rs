@@ -262,6 +262,11 @@ impl Node {
         &self.parts.store
     }
 
+    /// The log, for reading only.
+    pub fn wal(&self) -> &Wal {
+        &self.parts.wal
+    }
+
     pub fn member(&self) -> u64 {
         self.parts.identity.member
     }

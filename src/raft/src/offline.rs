@@ -3,8 +3,8 @@
 use std::io;
 
 use openraft::EntryPayload;
-use quorate_store::{Applied, Applier};
-use quorate_wal::Wal;
+use quorate_store::{Applied, Applier, Store};
+use quorate_wal::{LogPos, Wal};
 
 use crate::batch;
 use crate::state_machine::encode_stored;
@@ -12,6 +12,15 @@ use crate::types::{StoredMembership, log_id};
 
 /// Log bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
+
+/// The last entry that a member has. After a snapshot install it may be in the store only.
+pub fn last_entry(wal: &Wal, store: &Store) -> LogPos {
+    let (purged, last) = wal.state();
+    let Applied { index, term } = store.durable().last;
+    last.or(purged)
+        .filter(|last| last.index >= index)
+        .unwrap_or(LogPos { term, index })
+}
 
 /// Applies every entry that the store does not have. The last of them may not have been acknowledged; a member that goes
 /// on alone keeps them, too. The effects are those of [`StateMachine`](crate::state_machine::StateMachine).

@@ -452,6 +452,11 @@ impl Proposer {
         self.is_own(origin) && self.flights.lock().contains(origin.sequence)
     }
 
+    /// The number that the next batch of this process will have.
+    pub fn next_sequence(&self) -> u64 {
+        self.sequence.load(Ordering::Relaxed)
+    }
+
     fn is_own(&self, origin: Origin) -> bool {
         origin.member == self.whose.member && origin.boot == self.whose.boot
     }

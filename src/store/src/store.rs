@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
-use quorate_types::{ClusterId, LeaseId, MemberId, Revision};
+use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
 use crate::backend::{self, Applied, Durable, Sizes};
 use crate::command::Principal;
@@ -90,6 +90,16 @@ impl Store {
     /// The incarnation of the data directory that the member last published itself from; None before the first time.
     pub fn incarnation(&self, id: MemberId) -> Option<u64> {
         self.root.current.load().tables.read().members.incarnation(id)
+    }
+
+    /// The lineage with which the cluster was founded or restored. A forced start does not change it.
+    pub fn founding_lineage(&self) -> Option<Lineage> {
+        self.root.current.load().tables.read().members.lineage()
+    }
+
+    /// The ids of all removed members.
+    pub fn removed_members(&self) -> Vec<u64> {
+        self.root.current.load().tables.read().members.removed()
     }
 
     /// Everything known about a member id, read under one lock.

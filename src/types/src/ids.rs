@@ -61,6 +61,11 @@ macro_rules! hex_id {
 }
 
 hex_id!(
+    /// Identifies a history of writes. Each founding, restore and forced start begins a new one, although the cluster id
+    /// may stay the same.
+    Lineage
+);
+hex_id!(
     /// Id of a member, computed from its peer URLs; also the raft node id.
     MemberId
 );

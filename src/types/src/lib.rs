@@ -34,7 +34,7 @@ pub mod proto {
 }
 
 pub use error::Error;
-pub use ids::{ClusterId, LeaseId, MemberId, Revision, Term};
+pub use ids::{ClusterId, LeaseId, Lineage, MemberId, Revision, Term};
 pub use key_range::{KeyRange, RangeEnd};
 pub use status::{Code, Status};
 pub use url::{Scheme, Url};

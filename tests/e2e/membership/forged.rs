@@ -42,6 +42,7 @@ impl Forger {
         let first = Request {
             number: 1,
             body: Some(Body::Hello(*hello)),
+            state: None,
         };
         let link = peers.bidi_bytes(LINK, checked(&first)).await.unwrap();
         let mut liar = Self { link, number: 1 };
@@ -65,6 +66,7 @@ impl Forger {
         self.number += 1;
         let request = Request {
             number: self.number,
+            state: None,
             body: Some(body),
         };
         if !self.link.send_bytes(checked(&request)).await {

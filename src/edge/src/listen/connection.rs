@@ -128,7 +128,7 @@ async fn serve<A: Api>(
     // Deadlines start when the member serves, or when the client speaks.
     let first = tokio::select! {
         biased;
-        () = gate.pass() => None,
+        () = gate.pass_grpc() => None,
         () = stop.drain.cancelled() => return Ok(()),
         first = first_bytes(&mut socket), if answers_early => Some(first?),
     };
@@ -144,7 +144,7 @@ async fn serve<A: Api>(
     if *protocol == Protocol::Http2 {
         tokio::select! {
             biased;
-            () = gate.pass() => {}
+            () = gate.pass_grpc() => {}
             () = stop.drain.cancelled() => return Ok(()),
         }
     }

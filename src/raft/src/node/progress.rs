@@ -23,6 +23,32 @@ impl Node {
         connected
     }
 
+    /// Whether these members include a majority of the voters, of each half of a joint membership.
+    pub fn is_quorum(&self, includes: impl Fn(u64) -> bool) -> bool {
+        let metrics = self.parts.raft.server_metrics();
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let configs = membership.membership().get_joint_config();
+        let has_majority =
+            |voters: &BTreeSet<u64>| voters.iter().filter(|id| includes(**id)).count() * 2 > voters.len();
+        !configs.is_empty() && configs.iter().all(has_majority)
+    }
+
+    /// True if this member has no leader, and reaches too few voters to elect one.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.leader().is_none() && {
+            let connected = self.connected(Duration::ZERO);
+            !self.is_quorum(|id| connected.contains(&id))
+        }
+    }
+
+    /// The last committed entry that a member has acknowledged to this leader; 0 if unknown. No later leader truncates
+    /// it, so a member that lacks it has lost data.
+    pub fn acknowledged_by(&self, member: u64) -> u64 {
+        // Read first, so that it is not of a later term than the acknowledgement.
+        let committed = self.status().committed;
+        self.parts.matched(member).min(committed)
+    }
+
     /// Whether a learner's log is close enough to the leader's for a promotion. Works on every member. The caller sets
     /// the time limit.
     pub async fn is_in_sync(&self, learner: u64) -> Result<bool, ProposeError> {

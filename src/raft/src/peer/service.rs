@@ -57,6 +57,12 @@ impl Service {
     /// Whether the sender of this hello may talk to this member. Checked first on every link, and again for every
     /// request, because members can be removed meanwhile.
     pub fn admit(&self, hello: &pb::Hello) -> Result<(), Refusal> {
+        self.check_sender(hello, false)
+    }
+
+    /// `is_request`: the sender has gone on after the welcome, so its data directory counts from now on. A hello alone
+    /// may come from a member of an earlier cluster with the same ids, which would lock its successor out.
+    fn check_sender(&self, hello: &pb::Hello, is_request: bool) -> Result<(), Refusal> {
         let own = &self.parts.identity;
         if hello.protocol != PROTOCOL {
             let text = format!("speaks peer protocol {}, this member speaks {PROTOCOL}", hello.protocol);
@@ -105,7 +111,7 @@ impl Service {
             ));
         }
         let known = known().unwrap_or(hello.incarnation);
-        if is_known && standing.incarnation.is_none() {
+        if is_request && is_known && standing.incarnation.is_none() {
             self.parts.seen.note(hello.from, hello.incarnation);
         }
         #[cfg(feature = "planted")]
@@ -140,7 +146,7 @@ impl Service {
         if inside.is_err() || self.parts.stopping.load(Ordering::Acquire) {
             return Answer::Refused(refusal(Reason::NotReady, "this member is stopping"));
         }
-        if let Err(refused) = self.admit(from) {
+        if let Err(refused) = self.check_sender(from, true) {
             return Answer::Refused(refused);
         }
         self.parts.levels.report(from.from, from.level);
@@ -318,7 +324,7 @@ impl Service {
             .hello
             .ok_or(Malformed::Missing("hello"))
             .map_err(|error| malformed(&error))?;
-        self.admit(&hello)?;
+        self.check_sender(&hello, true)?;
         let vote = message::get_vote(head.vote).map_err(|error| malformed(&error))?;
         check_candidate(&hello, &vote)?;
         if !vote.committed {

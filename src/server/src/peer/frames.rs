@@ -212,6 +212,7 @@ mod tests {
     fn a_frame_is_a_prefix_and_the_message() {
         let request = Request {
             number: 7,
+            state: None,
             body: Some(Body::Forward(Forward {
                 batch: Bytes::from_static(b"batch"),
                 grows_store: true,

@@ -315,7 +315,14 @@ impl Link {
     fn sign(&mut self) {
         if let Ok(service) = self.port.service() {
             let body = Some(service.pong());
-            frames::put(&mut self.out, &pb::Answer { number: 0, body });
+            frames::put(
+                &mut self.out,
+                &pb::Answer {
+                    number: 0,
+                    body,
+                    state: None,
+                },
+            );
         }
     }
 
@@ -345,7 +352,14 @@ impl Link {
                         Err(refused) => Answer::Refused(refused),
                     };
                     let body = Some(body);
-                    (bytes, pb::Answer { number, body })
+                    (
+                        bytes,
+                        pb::Answer {
+                            number,
+                            body,
+                            state: None,
+                        },
+                    )
                 }));
                 return;
             }
@@ -358,6 +372,7 @@ impl Link {
         let answer = pb::Answer {
             number,
             body: Some(answer),
+            state: None,
         };
         frames::put(&mut self.out, &answer);
     }

@@ -213,6 +213,7 @@ impl Session {
         let request = pb::Request {
             number: self.number,
             body: Some(request),
+            state: None,
         };
         frames::put(&mut self.out, &request);
         self.number

@@ -23,13 +23,14 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::proto::quorate::{ClusterInit, MemberAdd, MemberPromote, MemberPublish, MemberRemove, MemberUpdate};
-use quorate_types::{ClusterId, Error as Answer, MemberId};
+use quorate_types::{ClusterId, Error as Answer, Lineage, MemberId};
 
 use crate::backend::{SystemTable, SystemWrite};
 use crate::command::{FIRST_LEVEL, FOUNDERS_KNOWN};
 
 pub(crate) const CLUSTER_ID_RECORD: &[u8] = b"cluster-id";
 const LEVEL_RECORD: &[u8] = b"feature-level";
+const LINEAGE_RECORD: &[u8] = b"lineage";
 const DOWNGRADE_RECORD: &[u8] = b"downgrade";
 
 /// What the table knows about an id.
@@ -44,6 +45,8 @@ pub struct Standing {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Members {
     cluster_id: Option<u64>,
+    /// The first incarnation that the cluster has recorded. `None` if an earlier release applied that command.
+    lineage: Option<u64>,
     /// 0 until a command raises it.
     level: u32,
     /// The version to which the cluster is being downgraded.
@@ -60,6 +63,10 @@ pub struct Members {
 impl Members {
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id.map(ClusterId)
+    }
+
+    pub fn lineage(&self) -> Option<Lineage> {
+        self.lineage.map(Lineage)
     }
 
     /// The feature level of the commands that the log may have.
@@ -259,8 +266,14 @@ impl Members {
 
     /// From now on the member is accepted only with this data directory.
     fn know(&mut self, id: u64, incarnation: u64, system: &mut Vec<SystemWrite>) {
-        self.incarnations.insert(id, incarnation);
         let value = Bytes::copy_from_slice(&incarnation.to_le_bytes());
+        // The first incarnation is a random number on which all founders agree. So a lineage needs no command of its
+        // own, which members of an earlier release could not apply.
+        if self.incarnations.is_empty() {
+            self.lineage = Some(incarnation);
+            system.push((SystemTable::Cluster, LINEAGE_RECORD.into(), Some(value.clone().into())));
+        }
+        self.incarnations.insert(id, incarnation);
         system.push((SystemTable::Incarnation, key(id), Some(value.into())));
     }
 
@@ -288,6 +301,10 @@ impl Members {
             SystemTable::Cluster if name == CLUSTER_ID_RECORD => {
                 self.cluster_id = value.try_into().map(u64::from_le_bytes).ok();
                 self.cluster_id.is_some()
+            }
+            SystemTable::Cluster if name == LINEAGE_RECORD => {
+                self.lineage = value.try_into().map(u64::from_le_bytes).ok();
+                self.lineage.is_some()
             }
             SystemTable::Cluster if name == LEVEL_RECORD => {
                 self.level = value.try_into().map_or(0, u32::from_le_bytes);
