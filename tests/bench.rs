@@ -17,7 +17,8 @@ fn run(more: &[&str]) -> usize {
 }
 
 fn side_by_side(more: &[&str]) -> usize {
-    let both = ["--etcd", ETCD, "--ours", env!("CARGO_BIN_EXE_quorate")];
+    let ours = quorate_kit::binary::program(env!("CARGO_BIN_EXE_quorate"));
+    let both = ["--etcd", ETCD, "--ours", ours.to_str().unwrap()];
     run(&[&both, more].concat())
 }
 

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 static ALLOCATOR: quorate_allocator::MiMalloc = quorate_allocator::MiMalloc;
 
 fn main() -> ExitCode {
+    quorate_runtime::panics::abort_on_panic();
     quorate_allocator::give_back_soon();
     quorate_server::main()
 }

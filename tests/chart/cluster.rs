@@ -16,7 +16,7 @@ fn the_node_understands_the_command_line_of_the_chart() {
     );
     let founders = only(&all, "ConfigMap/kv-founders").at("/data").as_object().unwrap();
     let variables = founders.iter().map(|(name, value)| (name, value.as_str().unwrap()));
-    let done = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let done = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quorate")))
         .args(args)
         .arg("--version")
         .envs(variables)
@@ -26,7 +26,7 @@ fn the_node_understands_the_command_line_of_the_chart() {
 
     for job in ["Job", "CronJob"] {
         let args = only(&all, job).arguments();
-        let done = Command::new(env!("CARGO_BIN_EXE_quoratectl"))
+        let done = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
             .args(&args)
             .env_remove("KUBERNETES_SERVICE_HOST")
             .output()

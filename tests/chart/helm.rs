@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use quorate_kit::tools::{self, require};
 use serde_json::Value;
 
 pub const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -46,10 +47,10 @@ pub fn rendered(chart: &Path, values: &[&str]) -> Option<Vec<Object>> {
 }
 
 fn template(chart: &Path, values: &[&str]) -> Option<Output> {
-    let mut helm = Command::new(program());
+    let mut helm = command()?;
     helm.args(["template", "kv", "--namespace=prod"]).arg(chart);
     set(&mut helm, values);
-    run(&mut helm)
+    Some(helm.output().unwrap())
 }
 
 /// Adds values in the form `KEY=JSON`.
@@ -57,20 +58,9 @@ pub fn set(helm: &mut Command, values: &[&str]) {
     helm.args(values.iter().flat_map(|value| ["--set-json", value]));
 }
 
-pub fn program() -> String {
-    std::env::var("QUORATE_HELM").unwrap_or_else(|_| "helm".to_owned())
-}
-
-/// `None` if the program is not installed.
-pub fn run(command: &mut Command) -> Option<Output> {
-    match command.output() {
-        Ok(output) => Some(output),
-        Err(error) => {
-            let program = command.get_program().to_string_lossy();
-            eprintln!("skipped, because {program} can't be run: {error}");
-            None
-        }
-    }
+/// `None` without Helm.
+pub fn command() -> Option<Command> {
+    require(tools::HELM).map(Command::new)
 }
 
 /// An object of Kubernetes.
@@ -137,10 +127,9 @@ pub fn kinds(objects: &[Object]) -> Vec<&str> {
 
 /// Fails if `helm lint` has anything to say.
 pub fn lint(chart: Chart) {
-    let mut helm = Command::new(program());
-    if let Some(linted) = run(helm.args(["lint", "--strict"]).arg(chart.path())) {
-        assert!(linted.status.success(), "{}", String::from_utf8_lossy(&linted.stdout));
-    }
+    let Some(mut helm) = command() else { return };
+    let linted = helm.args(["lint", "--strict"]).arg(chart.path()).output().unwrap();
+    assert!(linted.status.success(), "{}", String::from_utf8_lossy(&linted.stdout));
 }
 
 /// The values of a chart that its schema does not name.

@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
 
-use crate::helm::{ROOT, run};
+use crate::helm::ROOT;
 
 /// Prints its name and its user.
 const STAND_IN: &str = r#"
@@ -22,11 +23,8 @@ struct Images {
 impl Images {
     /// `None` if buildah is not installed, or may not be used.
     fn prepare() -> Option<Self> {
-        run(Command::new("buildah").arg("--version"))?;
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped, because buildah needs root");
-            return None;
-        }
+        require(tools::program("buildah"))?;
+        require(tools::Root)?;
         let images = Self {
             dir: tempfile::tempdir().unwrap(),
         };

@@ -48,7 +48,7 @@ fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
     let mut arguments = job.arguments();
     assert_eq!(arguments.iter().filter(|argument| is_for_there(argument)).count(), 4);
     arguments.retain(|argument| !is_for_there(argument));
-    let done = Command::new(env!("CARGO_BIN_EXE_quoratectl"))
+    let done = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
         .args(arguments)
         .arg(format!("--endpoints={}", new.config.client_url()))
         .env(password["name"].as_str().unwrap(), "secret")

@@ -8,7 +8,7 @@
 //! - [`plain`]: the manifests in `deploy/`; [`image`]: the last stages of the Dockerfile
 //! - [`helm`]: runs Helm, and reads what it renders
 //!
-//! `tests/run` installs Helm, kube-apiserver and buildah. A test says so if it does nothing because one is missing.
+//! `tests/run` installs Helm, kube-apiserver and buildah. [`quorate_kit::tools`] says what happens without them.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;

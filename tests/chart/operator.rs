@@ -1,6 +1,5 @@
 //! What the chart `quorate-operator` makes of its values, and whether the controller understands it.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ pub const CLUSTERS: &str = "quorate.io/v1alpha1/quorateclusters";
 
 /// The program of another package. `cargo test --workspace` builds it beside the node.
 fn controller() -> Command {
-    let node = Path::new(env!("CARGO_BIN_EXE_quorate"));
+    let node = quorate_kit::binary::program(env!("CARGO_BIN_EXE_quorate"));
     Command::new(node.with_file_name("quorate-controller"))
 }
 

@@ -33,7 +33,7 @@ fn manifests(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn the_manifests_are_those_of_the_charts() {
-    if helm::run(Command::new(helm::program()).arg("version")).is_none() {
+    if helm::command().is_none() {
         return;
     }
     let temp = tempfile::tempdir().unwrap();

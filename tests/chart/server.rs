@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Config, Node, ports, wait};
 use serde_json::Value;
 
@@ -36,9 +37,8 @@ pub struct Server {
 impl Server {
     /// `None` if kube-apiserver or Helm is not installed.
     pub fn start() -> Option<Self> {
-        let program = std::env::var("QUORATE_APISERVER").unwrap_or_else(|_| "kube-apiserver".to_owned());
-        helm::run(Command::new(&program).arg("--version"))?;
-        helm::run(Command::new(helm::program()).arg("version"))?;
+        let program = require(tools::KUBE_APISERVER)?;
+        require(tools::HELM)?;
         let dir = tempfile::tempdir().unwrap();
         let datastore = Node::start(Config::new(
             Binary::under_test(env!("CARGO_BIN_EXE_quorate")),
@@ -54,7 +54,8 @@ impl Server {
         let port = ports::free();
         let log = std::fs::File::create(dir.path().join("server.log")).unwrap();
         let shell = Command::new("/bin/sh")
-            .args(["-c", TIED, "sh", &program])
+            .args(["-c", TIED, "sh"])
+            .arg(program)
             .arg(format!("--etcd-servers=http://{}", datastore.address()))
             .arg(format!("--secure-port={port}"))
             .arg("--bind-address=127.0.0.1")
@@ -167,7 +168,7 @@ impl Server {
     }
 
     fn release(&self, action: &str, release: &str) -> Command {
-        let mut helm = Command::new(helm::program());
+        let mut helm = helm::command().unwrap();
         helm.env("KUBECONFIG", self.kubeconfig());
         helm.args([action, release, "--namespace=prod", "--no-hooks"]);
         helm

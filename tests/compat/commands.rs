@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Config, Node};
 
 use super::contest;
@@ -133,7 +134,7 @@ fn lines(list: &str) -> Vec<&str> {
 fn compare(theirs: &Path, rounds: &[Round<'_>]) {
     let dir = tempfile::tempdir().unwrap();
     let ours = dir.path().join("etcdctl");
-    symlink(env!("CARGO_BIN_EXE_quoratectl"), &ours).unwrap();
+    symlink(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")), &ours).unwrap();
     let mut differ = Vec::new();
     for round in rounds {
         let mut ports = None;
@@ -173,34 +174,14 @@ fn quoratectl_prints_what_etcdctl_prints() {
     compare(&quorate_kit::binary::etcdctl(), &rounds);
 }
 
-/// Etcd's newest `etcdctl` and `etcd`, built from their published modules. `None` without Go.
-fn newest() -> Option<[std::path::PathBuf; 2]> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folder = root.join("target/etcd-suites/bin");
-    let built = ["etcdctl", "etcd"].map(|name| folder.join(name));
-    if !built.iter().all(|program| program.exists()) {
-        let mut go = Command::new("go");
-        go.args(["build", "-o"]).arg(&folder).args(["./etcdctl", "./etcd"]);
-        std::fs::create_dir_all(&folder).unwrap();
-        match go.current_dir(root.join("tests/etcd")).status() {
-            Ok(status) => assert!(status.success(), "etcd's programs could not be built"),
-            Err(error) => {
-                eprintln!("skipped, because Go can't be run: {error}");
-                return None;
-            }
-        }
-    }
-    Some(built)
-}
-
 #[test]
 fn quoratectl_prints_what_the_newest_etcdctl_prints() {
-    let Some([theirs, etcd]) = newest() else { return };
+    let Some(newest) = require(tools::Etcd37) else { return };
     let (old, new) = (
         lines(include_str!("commands/v3.txt")),
         lines(include_str!("commands/v3-new.txt")),
     );
-    let (ours, etcd) = (contest().ours, Binary::at(etcd));
+    let (ours, etcd) = (contest().ours, newest.etcd);
     let round = |server, lines| Round {
         api: "3",
         server,
@@ -213,7 +194,7 @@ fn quoratectl_prints_what_the_newest_etcdctl_prints() {
         round(&etcd, &old),
         round(&etcd, &new),
     ];
-    compare(&theirs, &rounds);
+    compare(&newest.etcdctl, &rounds);
 }
 
 #[test]

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Config, Node};
 
 use self::generate::Step;
@@ -198,14 +199,12 @@ impl Two {
 
 /// `None` if the oracle is not etcd 3.4, the last version that serves this API on request.
 fn contest() -> Option<Binaries> {
-    let contest = crate::contest();
-    contest.oracle.is_34().then_some(contest)
+    require(tools::OracleWithV2).map(|_| crate::contest())
 }
 
 #[test]
 fn the_v2_api_answers_as_etcds() {
     let Some(contest) = contest() else {
-        println!("skipped: the oracle does not serve the v2 API");
         return;
     };
     let seed = crate::from_env("QUORATE_SEED", SEED);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
 use quorate_kit::{Config, Node};
 
@@ -148,6 +149,7 @@ fn an_unusable_data_dir_is_named_without_its_log() {
 
 #[test]
 fn an_unusable_data_dir_is_named_that_is_read_only() {
+    let Some(()) = require(tools::Mounts) else { return };
     let mut own = stopped();
     let data = own.node.config.data_dir();
     own.node.config.wrapper = read_only(&data);
@@ -157,6 +159,7 @@ fn an_unusable_data_dir_is_named_that_is_read_only() {
 
 #[test]
 fn an_unusable_data_dir_is_named_on_a_full_disk() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let log = TestDir::new();
     let small = Tmpfs::mount(dir.path(), 8);

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until_async;
 use quorate_kit::{Config, Node, Stderr};
 use quorate_types::proto::etcdserverpb::{
@@ -18,6 +19,7 @@ use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, put, put_at}
 /// and still has all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_recovers_by_itself() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let _small = Tmpfs::mount(dir.path(), 320);
     fills_up_and_recovers(dir.path(), &dir.path().join("ballast")).await;
@@ -27,10 +29,10 @@ async fn disk_full_recovers_by_itself() {
 /// `NOCOW`. The directory here asks for compression, with which `NOCOW` is refused, so the node must turn it off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_recovers_by_itself_with_copy_on_write() {
+    let Some(()) = require(tools::Mounts) else { return };
     let (dir, image) = (TestDir::new(), TestDir::new());
     let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {
-        println!("not tested: this kernel has no btrfs");
-        return;
+        return tools::skip("this kernel has no btrfs");
     };
     let node = dir.path().join("node");
     std::fs::create_dir(&node).unwrap();
@@ -120,6 +122,7 @@ async fn fills_up_and_recovers(dir: &Path, ballast: &Path) {
 /// acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
+    let Some(()) = require(tools::Mounts) else { return };
     const WRITES: usize = 50;
     const ROUNDS: usize = 4;
     let dir = TestDir::new();
@@ -230,6 +233,7 @@ async fn serve_for_a_while(node: &mut Node, when: &str) {
 /// A node that is killed while the disk is full starts again on the full disk and serves reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_on_a_full_disk_serves() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let small = Tmpfs::mount(dir.path(), 160);
     let log = TestDir::new();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_kit::http::request;
 use quorate_kit::tls::Material;
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Config, Node};
 
@@ -92,6 +93,7 @@ fn serve_together(nodes: &mut [Node]) {
 /// The domain is short, so it needs the search list of `resolv.conf`.
 #[test]
 fn members_find_each_other_in_dns() {
+    let Some(()) = require(tools::Mounts) else { return };
     for count in [1, 3, 5] {
         let dir = TestDir::new();
         let configs = members(dir.path(), count, |config| config.flag("--discovery-srv=kv"));
@@ -120,6 +122,7 @@ fn members_find_each_other_in_dns() {
 
 #[test]
 fn members_with_certificates_find_each_other_in_dns() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let tls = Material::create(&dir.path().join("tls"));
     let configs = members(dir.path(), 3, |mut config| {
@@ -233,11 +236,9 @@ fn members_with_certificates_find_each_other_with_a_discovery_token() {
 
 #[test]
 fn members_find_each_other_through_etcd() {
-    let oracle = Binary::oracle();
-    if !oracle.is_34() {
-        println!("skipped: the oracle does not serve the v2 API");
+    let Some(oracle) = require(tools::OracleWithV2) else {
         return;
-    }
+    };
     let dir = TestDir::new();
     let keeper = keeper(oracle, &dir);
     found_at_url(&keeper);
@@ -312,6 +313,7 @@ fn members_find_each_other_at_our_discovery_service() {
 /// others, and again at each later step of its start.
 #[test]
 fn every_way_forms_clusters_of_one_three_and_five() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let mut config = Config::new(binary(), dir.path()).flag("--serve-discovery");
     config.name = "keeper".to_owned();
@@ -405,6 +407,7 @@ fn grow(mut nodes: Vec<Node>, mut late: Node, url: impl Fn(&Config) -> String) {
 
 #[test]
 fn members_that_find_out_by_themselves_whether_they_found_use_dns() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let url = |config: &Config| format!("http://localhost:{}", config.peer_port);
     let configs = members(dir.path(), 4, |mut config| {
@@ -446,6 +449,7 @@ fn members_that_find_out_by_themselves_whether_they_found_use_a_discovery_url() 
 
 #[test]
 fn a_start_without_founders_says_what_is_missing_and_leaves_no_files() {
+    let Some(()) = require(tools::Mounts) else { return };
     let dir = TestDir::new();
     let dns = Dns::start(
         dir.path(),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use quorate_kit::http::{self, Exchange};
+use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
 
 use crate::support::{TestNode, start, start_with};
@@ -17,11 +18,7 @@ fn enable_users(test: &TestNode) {
     ctl.ok(&["auth", "enable"]);
 }
 
-/// The exit code if the registry of a language can't be reached.
-const MISSING: i32 = 69;
-
-/// Returns false if the library could not be had.
-fn tour(language: &str, test: &TestNode, login: &[&str]) -> bool {
+fn tour(language: &str, test: &TestNode, login: &[&str]) {
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/run"));
     command
         .arg(language)
@@ -31,22 +28,17 @@ fn tour(language: &str, test: &TestNode, login: &[&str]) -> bool {
     let ended = command.output().unwrap();
     let said = [ended.stdout, ended.stderr].concat();
     let said = String::from_utf8_lossy(&said);
-    if ended.status.code() == Some(MISSING) {
-        println!("skipped: the library could not be had: {said}");
-        return false;
-    }
     assert!(ended.status.success(), "{language}: {said}");
-    true
 }
 
 /// `needs`: the program without which the library can't be used.
-fn tours(language: &str, needs: &str, has_users: bool) {
-    if Command::new(needs).arg("--help").output().is_err() {
-        println!("skipped: there is no {needs}");
+fn tours(language: &str, needs: &'static str, has_users: bool) {
+    let Some(_) = require(tools::program(needs)) else {
         return;
-    }
+    };
     let test = start();
-    if tour(language, &test, &[]) && has_users {
+    tour(language, &test, &[]);
+    if has_users {
         enable_users(&test);
         tour(language, &test, &["root", "secret"]);
     }

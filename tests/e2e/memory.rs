@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Config, MemoryGroup, Node, Rpc};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
@@ -22,12 +23,10 @@ struct Limited {
 
 impl Limited {
     fn to_mib(mib: u64) -> Self {
-        let group = MemoryGroup::with_limit(mib * MIB).inspect_err(|why| {
-            println!("no control group ({why}): the limit is set by --memory-limit and checked here")
-        });
+        // Without a control group the test still runs, with `--memory-limit`.
         Self {
             bytes: mib * MIB,
-            group: group.ok(),
+            group: require(tools::MemoryLimit(mib * MIB)),
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::http::get as http_get;
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Cluster, Node, wait};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
@@ -131,6 +132,7 @@ fn a_member_that_stops_in_order_leaves_no_warning() {
 
 #[test]
 fn the_log_names_a_slow_disk() {
+    let Some(()) = require(tools::Mounts) else { return };
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");

@@ -29,7 +29,7 @@ impl Pki {
     }
 
     fn run(&self, command: &str) -> String {
-        let run = Command::new(env!("CARGO_BIN_EXE_quoratectl"))
+        let run = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
             .arg("pki")
             .args(command.split(' '))
             .arg("--dir")

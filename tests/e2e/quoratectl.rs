@@ -19,7 +19,7 @@ fn call(arguments: &[&str]) -> (bool, String) {
 }
 
 fn program(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quoratectl"));
+    let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
     command.args(arguments);
     command
 }

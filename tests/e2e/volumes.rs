@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Config, Node};
 
 use crate::support::{TestDir, binary};
@@ -74,6 +75,7 @@ fn is_closed(volume: &Path) {
 
 #[test]
 fn a_volume_of_roots_serves_another_user() {
+    let Some(()) = require(tools::Root) else { return };
     for (group, mode) in [(0, 0o777), (FS_GROUP, 0o2775), (0, 0o1777)] {
         let place = TestDir::new();
         let (config, volume) = on_volume(&place, group, mode);
@@ -100,6 +102,7 @@ fn a_volume_of_roots_serves_another_user() {
 
 #[test]
 fn what_a_neighbour_put_into_a_volume_is_refused() {
+    let Some(()) = require(tools::Root) else { return };
     type Exchange = fn(&Path);
     let exchanges: [(&str, Exchange); 3] = [
         ("member", |volume| {

@@ -5,6 +5,7 @@
 //! * [`budget`]: a limit on memory that many requests share.
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
+//! * [`panics`]: a panic ends the process in every build.
 //! * [`bulk`]: low-priority threads for large background work.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -13,5 +14,6 @@ pub mod budget;
 pub mod bulk;
 pub mod memory;
 pub mod metrics;
+pub mod panics;
 pub mod telemetry;
 pub mod tls;

@@ -219,7 +219,7 @@ impl Telemetry {
         }
     }
 
-    /// Makes this the destination of all `tracing` events of the process, and of panics.
+    /// Makes this the destination of all `tracing` events of the process, and of panics, which then abort it.
     pub fn install(&self) -> Result<(), Error> {
         self.install_subscriber(tracing_subscriber::registry().with(self.layer()))
     }
@@ -237,6 +237,7 @@ impl Telemetry {
         tracing::subscriber::set_global_default(subscriber).map_err(|_| Error::AlreadyStarted)?;
         let telemetry = self.clone();
         std::panic::set_hook(Box::new(move |panic| telemetry.record_panic(panic)));
+        crate::panics::abort_on_panic();
         Ok(())
     }
 
@@ -292,7 +293,7 @@ impl Telemetry {
             record = record.at(place.file(), place.line());
         }
         self.record(&record);
-        // A release build aborts when this hook returns, so wait until the line is written.
+        // The process aborts when this hook returns, so wait until the line is written.
         self.flush(LOG_FLUSH_TIMEOUT);
     }
 }

@@ -29,7 +29,6 @@ fn patroni_sees_no_difference_in_the_v3_api() {
 #[test]
 fn new_members_of_an_etcd_cluster_find_each_other() {
     let Some(contest) = contest() else {
-        println!("skipped: the oracle does not serve the v2 API");
         return;
     };
     let mut side = Side::start(&contest.ours);
@@ -53,7 +52,6 @@ fn new_members_of_an_etcd_cluster_find_each_other() {
 /// Runs a script on both servers and compares the output. It needs `module`, which is in Debian's `package`.
 fn agree(script: &str, module: &str, package: &str) {
     let Some(contest) = contest() else {
-        println!("skipped: the oracle does not serve the v2 API");
         return;
     };
     let found = python().args(["-c", &format!("import {module}")]).output();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, http, wait};
 
 use super::{members, move_to, others};
@@ -69,6 +70,7 @@ fn the_longest_request_gets_to_all_members() {
 /// take it for dead: it would send that request again.
 #[test]
 fn a_member_that_writes_for_long_keeps_its_connection() {
+    let Some(()) = require(tools::Mounts) else { return };
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");

@@ -4,6 +4,7 @@
 //! leader and writes succeed. `QUORATE_ROUNDS` sets the number of rounds. `QUORATE_SEED` repeats a run with the seed
 //! that it printed.
 
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
 use quorate_kit::{Cluster, Load};
 use rand::rngs::StdRng;
@@ -314,6 +315,7 @@ fn unreachable_leader_transfers_leadership() {
 /// follower whose disk hangs delays no write. Both catch up once the disk works again.
 #[test]
 fn stuck_disk_leader_steps_down() {
+    let Some(()) = require(tools::Mounts) else { return };
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
+use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, wait};
 
 use super::{members, millis, move_to, others};
@@ -95,6 +96,7 @@ fn freeze_repeatedly(disk: Freezable<'_>, long: Duration, goes_on: &AtomicBool) 
 /// timeout.
 #[test]
 fn members_with_slow_disks_elect_and_serve() {
+    let Some(()) = require(tools::Mounts) else { return };
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
@@ -127,6 +129,7 @@ fn members_with_slow_disks_elect_and_serve() {
 /// of that member, and sends it a snapshot.
 #[test]
 fn a_member_slower_than_the_writes_does_not_hold_up_the_log() {
+    let Some(()) = require(tools::Mounts) else { return };
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_kit::tls::Material;
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
 use quorate_kit::{Config, Node};
 
@@ -172,7 +173,11 @@ fn shells_complete_commands_and_flags() {
     let dir = TestDir::new();
     let bin = dir.path().join("bin");
     fs::create_dir(&bin).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quoratectl"), bin.join("quoratectl")).unwrap();
+    std::os::unix::fs::symlink(
+        quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")),
+        bin.join("quoratectl"),
+    )
+    .unwrap();
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     for (shell, script) in [
         (
@@ -199,16 +204,17 @@ fn shells_complete_commands_and_flags() {
                functions _quoratectl | grep -o -- '--prefix' | head -1"#,
         ),
     ] {
-        let ran = Command::new(shell)
+        let Some(program) = require(tools::program(shell)) else {
+            continue;
+        };
+        let ran = Command::new(program)
             .arg("-c")
             .arg(script)
             .env("PATH", &path)
             .env("HOME", dir.path())
-            .output();
-        let Ok(ran) = ran else {
-            eprintln!("{shell} is not installed, so its completions are not tried");
-            continue;
-        };
+            .env("POWERSHELL_TELEMETRY_OPTOUT", "1")
+            .output()
+            .unwrap();
         let said = String::from_utf8_lossy(&ran.stdout);
         let errors = String::from_utf8_lossy(&ran.stderr);
         assert!(

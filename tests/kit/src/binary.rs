@@ -8,6 +8,8 @@ use std::process::Command;
 const UNDER_TEST: &str = "QUORATE_UNDER_TEST";
 /// The environment variable with the path of the reference etcd. The default is Debian's.
 const ORACLE: &str = "QUORATE_ORACLE";
+/// The environment variable with the folder of the programs that have the features of a release.
+const BINARIES: &str = "QUORATE_BINARIES";
 const DEBIAN_ETCD: &str = "/usr/bin/etcd";
 const DEBIAN_ETCDCTL: &str = "/usr/bin/etcdctl";
 
@@ -23,10 +25,9 @@ pub struct Binary {
 pub struct Version(pub u32, pub u32, pub u32);
 
 impl Binary {
-    /// The server under test. That is `built` (the caller's `env!("CARGO_BIN_EXE_quorate")`), unless the environment
-    /// names another one.
+    /// The server under test. That is the [`program`] for `built`, unless the environment names another server.
     pub fn under_test(built: &str) -> Self {
-        Self::at(std::env::var(UNDER_TEST).unwrap_or_else(|_| built.to_owned()))
+        Self::at(std::env::var_os(UNDER_TEST).map_or_else(|| program(built), PathBuf::from))
     }
 
     /// The reference etcd. That is Debian's, unless the environment names another one.
@@ -63,6 +64,18 @@ impl Version {
         let minor = parts.next()?.parse().ok()?;
         let patch: String = parts.next()?.chars().take_while(char::is_ascii_digit).collect();
         Some(Self(major, minor, patch.parse().ok()?))
+    }
+}
+
+/// The program that a test runs in place of `built`, which is the caller's `env!("CARGO_BIN_EXE_…")`.
+///
+/// Cargo gives `built` the features of all dev-dependencies. So `tests/run` builds the programs separately, and names
+/// their folder in the environment. A plain `cargo test` runs `built`.
+pub fn program(built: &str) -> PathBuf {
+    let built = Path::new(built);
+    match std::env::var_os(BINARIES) {
+        Some(folder) => Path::new(&folder).join(built.file_name().unwrap()),
+        None => built.to_owned(),
     }
 }
 

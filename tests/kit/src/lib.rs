@@ -1,6 +1,7 @@
 //! The kit for whole-system tests, which run real server processes, sockets and clients.
 //!
 //! - [`binary`]: the server and client programs that a test runs, and their versions
+//! - [`tools`]: other programs and privileges that a test needs, and what happens without them
 //! - [`node`]: one server process with its flags, data directory and log
 //! - [`cluster`]: one to seven server processes, their leader and their membership
 //! - [`links`]: the network between members, with cuts, delays and rate limits for each pair and direction
@@ -66,6 +67,7 @@ pub mod raw;
 mod reaper;
 pub mod rpc;
 pub mod tls;
+pub mod tools;
 pub mod wait;
 
 pub use binary::Binary;

@@ -2,6 +2,7 @@ use std::process::Command;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::api::DynamicObject;
+use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
 
 use super::members::{Live, statefulset};
@@ -105,18 +106,12 @@ fn objects_are_deleted_with_their_cluster() {
 
 /// All objects that the chart makes with its defaults. `None` without Helm; `tests/run` installs it.
 fn chart() -> Option<Vec<Value>> {
-    let helm = std::env::var("QUORATE_HELM").unwrap_or_else(|_| "helm".to_owned());
+    let helm = require(tools::HELM)?;
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../../charts/quorate");
-    let output = match Command::new(&helm)
+    let output = Command::new(helm)
         .args(["template", "kv", "--namespace=prod", chart])
         .output()
-    {
-        Ok(output) => output,
-        Err(error) => {
-            eprintln!("skipped, because {helm} can't be run: {error}");
-            return None;
-        }
-    };
+        .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8(output.stdout).unwrap();
     let documents = text.split("\n---").filter(|document| document.contains("kind:"));

@@ -68,7 +68,7 @@ fn late_requests_do_no_harm() {
 #[test]
 fn more_trouble_at_once() {
     if std::env::var_os("QUORATE_CASES").is_none() {
-        return;
+        return quorate_kit::tools::skip("it runs only with tests/run --long");
     }
     for (founders, owner) in [(3, USERS), (1, USERS), (3, owned(3)), (1, owned(1))] {
         for luck in [luck(2, 1, 0), luck(1, 2, 0), luck(1, 1, 1), luck(0, 3, 0)] {

@@ -183,7 +183,7 @@ mod tests {
     #[tokio::test]
     async fn the_other_family_gets_its_turn_while_the_first_is_silent() {
         if !has_ipv6() {
-            return;
+            return quorate_kit::tools::skip("this machine has no IPv6");
         }
         let (dropped, listener) = (silent("127.0.0.1:0"), TcpListener::bind("[::1]:0").unwrap());
         let good = listener.local_addr().unwrap();

@@ -1,0 +1,239 @@
+//! Programs and privileges that a test needs, and what happens if one is missing.
+//!
+//! A missing tool fails the test in CI (the variable `CI` is set). Elsewhere the test is skipped: it says so on standard
+//! error, and `tests/run` lists all skipped tests at its end.
+//!
+//! ```no_run
+//! use quorate_kit::tools::{self, require};
+//! let Some(helm) = require(tools::HELM) else { return };
+//! let Some(etcd) = require(tools::Etcd37) else { return };
+//! ```
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{Binary, MemoryGroup};
+
+/// The environment variable with the file in which `tests/run` collects the skipped tests.
+const SKIPPED: &str = "QUORATE_SKIPPED";
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+/// Something that a machine may lack.
+pub trait Tool {
+    type Found;
+
+    /// The error says what is missing.
+    fn find(self) -> Result<Self::Found, String>;
+}
+
+/// Finds `tool`. If it is missing, this panics in CI. Elsewhere it reports the test as skipped and returns `None`.
+#[must_use]
+#[track_caller]
+pub fn require<T: Tool>(tool: T) -> Option<T::Found> {
+    match tool.find() {
+        Ok(found) => Some(found),
+        Err(reason) => {
+            let in_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+            assert!(!in_ci, "{reason}, and CI skips no test for a missing tool");
+            skip(&reason);
+            None
+        }
+    }
+}
+
+/// Reports the test as skipped, also in CI. This is only for reasons that no installation removes: the test belongs to
+/// `tests/run --long`, or the kernel lacks a feature.
+pub fn skip(reason: &str) {
+    let line = format!("{}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    // Not `eprintln!`, because the harness hides its output when the test passes.
+    write!(std::io::stderr(), "SKIPPED {line}").unwrap();
+    if let Some(path) = std::env::var_os(SKIPPED) {
+        let mut list = File::options().create(true).append(true).open(path).unwrap();
+        list.write_all(line.as_bytes()).unwrap();
+    }
+}
+
+/// A program in `PATH`, or at the path in an environment variable.
+#[derive(Clone, Copy, Debug)]
+pub struct Program {
+    name: &'static str,
+    variable: Option<&'static str>,
+}
+
+pub const HELM: Program = Program {
+    name: "helm",
+    variable: Some("QUORATE_HELM"),
+};
+pub const KUBE_APISERVER: Program = Program {
+    name: "kube-apiserver",
+    variable: Some("QUORATE_APISERVER"),
+};
+
+pub const fn program(name: &'static str) -> Program {
+    Program { name, variable: None }
+}
+
+impl Tool for Program {
+    type Found = PathBuf;
+
+    fn find(self) -> Result<PathBuf, String> {
+        let name = self.variable.and_then(std::env::var_os);
+        let name = PathBuf::from(name.unwrap_or_else(|| self.name.into()));
+        let search_path = std::env::var_os("PATH").unwrap_or_default();
+        let is_executable = |path: &PathBuf| {
+            fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+        };
+        let found = match name.components().count() {
+            1 => std::env::split_paths(&search_path)
+                .map(|dir| dir.join(&name))
+                .find(is_executable),
+            _ => Some(name.clone()).filter(is_executable),
+        };
+        found.ok_or_else(|| format!("{} is not installed", name.display()))
+    }
+}
+
+/// The test runs as root.
+pub struct Root;
+
+impl Tool for Root {
+    type Found = ();
+
+    fn find(self) -> Result<(), String> {
+        let is_root = rustix::process::geteuid().is_root();
+        is_root.then_some(()).ok_or_else(|| "the test needs root".to_owned())
+    }
+}
+
+/// The permission to mount file systems.
+pub struct Mounts;
+
+impl Tool for Mounts {
+    type Found = ();
+
+    fn find(self) -> Result<(), String> {
+        match Command::new("unshare").args(["--mount", "true"]).output() {
+            Ok(output) if output.status.success() => Ok(()),
+            _ => Err("mounting needs root, and in a container --cap-add=SYS_ADMIN".to_owned()),
+        }
+    }
+}
+
+/// A control group with this memory limit in bytes.
+pub struct MemoryLimit(pub u64);
+
+impl Tool for MemoryLimit {
+    type Found = MemoryGroup;
+
+    fn find(self) -> Result<MemoryGroup, String> {
+        MemoryGroup::with_limit(self.0).map_err(|error| format!("no control group limits the memory ({error})"))
+    }
+}
+
+/// The reference etcd, if it serves the v2 API.
+pub struct OracleWithV2;
+
+impl Tool for OracleWithV2 {
+    type Found = Binary;
+
+    fn find(self) -> Result<Binary, String> {
+        let oracle = Some(Binary::oracle()).filter(Binary::is_34);
+        oracle.ok_or_else(|| "the reference etcd does not serve the v2 API".to_owned())
+    }
+}
+
+/// The programs of etcd 3.7. `QUORATE_ETCD37` names a folder that has them. Otherwise Go builds them once from the
+/// modules that `tests/etcd` names.
+pub struct Etcd37;
+
+#[derive(Clone, Debug)]
+pub struct EtcdPrograms {
+    pub etcd: Binary,
+    pub etcdctl: PathBuf,
+    pub etcdutl: PathBuf,
+}
+
+impl Tool for Etcd37 {
+    type Found = EtcdPrograms;
+
+    fn find(self) -> Result<EtcdPrograms, String> {
+        let folder = match std::env::var_os("QUORATE_ETCD37") {
+            Some(folder) => PathBuf::from(folder),
+            None => build_etcd()?,
+        };
+        let etcd = Binary::at(folder.join("etcd"));
+        assert_eq!((etcd.version.0, etcd.version.1), (3, 7), "{}", etcd.path.display());
+        Ok(EtcdPrograms {
+            etcd,
+            etcdctl: folder.join("etcdctl"),
+            etcdutl: folder.join("etcdutl"),
+        })
+    }
+}
+
+/// Only a missing Go is an error. A failed build fails the test.
+fn build_etcd() -> Result<PathBuf, String> {
+    const PROGRAMS: [&str; 3] = ["./etcd", "./etcdctl", "./etcdutl"];
+    let folder = Path::new(REPOSITORY).join("target/etcd-suites/bin");
+    fs::create_dir_all(&folder).unwrap();
+    // Parallel tests wait for one build.
+    let lock = File::create(folder.with_file_name("build.lock")).unwrap();
+    lock.lock().unwrap();
+    if PROGRAMS.iter().all(|name| folder.join(name).exists()) {
+        return Ok(folder);
+    }
+    // In another folder, so that an interrupted build leaves no partial program.
+    let staging = tempfile::tempdir_in(&folder).unwrap();
+    let mut go = Command::new(program("go").find()?);
+    go.args(["build", "-o"]).arg(staging.path()).args(PROGRAMS);
+    let built = go
+        .current_dir(Path::new(REPOSITORY).join("tests/etcd"))
+        .output()
+        .unwrap();
+    assert!(
+        built.status.success(),
+        "build etcd: {}",
+        String::from_utf8_lossy(&built.stderr)
+    );
+    for name in PROGRAMS {
+        fs::rename(staging.path().join(name), folder.join(name)).unwrap();
+    }
+    Ok(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHELL: Program = Program {
+        name: "sh",
+        variable: Some("QUORATE_TEST_SHELL"),
+    };
+
+    /// The next test also runs this one, with a shell that does not exist.
+    #[test]
+    fn a_program_is_found() {
+        let Some(shell) = require(SHELL) else { return };
+        assert!(Command::new(shell).args(["-c", "true"]).status().unwrap().success());
+    }
+
+    #[test]
+    fn a_missing_tool_fails_in_ci_and_is_listed_elsewhere() {
+        let list = tempfile::NamedTempFile::new().unwrap();
+        let run = |ci: &str| {
+            let mut test = Command::new(std::env::current_exe().unwrap());
+            test.args(["--exact", "tools::tests::a_program_is_found"]);
+            test.env("QUORATE_TEST_SHELL", "/missing/sh").env("CI", ci);
+            test.env(SKIPPED, list.path()).output().unwrap()
+        };
+        assert!(!run("true").status.success());
+        let elsewhere = run("");
+        assert!(elsewhere.status.success());
+        let line = "tools::tests::a_program_is_found: /missing/sh is not installed\n";
+        assert!(String::from_utf8_lossy(&elsewhere.stderr).contains(line));
+        assert_eq!(fs::read_to_string(list.path()).unwrap(), line);
+    }
+}
