@@ -17,7 +17,7 @@
 //!   guides;
 //! - [`data_dir`]: data directories that can't be used; [`older`]: those of earlier versions; [`volumes`]: those on
 //!   volumes that belong to root;
-//! - [`crash`]: kill -9 under load; [`faults`]: a full disk, a blocked log output;
+//! - [`crash`]: kill -9 under load; [`faults`]: a full disk, a blocked log output; [`pauses`]: SIGSTOP;
 //! - [`load`]: memory and latency under overload; [`memory`]: members with a small memory limit;
 //! - [`metrics`]: the metrics page; [`members`]: member commands that one process can answer.
 //!
@@ -67,6 +67,7 @@ mod metrics;
 mod mounts;
 mod older;
 mod operator;
+mod pauses;
 mod pki;
 mod quoratectl;
 mod recovery;

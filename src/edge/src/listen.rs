@@ -14,6 +14,7 @@
 //! * [`socket`] — bound sockets and accepted ones;
 //! * [`limits`] — deadlines and caps for connections that have not authenticated;
 //! * `accept` — one task per listener;
+//! * `cohort` — tells the connections from before a long pause of the process from later ones;
 //! * `slots` — limits the number of connections;
 //! * `connection` — an accepted connection until its protocol is known.
 //!
@@ -25,6 +26,7 @@ pub mod socket;
 pub mod url;
 
 mod accept;
+mod cohort;
 mod connection;
 mod slots;
 

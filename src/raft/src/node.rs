@@ -237,12 +237,18 @@ impl Node {
     /// up does not learn whether the command takes effect; it can still do so until [`Clocks::life`] is over, but not
     /// later.
     pub async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command).await
+        self.propose_for(&Principal::Unnamed, command, || false).await
     }
 
-    /// Like [`Node::propose`], for a command that a principal has given.
-    pub async fn propose_for(&self, principal: &Principal, command: &Command) -> Result<Outcome, ProposeError> {
-        let answer = self.parts.proposer.propose_for(principal, command)?;
+    /// Like [`Node::propose`], for a command that a principal has given. If `is_stale` says that the request may have
+    /// waited through a pause of the process, the command ends like one that has expired.
+    pub async fn propose_for(
+        &self,
+        principal: &Principal,
+        command: &Command,
+        is_stale: fn() -> bool,
+    ) -> Result<Outcome, ProposeError> {
+        let answer = self.parts.proposer.propose_for(principal, command, is_stale)?;
         answer.await.unwrap_or(Err(ProposeError::Stopped))
     }
 

@@ -146,12 +146,17 @@ impl Proposer {
     /// Queues a command. The receiver gets the outcome when this member has applied the command. Dropping the receiver
     /// does not cancel the command.
     pub fn propose(&self, command: &Command) -> Result<Answered, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command)
+        self.propose_for(&Principal::Unnamed, command, || false)
     }
 
     /// Like [`Proposer::propose`], for a command that a principal has given. Only members of feature level
     /// [`AUTH_KNOWN`](quorate_store::command::AUTH_KNOWN) can apply it.
-    pub fn propose_for(&self, principal: &Principal, command: &Command) -> Result<Answered, ProposeError> {
+    pub fn propose_for(
+        &self,
+        principal: &Principal,
+        command: &Command,
+        is_stale: fn() -> bool,
+    ) -> Result<Answered, ProposeError> {
         let (tx, rx) = oneshot::channel();
         let grows_store = Effect::of(command) == Effect::Grows;
         let wakes = {
@@ -159,12 +164,18 @@ impl Proposer {
             if self.stopped.load(Ordering::Acquire) {
                 return Err(ProposeError::Stopped);
             }
-            if let Err(refused) = self.admit(&queue, command, grows_store) {
+            // The time is read before the check, so a pause after the check makes the batch expire.
+            let now = Instant::now();
+            let admitted = match is_stale() {
+                true => Err(ProposeError::Unknown),
+                false => self.admit(&queue, command, grows_store),
+            };
+            if let Err(refused) = admitted {
                 self.failed.fetch_add(1, Ordering::Relaxed);
                 return Err(refused);
             }
             self.pending.fetch_add(1, Ordering::Relaxed);
-            queue.push(principal, command, grows_store, tx)
+            queue.push(principal, command, grows_store, tx, now)
         };
         if wakes {
             self.wake.notify_one();

@@ -6,6 +6,7 @@
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
 //! * [`panics`]: a panic ends the process in every build.
+//! * [`pause`]: detects that the process was frozen or suspended.
 //! * [`bulk`]: low-priority threads for large background work.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -15,5 +16,6 @@ pub mod bulk;
 pub mod memory;
 pub mod metrics;
 pub mod panics;
+pub mod pause;
 pub mod telemetry;
 pub mod tls;

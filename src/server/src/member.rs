@@ -9,6 +9,7 @@ use quorate_raft::barrier::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::budget::Budget;
 use quorate_runtime::memory::Plan;
+use quorate_runtime::pause;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::quorate::ClusterInit;
@@ -50,6 +51,11 @@ fn refused(error: ProposeError) -> Error {
         ProposeError::Unknown => Error::Timeout,
         ProposeError::Stopped => Error::Stopped,
     }
+}
+
+/// Refuses a request that may have waited through a long pause of this process. [`Member::propose`] checks again.
+pub fn refuse_if_stale() -> Result<(), Error> {
+    if pause::is_stale() { Err(Error::Timeout) } else { Ok(()) }
 }
 
 /// Memory that a pending command takes besides its own bytes: its call, its waiter and its place in a batch.
@@ -166,7 +172,7 @@ impl Member {
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
             let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
-            self.node.propose_for(principal, command).await
+            self.node.propose_for(principal, command, pause::is_stale).await
         };
         let answer = tokio::time::timeout(self.limits.request_timeout, proposed).await;
         let error = match answer {

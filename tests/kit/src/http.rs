@@ -92,6 +92,11 @@ impl Exchange {
         exchange
     }
 
+    /// Changes the timeout of reads.
+    pub fn wait_up_to(&mut self, limit: Duration) {
+        self.stream.get_ref().set_read_timeout(Some(limit)).unwrap();
+    }
+
     pub fn write(&mut self, bytes: &[u8]) {
         self.stream.get_mut().write_all(bytes).unwrap();
     }

@@ -26,6 +26,7 @@ use axum::response::Response;
 use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderValue;
 use http_body::Body as _;
+use quorate_runtime::pause;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Sleep;
 
@@ -115,7 +116,7 @@ where
         }
         let mut answer = service.call(request, peer);
         let answer = connection.unless_gone(|cx| answer.poll_bare(cx)).await?;
-        let closes = head.closes || stop.drain.is_cancelled();
+        let closes = head.closes || stop.drain.is_cancelled() || pause::is_stale();
         if connection.send(answer, closes).await? {
             break;
         }

@@ -17,13 +17,15 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::Request;
+use http::header::CONNECTION;
+use http::{HeaderValue, Request};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_runtime::pause;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
@@ -133,6 +135,10 @@ where
             let mut response = service.call(request.map(Body::new), peer).await;
             if let Some(accepted) = response.extensions_mut().remove::<Upgrade>() {
                 *upgrade.lock() = Some((upgraded, accepted));
+            } else if pause::is_stale() {
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _busy: busy }))
         }

@@ -4,12 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_runtime::pause;
 use quorate_runtime::tls::ServerTls;
 use tracing::warn;
 
+use super::cohort::Cohort;
 use super::limits::{HalfOpen, ListenLimits};
 use super::slots::Slots;
-use super::{Binding, Service, connection};
+use super::{Audience, Binding, Service, connection};
 use crate::rpc::Api;
 use crate::stop::Stop;
 
@@ -36,15 +38,22 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
     let mut backoff = BACKOFF_MIN;
     let mut reported = None;
     let mut crowded = None;
+    let serves_clients = listener.service.audience == Audience::Client;
+    let mut cohort = Cohort::new(
+        listener.limits.pauses.clone().filter(|_| serves_clients),
+        &listener.stop,
+    );
     loop {
         let accepted = tokio::select! {
             biased;
             () = drain.cancelled() => return,
+            () = cohort.follow_pauses(&binding) => continue,
             accepted = binding.accept() => accepted,
         };
         match accepted {
             Ok((socket, address)) => {
                 backoff = BACKOFF_MIN;
+                cohort.count_accepted();
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
                 let slot = tokio::select! {
                     biased;
@@ -57,11 +66,11 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                     }
                     continue;
                 };
-                let listener = Arc::clone(&listener);
-                listener.stop.tasks.clone().spawn(async move {
-                    connection::run(&listener, socket, address).await;
+                let (listener, stop) = (Arc::clone(&listener), cohort.stop.child());
+                cohort.stop.tasks.spawn(pause::scope(cohort.epoch.clone(), async move {
+                    connection::run(&listener, socket, address, &stop).await;
                     drop(slot);
-                });
+                }));
             }
             Err(error) if is_of_one_connection(&error) => {}
             // The peer port runs on the runtime of consensus, which stops before the port is closed.

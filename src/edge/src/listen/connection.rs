@@ -79,11 +79,10 @@ enum Protocol {
     Http2,
 }
 
-pub(super) async fn run<A: Api>(listener: &Listener<A>, socket: Socket, address: Option<SocketAddr>) {
-    let stop = listener.stop.child();
+pub(super) async fn run<A: Api>(listener: &Listener<A>, socket: Socket, address: Option<SocketAddr>, stop: &Stop) {
     let result = tokio::select! {
         biased;
-        result = serve(listener, socket, address, &stop) => result,
+        result = serve(listener, socket, address, stop) => result,
         () = stop.kill.cancelled() => return,
     };
     let Err(rejected) = result else { return };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_runtime::pause::Detector;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Deadlines and caps of listeners. They are the same for every port.
@@ -28,6 +29,8 @@ pub struct ListenLimits {
     /// take all slots with idle connections. Three quarters are more than a correct client needs, and enough for a
     /// proxy or NAT that connects for many clients.
     pub connections_per_address: usize,
+    /// After a long pause of the process, the connections of client ports are stale and get drained.
+    pub pauses: Option<Arc<Detector>>,
 }
 
 impl Default for ListenLimits {
@@ -39,6 +42,7 @@ impl Default for ListenLimits {
             half_open_max: 4096,
             connections_max: 65_536 - 150,
             connections_per_address: (65_536 - 150) / 4 * 3,
+            pauses: None,
         }
     }
 }

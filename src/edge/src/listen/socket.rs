@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_runtime::telemetry::plain_io_error;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Protocol, SockRef, Socket as RawSocket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -16,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use super::url::{BindAddress, ListenUrl};
 
 /// Length of the kernel's queue of connections that wait while all slots are taken.
-const BACKLOG: i32 = 4096;
+pub(super) const BACKLOG: i32 = 4096;
 /// After this much silence the kernel probes whether the peer is still connected, and repeats the probe at this
 /// interval.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -217,6 +218,7 @@ fn bind_unix(path: &Path) -> Result<Listener, BindError> {
         Err(_) => {}
     }
     let listener = UnixListener::bind(path).map_err(at("bind"))?;
+    SockRef::from(&listener).listen(BACKLOG).map_err(at("listen"))?;
     Ok(Listener::Unix {
         listener,
         _file: SocketFile::bound(path),
@@ -243,6 +245,15 @@ impl Binding {
 
     pub fn serves_tls(&self) -> bool {
         self.tls
+    }
+
+    /// Whether a connection may wait to be accepted. This asks the kernel, because the runtime learns of it later.
+    pub(super) fn has_backlog(&self) -> bool {
+        let listener = match &self.listener {
+            Listener::Tcp(listener) => PollFd::new(listener, PollFlags::IN),
+            Listener::Unix { listener, .. } => PollFd::new(listener, PollFlags::IN),
+        };
+        poll(&mut [listener], Some(&Timespec::default())) != Ok(0)
     }
 
     pub(crate) async fn accept(&self) -> io::Result<(Socket, Option<SocketAddr>)> {

@@ -20,6 +20,7 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::header::CONTENT_TYPE;
 use http::{Method as HttpMethod, Request, Response, StatusCode};
+use quorate_runtime::pause;
 use quorate_types::error::transport;
 use quorate_types::{Code, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -195,7 +196,8 @@ where
     // Header bytes received by the last time when no call waited to be accepted.
     let mut taken_up = 0;
     let ended = std::future::poll_fn(|cx| {
-        if !draining && drain.as_mut().poll(cx).is_ready() {
+        // A client learns that its connection is stale before it gets a refusal, so it retries on a new one.
+        if !draining && (drain.as_mut().poll(cx).is_ready() || pause::is_stale()) {
             draining = true;
             h2.graceful_shutdown();
         }
@@ -244,16 +246,17 @@ where
                                         calls.push(unary::serve(api, conn, method, call, body, respond, headers));
                                     }
                                     Kind::ServerStream | Kind::Bidi => {
-                                        stop.tasks.spawn(stream::http2::serve(
-                                            api, conn, method, call, body, respond, headers,
-                                        ));
+                                        let serve =
+                                            stream::http2::serve(api, conn, method, call, body, respond, headers);
+                                        stop.tasks.spawn(pause::inherit(serve));
                                     }
                                 }
                             }
                             Route::Http => {
                                 if let Some(http) = http.clone() {
                                     let conn = Arc::clone(&conn);
-                                    stop.tasks.spawn(not_grpc::serve(http, conn, request, respond, headers));
+                                    let serve = not_grpc::serve(http, conn, request, respond, headers);
+                                    stop.tasks.spawn(pause::inherit(serve));
                                 }
                             }
                             Route::Refuse(response) => refuse(respond, *response),

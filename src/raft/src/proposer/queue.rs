@@ -71,16 +71,23 @@ impl Queue {
 
     /// Adds a command. Returns whether the proposer has to be woken: for the first command of a batch, and once a batch
     /// that was held back has gathered enough. To wake it for every command would cost more CPU than the command.
-    pub fn push(&mut self, principal: &Principal, command: &Command, grows_store: bool, waiter: Waiter) -> bool {
+    pub fn push(
+        &mut self,
+        principal: &Principal,
+        command: &Command,
+        grows_store: bool,
+        waiter: Waiter,
+        now: Instant,
+    ) -> bool {
         let before = self.gathered();
         let is_closed = |building: &Building| {
-            Batch::commands_len(&building.buffer) >= BATCH_BYTES || building.queued_at.elapsed() > BATCH_AGE_MAX
+            Batch::commands_len(&building.buffer) >= BATCH_BYTES || now - building.queued_at > BATCH_AGE_MAX
         };
         if self.batches.back().is_none_or(is_closed) {
             self.batches.push_back(Building {
                 buffer: Batch::buffer(self.last.clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
                 waiters: Vec::new(),
-                queued_at: Instant::now(),
+                queued_at: now,
                 grows_store: false,
                 level: FIRST_LEVEL,
             });
@@ -203,7 +210,13 @@ pub(super) mod tests {
     fn commands_share_a_batch_until_it_is_full() {
         let mut queue = Queue::default();
         for _ in 0..3 {
-            queue.push(&Principal::Unnamed, &put(600 << 10), true, oneshot::channel().0);
+            queue.push(
+                &Principal::Unnamed,
+                &put(600 << 10),
+                true,
+                oneshot::channel().0,
+                Instant::now(),
+            );
         }
         assert_eq!(
             queue.batches.iter().map(|b| b.waiters.len()).collect::<Vec<_>>(),
@@ -237,11 +250,25 @@ pub(super) mod tests {
         let mut queue = Queue::default();
         let push = |queue: &mut Queue, commands: usize| {
             for _ in 0..commands {
-                queue.push(&Principal::Unnamed, &put(10), true, oneshot::channel().0);
+                queue.push(
+                    &Principal::Unnamed,
+                    &put(10),
+                    true,
+                    oneshot::channel().0,
+                    Instant::now(),
+                );
             }
             queue.gathered()
         };
-        let wakes = |queue: &mut Queue| queue.push(&Principal::Unnamed, &put(10), true, oneshot::channel().0);
+        let wakes = |queue: &mut Queue| {
+            queue.push(
+                &Principal::Unnamed,
+                &put(10),
+                true,
+                oneshot::channel().0,
+                Instant::now(),
+            )
+        };
         assert_eq!(push(&mut queue, 100), Some(Gathered::Enough));
         queue.pop().unwrap();
         assert_eq!(queue.gathered(), None);
@@ -275,9 +302,21 @@ pub(super) mod tests {
     #[test]
     fn a_small_batch_after_a_large_one_keeps_little_memory() {
         let mut queue = Queue::default();
-        queue.push(&Principal::Unnamed, &put(900 << 10), true, oneshot::channel().0);
+        queue.push(
+            &Principal::Unnamed,
+            &put(900 << 10),
+            true,
+            oneshot::channel().0,
+            Instant::now(),
+        );
         queue.pop().unwrap();
-        queue.push(&Principal::Unnamed, &put(10), true, oneshot::channel().0);
+        queue.push(
+            &Principal::Unnamed,
+            &put(10),
+            true,
+            oneshot::channel().0,
+            Instant::now(),
+        );
         let small = queue.pop().unwrap();
         assert!(small.buffer.capacity() >= 900 << 10, "ready for another large one");
         let origin = Origin {

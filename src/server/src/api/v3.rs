@@ -21,7 +21,7 @@ mod watch;
 
 use super::ops::state::State;
 use crate::access;
-use crate::member::Member;
+use crate::member::{Member, refuse_if_stale};
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{self, CallContext, Caller, Incoming, Method, Outgoing, Reply};
@@ -47,6 +47,7 @@ impl Services {
     /// Makes the checks of etcd's interceptors, in their order. `message` is the request of a unary call.
     fn admit(&self, method: Method, call: &CallContext, message: Option<&Bytes>) -> Result<&Arc<Member>, Status> {
         let member = self.state.member().ok_or(Error::Stopped)?;
+        refuse_if_stale()?;
         if member.is_learner() && !is_for_learners(method, message) {
             return Err(Error::NotSupportedForLearner.into());
         }

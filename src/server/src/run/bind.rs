@@ -69,7 +69,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
 
     let (key, gate) = Gate::closed();
     let ops = ops(config, &state, registry);
-    let server = Server::new(listen_limits(&plan));
+    let server = Server::new(listen_limits(config, &plan)?);
     let services = Services::new(state.clone(), config.enable_grpc_reflection);
     let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config, &plan));
     let peers = PeerPort::new(observers.peers.clone());

@@ -3,9 +3,11 @@
 use super::descriptors;
 use crate::config::{Config, STOP_GRPC_SERVICE_ON_DEFRAG};
 use crate::member::Limits;
+use anyhow::Context;
 use quorate_edge::listen::ListenLimits;
 use quorate_edge::rpc;
 use quorate_runtime::memory::Plan;
+use quorate_runtime::pause::Detector;
 use quorate_store::validate;
 use std::time::Duration;
 
@@ -51,16 +53,18 @@ pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
     }
 }
 
-pub(super) fn listen_limits(plan: &Plan) -> ListenLimits {
+pub(super) fn listen_limits(config: &Config, plan: &Plan) -> anyhow::Result<ListenLimits> {
+    let pauses = Detector::start(limits(config).request_timeout).context("start the pause detector")?;
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     let connections_max = descriptors.min(plan.connections);
-    ListenLimits {
+    Ok(ListenLimits {
         connections_max,
         // One address may use three quarters of the descriptors. If memory allows fewer connections than that, one
         // address may use all but `CONNECTIONS_RESERVED`, because all clients may come through one proxy.
         connections_per_address: (descriptors - descriptors / 4)
             .min(connections_max.saturating_sub(CONNECTIONS_RESERVED)),
+        pauses: Some(pauses),
         ..Default::default()
-    }
+    })
 }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
+use quorate_runtime::pause;
 use quorate_types::{Code, Error, Status};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -120,11 +121,11 @@ impl Produced {
     {
         let (sender, parts) = mpsc::channel(1);
         let work = produce(Feed(sender.clone()));
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(pause::inherit(async move {
             let ended = work.await;
             // An error means that the client has disconnected.
             let _ = sender.send(Part::End(ended)).await;
-        });
+        }));
         Self {
             parts,
             has_ended: false,

@@ -28,7 +28,7 @@ use super::waiters::{Notice, Ticket, Wanted};
 use super::{LEVEL, V2, of_cluster};
 use crate::access::v2::{Basis, Granted, V2Caller, V2Needs};
 use crate::access::{ATTEMPTS_MAX, Access};
-use crate::member::Member;
+use crate::member::{Member, refuse_if_stale};
 
 /// Longest form; etcd's value.
 const FORM_BYTES_MAX: usize = 10 << 20;
@@ -87,6 +87,7 @@ impl V2 {
                 .map_err(invalid)?;
             (KeyRequest::read(method, path, &form)?, held)
         };
+        refuse_if_stale()?;
         let reads = *method == Method::GET || *method == Method::HEAD;
         let needs = V2Needs::Keys {
             access: if reads { Access::Read } else { Access::Write },

@@ -1,7 +1,7 @@
 //! Leases. The log replicates which leases exist; only the leader keeps their deadlines.
 
 use super::{decode, decode_command, decode_streamed, leader, mismatched, reply};
-use crate::member::Member;
+use crate::member::{Member, refuse_if_stale};
 use crate::metrics::counts::StreamApi;
 use bytes::Bytes;
 use prost::Message;
@@ -158,6 +158,7 @@ async fn answer(
 
 /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
 pub async fn renewed(member: &Member, lease: i64) -> Result<Option<i64>, Status> {
+    refuse_if_stale()?;
     in_time(member, member.node.renew(lease)).await
 }
 
