@@ -88,8 +88,8 @@ fn bad_flags_are_refused_as_etcd_refuses_them() {
         ("--nope", "flag provided but not defined: -nope"),
         ("--proxy=off", "flag provided but not defined: -proxy"),
         (
-            "--experimental-corrupt-check-time=1m",
-            "flag provided but not defined: -experimental-corrupt-check-time",
+            "--experimental-enable-v2v3=/v2",
+            "flag provided but not defined: -experimental-enable-v2v3",
         ),
         (
             "--listen-client-urls=http://127.0.0.1",
@@ -407,4 +407,13 @@ fn flags_take_effect_metrics_client_cert_auth() {
     node.config.extra.pop();
     node.restart();
     assert_eq!(health(port), "");
+}
+
+#[test]
+fn the_flags_of_kubeadm_for_etcd_3_5_start_the_node() {
+    let test = start_with(|config| {
+        let config = config.flag("--experimental-initial-corrupt-check=true");
+        config.flag("--experimental-watch-progress-notify-interval=5s")
+    });
+    assert!(test.node.log().contains("--feature-gates=InitialCorruptCheck=true"));
 }

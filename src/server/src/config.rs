@@ -20,6 +20,7 @@ mod compaction;
 mod exit;
 mod file;
 mod gates;
+mod renamed;
 mod settings;
 mod start_record;
 mod table;
@@ -376,11 +377,14 @@ pub fn load(
                     let text = "the configuration file has unknown keys; they are ignored";
                     notices.push(Record::new(Level::Warn, text).field("keys", unknown));
                 }
+                renamed::apply(&mut settings, &mut notices);
                 build::config(&settings, build::Mode::File, &mut notices)
             })
         }
-        None => args::read_env(&mut settings, &env, &mut notices)
-            .and_then(|()| build::config(&settings, build::Mode::Flags, &mut notices)),
+        None => args::read_env(&mut settings, &env, &mut notices).and_then(|()| {
+            renamed::apply(&mut settings, &mut notices);
+            build::config(&settings, build::Mode::Flags, &mut notices)
+        }),
     };
     notices.push(running(&words));
     match loaded {

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use quorate_runtime::telemetry::{Level, Record};
 
+use super::renamed::{Renamed, Successor};
 use super::settings::{Origin, Settings};
 use super::table::{TABLE, find};
 use super::value::Kind;
@@ -26,13 +27,14 @@ pub(super) fn read_args(settings: &mut Settings, words: &[String]) -> Result<Opt
             Some((name, value)) => (name, Some(value)),
             None => (name_and_value, None),
         };
-        let Some(index) = find(name) else {
+        let current = find(name);
+        let Some(successor) = current.map(Successor::Flag).or_else(|| Successor::of(name)) else {
             if matches!(name, "h" | "help") {
                 return Err(Exit::success(usage::flags(), usage::synopsis()));
             }
             return Err(Exit::usage(&format!("flag provided but not defined: -{name}")));
         };
-        let kind = TABLE[index].kind;
+        let kind = successor.kind();
         let value = match value {
             Some(value) => value,
             None if kind.is_switch() => "true",
@@ -42,7 +44,15 @@ pub(super) fn read_args(settings: &mut Settings, words: &[String]) -> Result<Opt
             },
         };
         match kind.parse(value) {
-            Ok(value) => settings.set(index, Origin::CommandLine, value),
+            Ok(value) => match current {
+                Some(index) => settings.set(index, Origin::CommandLine, value),
+                None => settings.renamed.push(Renamed {
+                    name: name.to_owned(),
+                    successor,
+                    origin: Origin::CommandLine,
+                    value,
+                }),
+            },
             Err(reason) if kind == Kind::Bool => {
                 return Err(Exit::usage(&format!(
                     "invalid boolean value {value:?} for -{name}: {reason}"
@@ -109,6 +119,8 @@ pub(super) fn read_env(
         if is_special(name) {
             let record = Record::new(Level::Warn, "cannot set special environment variable");
             notices.push(record.field("key", name.as_str()).field("value", value.into_owned()));
+        } else if let Some(renamed) = renamed_variable(name, &value) {
+            settings.renamed.push(renamed);
         } else if !used.contains(name) {
             let value = if looks_secret(name) {
                 "(hidden)".to_owned()
@@ -127,6 +139,18 @@ pub(super) fn read_env(
         ));
     }
     refusal.map_or(Ok(()), Err)
+}
+
+/// With an invalid value the variable counts as unrecognized, as in etcd 3.7, so it does not prevent the start.
+fn renamed_variable(name: &str, value: &str) -> Option<Renamed> {
+    let flag = name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-");
+    let successor = Successor::of(&flag).filter(|_| !value.is_empty())?;
+    Some(Renamed {
+        name: name.to_owned(),
+        successor,
+        origin: Origin::Environment,
+        value: successor.kind().parse(value).ok()?,
+    })
 }
 
 /// etcd's images set this variable to their release. It is not a setting.

@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_runtime::telemetry::plain_io_error;
 
 use super::Exit;
+use super::renamed::{Renamed, Successor};
 use super::settings::{Origin, Settings};
 use super::table::{FileKey, Flag, TABLE};
 use super::value::{Kind, Value, unique};
@@ -88,7 +89,28 @@ fn read_text(settings: &mut Settings, text: &str) -> Result<Vec<String>, Problem
     }
     let mut unknown = Vec::new();
     find_unknown(&document, root, "", &mut unknown);
+    settings
+        .renamed
+        .extend(unknown.iter().filter_map(|key| renamed_key(&document, root, key)));
+    unknown.retain(|key| settings.renamed.iter().all(|renamed| renamed.name != *key));
     Ok(unknown)
+}
+
+/// With an invalid value the key counts as unknown, as in etcd 3.7, so it does not prevent the start.
+fn renamed_key(document: &Document, root: usize, key: &str) -> Option<Renamed> {
+    let successor = Successor::of(&key.to_ascii_lowercase())?;
+    let at = document.get(root, key)?;
+    let value = match (successor, document.node(at)) {
+        (Successor::Flag(index), _) => value_of(&TABLE[index], document, at).ok()?,
+        (Successor::Gate(_), Node::Bool(on)) => Some(Value::Bool(*on)),
+        (Successor::Gate(_), _) => return None,
+    };
+    Some(Renamed {
+        name: key.to_owned(),
+        successor,
+        origin: Origin::File,
+        value,
+    })
 }
 
 /// Collects the keys under `map` that no setting uses. Keys with an empty value are left out.

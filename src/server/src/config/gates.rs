@@ -10,8 +10,8 @@ pub const INITIAL_CORRUPT_CHECK: &str = "InitialCorruptCheck";
 pub const STOP_GRPC_SERVICE_ON_DEFRAG: &str = "StopGRPCServiceOnDefrag";
 pub const SET_MEMBER_LOCAL_ADDR: &str = "SetMemberLocalAddr";
 /// The remaining time of leases is always replicated durably, so this gate has no effect.
-const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
-const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
+pub(super) const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
+pub(super) const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
 
 /// A lease renewal waits for committed entries wherever that matters, so this gate has no effect.
 const FAST_LEASE_KEEP_ALIVE: &str = "FastLeaseKeepAlive";
@@ -92,6 +92,13 @@ impl Gates {
             ));
         }
         Ok(())
+    }
+
+    /// Returns false, and changes nothing, if the gate is set already.
+    pub(super) fn set_if_unset(&mut self, name: &'static str, on: bool) -> bool {
+        let is_unset = !self.0.contains_key(name);
+        self.0.entry(name).or_insert(on);
+        is_unset
     }
 
     pub fn is_on(&self, name: &str) -> bool {

@@ -3,6 +3,7 @@
 use quorate_runtime::telemetry::Record;
 
 use super::gates::Gates;
+use super::renamed::Renamed;
 use super::table::{Support, TABLE, find};
 use super::value::{Kind, Value};
 use quorate_types::Url;
@@ -18,6 +19,8 @@ pub(super) enum Origin {
 #[derive(Debug)]
 pub(super) struct Settings {
     slots: Vec<Slot>,
+    /// Settings under old names, until all sources are read.
+    pub renamed: Vec<Renamed>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -31,6 +34,7 @@ impl Settings {
     pub fn new() -> Self {
         Self {
             slots: vec![Slot::default(); TABLE.len()],
+            renamed: Vec::new(),
         }
     }
 

@@ -12,6 +12,7 @@ mod documentation;
 mod environment;
 mod file;
 mod refusals;
+mod renamed;
 mod values;
 
 fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Loaded, Exit> {

@@ -208,8 +208,7 @@ fn flags_of_older_releases_are_unknown() {
         "log-package-levels",
         "proxy",
         "experimental-enable-v2v3",
-        "experimental-initial-corrupt-check",
-        "experimental-watch-progress-notify-interval",
+        "experimental-data-dir",
         "next-cluster-version-compatible",
     ] {
         assert_usage(
