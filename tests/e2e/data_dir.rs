@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_kit::tools::{self, require};
@@ -172,4 +173,39 @@ fn an_unusable_data_dir_is_named_on_a_full_disk() {
     assert_names(&said, &[text(&data), "No space left on device"]);
     drop(node);
     drop(small);
+}
+
+#[test]
+fn an_etcd_that_was_started_by_mistake_does_not_lock_the_member_out() {
+    let mut own = stopped();
+    let config = &own.node.config;
+    let etcd = Command::new(quorate_kit::Binary::oracle().path)
+        .args(config.arguments())
+        .output();
+    assert!(!etcd.unwrap().status.success() && config.data_dir().join("member/snap/db").exists());
+    own.node.restart();
+    assert_eq!(own.node.etcdctl().ok(&["get", "first"]), "first\nthe-first-value\n");
+}
+
+/// The log of an imported member has no beginning, so it can't replace the store.
+#[test]
+fn import_refuses_a_directory_that_the_start_refuses() {
+    let mut own = stopped();
+    let (data, other) = (own.node.config.data_dir(), own.node.config.dir.join("other"));
+    let import = |from: &Path, to: &Path| {
+        let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
+        command
+            .args(["import", "--data-dir", text(from), "--to", text(to)])
+            .output()
+            .unwrap()
+    };
+    fs::rename(&data, &other).unwrap();
+    assert!(import(&other, &data).status.success());
+    fs::remove_dir_all(&other).unwrap();
+    own.node.restart();
+    own.node.terminate();
+    fs::write(data.join("member/store.redb"), b"").unwrap();
+    assert_names(&refused(&mut own), &["failed to open the data directory", "store.redb"]);
+    let output = import(&data, &other);
+    assert!(!output.status.success() && !other.exists(), "{output:?}");
 }

@@ -11,6 +11,9 @@ use serde_json::Value;
 
 use crate::support::{TestDir, binary};
 
+/// The folders of the releases 916c70b and f10fc6e.
+const RELEASES: [&str; 2] = ["2026-11", "2026-12"];
+
 /// Fields of answers that depend on the process, its addresses or the time, and so are not compared.
 const CHANGING: [&str; 4] = ["raft_term", "Endpoint", "clientURLs", "ttl"];
 
@@ -92,20 +95,28 @@ fn opens_whole(which: &str) {
 }
 
 #[test]
-fn a_directory_of_the_first_version_opens_whole() {
-    opens_whole("2026-11/stopped");
+fn a_directory_of_each_release_opens_whole() {
+    RELEASES
+        .iter()
+        .for_each(|release| opens_whole(&format!("{release}/stopped")));
 }
 
 /// The newest writes of this directory are only in the log, because the process was killed.
 #[test]
-fn a_directory_of_the_first_version_opens_whole_after_a_kill() {
-    opens_whole("2026-11/killed");
+fn a_directory_of_each_release_opens_whole_after_a_kill() {
+    RELEASES
+        .iter()
+        .for_each(|release| opens_whole(&format!("{release}/killed")));
 }
 
 /// All three members were killed. Their peer URLs are part of the data, so the test uses the same addresses.
 #[test]
-fn a_cluster_of_the_first_version_opens_whole() {
-    let from = stored("2026-11/three");
+fn a_cluster_of_each_release_opens_whole() {
+    RELEASES.into_iter().for_each(cluster_opens_whole);
+}
+
+fn cluster_opens_whole(release: &str) {
+    let from = stored(release).join("three");
     let place = TestDir::new();
     let urls = [1, 2, 3].map(|member| format!("http://127.0.16.{member}:2380"));
     let names = ["a", "b", "c"];

@@ -1,5 +1,6 @@
 //! `quoratectl status`: a cluster on one screen.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -86,10 +87,19 @@ impl Arguments {
             print(cluster, quorum.is_ok(), &all, &alarms, output);
         }
         let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|said| said.status.is_ok());
-        match is_healthy {
-            true => Ok(()),
-            false => bail!("the cluster needs attention"),
+        if !is_healthy {
+            bail!("the cluster needs attention");
         }
+        // A member that is cut off, or of another lineage, tells its status all the same.
+        let leaders: BTreeSet<u64> = all
+            .iter()
+            .flat_map(|said| &said.status)
+            .map(|status| status.leader)
+            .collect();
+        if leaders.len() > 1 || leaders.contains(&0) {
+            bail!("the cluster needs attention: its members do not all follow one leader; /quorate/member tells why");
+        }
+        Ok(())
     }
 
     async fn ask(&self, member: Member) -> Result<Said> {

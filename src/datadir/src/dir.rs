@@ -31,7 +31,8 @@ use std::path::{Path, PathBuf};
 use private::Dir;
 
 pub(crate) use aside::MARK as REMOVED;
-pub use identity::{Origin, Record};
+pub use boot::Boot;
+pub use identity::{History, Origin, Record};
 pub use promise::{Promise, Promised};
 
 /// Why a data directory can't be used. Each text says what the operator can do.
@@ -76,6 +77,13 @@ pub enum Error {
     IdentityLost { path: PathBuf },
     #[error("the log of member {member} is not in {}: did an earlier start use another --wal-dir?", path.display())]
     LogMissing { member: MemberId, path: PathBuf },
+    #[error(
+        "{} was rolled back to an older copy, so the member has lost votes and writes that the others count on: remove \
+         the member, empty the directory and add it again. If no other member is left, start it with \
+         --force-new-cluster",
+        path.display()
+    )]
+    RolledBack { path: PathBuf },
 }
 
 impl Error {
@@ -83,7 +91,7 @@ impl Error {
     /// only if others show that it was there.
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Damaged { .. } => true,
+            Self::Damaged { .. } | Self::RolledBack { .. } => true,
             Self::IdentityLost { path } => {
                 let has_log = || {
                     entries(&path.with_file_name("wal")).is_ok_and(|names| names.iter().any(|name| is_log_file(name)))
@@ -108,7 +116,10 @@ impl Error {
     }
 }
 
-/// Marks a member that `--force-new-cluster` has made the only one of its cluster.
+/// Exists since the cluster has shown that this directory is an older copy.
+const ROLLED_BACK: &str = "rolled-back";
+
+/// Exists since `--force-new-cluster` has taken effect, until a start without the flag.
 const FORCED: &str = "forced";
 
 /// Exists since a read of the store has found damage, until a start has checked the whole file.
@@ -159,6 +170,18 @@ impl Places {
 
     pub fn has_marker(&self, name: &str) -> bool {
         self.member.join(name).exists()
+    }
+
+    /// Creates or removes an empty file durably.
+    fn set_marker(&self, name: &str, exists: bool) -> Result<(), Error> {
+        let path = self.member.join(name);
+        match (path.exists(), exists) {
+            (false, true) => durable::replace(&path, b"").map_err(Error::io("write", &path)),
+            (true, false) => std::fs::remove_file(&path)
+                .and_then(|()| File::open(&self.member)?.sync_all())
+                .map_err(Error::io("remove", &path)),
+            _ => Ok(()),
+        }
     }
 
     fn wal_kind(&self) -> Dir {
@@ -311,27 +334,40 @@ impl DataDir {
         let _ = std::fs::remove_file(&self.places.promise);
     }
 
-    /// Whether [`Self::mark_forced`] was called for this directory.
-    pub fn is_forced(&self) -> bool {
-        self.places.member.join(FORCED).exists()
+    /// Whether each start since the last forced one has had `--force-new-cluster`.
+    pub fn is_forced(root: &Path) -> bool {
+        Places::new(root, None).has_marker(FORCED)
     }
 
-    /// Notes durably that this member was made the only one of its cluster.
-    pub fn mark_forced(root: &Path) -> Result<(), Error> {
-        let path = Places::new(root, None).member.join(FORCED);
-        durable::replace(&path, b"").map_err(Error::io("write", &path))
+    pub fn set_forced(root: &Path, is_forced: bool) -> Result<(), Error> {
+        Places::new(root, None).set_marker(FORCED, is_forced)
+    }
+
+    /// Whether this directory has turned out to be an older copy.
+    pub fn is_rolled_back(root: &Path) -> bool {
+        Places::new(root, None).has_marker(ROLLED_BACK)
+    }
+
+    pub fn set_rolled_back(root: &Path, is_rolled_back: bool) -> Result<(), Error> {
+        Places::new(root, None).set_marker(ROLLED_BACK, is_rolled_back)
+    }
+
+    /// Replaces the history in the identity file durably. The caller's process holds the lock.
+    pub fn write_history(root: &Path, history: History) -> Result<(), Error> {
+        let path = Places::new(root, None).identity;
+        match identity::read(&path)? {
+            Some(record) => identity::write(&path, &Record { history, ..record }),
+            None => Err(Error::IdentityLost { path }),
+        }
     }
 
     /// Notes durably that this member's data differ from the cluster's.
     pub fn mark_doubted(root: &Path) -> Result<(), Error> {
-        let path = Places::new(root, None).member.join(DOUBTED);
-        durable::replace(&path, b"").map_err(Error::io("write", &path))
+        Places::new(root, None).set_marker(DOUBTED, true)
     }
 
     pub fn forget_doubt(root: &Path) -> Result<(), Error> {
-        let path = Places::new(root, None).member.join(DOUBTED);
-        // Not synced: if the file comes back after a power loss, the member takes another copy.
-        std::fs::remove_file(&path).map_err(Error::io("remove", &path))
+        Places::new(root, None).set_marker(DOUBTED, false)
     }
 
     /// Whether [`Self::mark_unchecked`] was called for this directory, and not [`Self::mark_checked`] since.
@@ -342,14 +378,11 @@ impl DataDir {
     /// Notes durably that a read of the store has found damage. The next start checks the whole file, because it would
     /// serve until the next such read otherwise.
     pub fn mark_unchecked(root: &Path) -> Result<(), Error> {
-        let path = Places::new(root, None).member.join(UNCHECKED);
-        durable::replace(&path, b"").map_err(Error::io("write", &path))
+        Places::new(root, None).set_marker(UNCHECKED, true)
     }
 
     pub fn mark_checked(root: &Path) -> Result<(), Error> {
-        let path = Places::new(root, None).member.join(UNCHECKED);
-        // Not synced: if the file comes back after a power loss, the next start checks once more.
-        std::fs::remove_file(&path).map_err(Error::io("remove", &path))
+        Places::new(root, None).set_marker(UNCHECKED, false)
     }
 
     /// The identity of a member whose other files may be damaged. `None` if it can't be read.
@@ -414,9 +447,9 @@ impl DataDir {
         identity::write(&self.places.identity, record)
     }
 
-    /// Counts this start durably, before the member sends anything to its peers, and returns its number, from 1.
+    /// Counts this start durably, before the member sends anything to its peers.
     /// `again`: the file with the count must exist, because an earlier start wrote it.
-    pub fn count_boot(&self, again: bool) -> Result<u64, Error> {
+    pub fn count_boot(&self, again: bool) -> Result<Boot, Error> {
         boot::count(&self.places.boot, again)
     }
 

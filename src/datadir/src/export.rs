@@ -2,11 +2,20 @@
 
 use std::io::Write;
 use std::ops::ControlFlow;
+use std::path::Path;
 
+use parking_lot::Mutex;
 use quorate_etcdfile::Writer;
 use quorate_etcdfile::schema::{self, Lease, Tables};
-use quorate_store::{Error, Image, Store};
+use quorate_raft::offline::{last_entry, replay};
+use quorate_store::{Applier, Error, Image, Store};
 use quorate_types::{Revision, version};
+use quorate_wal::Wal;
+
+use crate::scratch::Scratch;
+
+/// The folder in `member/` that [`write_with_log`] uses.
+pub(crate) const SCRATCH: &str = "exporting";
 
 /// Bytes that the sink gets at a time.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -36,6 +45,44 @@ pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
     tables.write(&mut writing, |writer| versions(&image, writer, Some(sink)))?;
     writing.end();
     let _ = sink(Part::Piece(writing.take()));
+    Ok(())
+}
+
+/// [`write()`] for a member without a quorum. Its last log entries may have been acknowledged although it never learned
+/// of their commit. So they are applied to a copy of the store in `data_dir`, and the file is written from that.
+pub fn write_with_log(store: &Store, wal: &Wal, data_dir: &Path, sink: Sink<'_>) -> anyhow::Result<()> {
+    /// All calls use one folder, so that a crash leaves one copy at most.
+    static FOLDER: Mutex<()> = Mutex::new(());
+    if last_entry(wal, store).index <= store.applied_index() {
+        return Ok(write(store, sink)?);
+    }
+    let _only = FOLDER.lock();
+    let scratch = Scratch::new(&data_dir.join("member").join(SCRATCH))?;
+    // The member's plan of memory has no share for a second set of caches.
+    let mut options = quorate_store::Options {
+        value_cache_bytes: PIECE_BYTES,
+        ..Default::default()
+    };
+    options.backend.cache_bytes = 1 << 20;
+    let (copy, mut applier) = Store::open(&scratch.path().join("store.redb"), options, Box::new(()))?;
+    copy_store(store, &copy, &mut applier)?;
+    replay(wal, &mut applier)?;
+    write(&copy, sink)?;
+    applier.close()?;
+    Ok(())
+}
+
+/// Fills an empty store with the data of another one, as a snapshot from a leader would.
+pub(crate) fn copy_store(from: &Store, to: &Store, applier: &mut Applier) -> Result<(), Error> {
+    from.flush()?;
+    let image = from.image()?;
+    if image.applied().is_some() {
+        let mut incoming = to.receive()?;
+        for piece in image.read() {
+            incoming.push(piece?)?;
+        }
+        applier.install(incoming.finish()?)?;
+    }
     Ok(())
 }
 
@@ -82,16 +129,27 @@ pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
         hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key[..len]), &pair);
         ControlFlow::Continue(())
     })?;
+    Ok((hash_tables(hash, &image)?, Revision(image.revision())))
+}
+
+/// A number that is equal for stores with equal keys, history, leases and users, however far their compaction is.
+pub(crate) fn fingerprint(store: &Store) -> Result<u64, Error> {
+    let keys = store.hash_now(0)?;
+    let hash = hash_tables(keys.hash, &store.image()?)?;
+    Ok(keys.revision.0.cast_unsigned() << 32 | u64::from(hash))
+}
+
+fn hash_tables(hash: u32, image: &Image) -> Result<u32, Error> {
     let tables = Tables {
         applied: (0, 0),
-        ..tables(&image)?
+        ..tables(image)?
     };
     let mut counting = Writer::counting();
     tables.write(&mut counting, |_| Ok::<_, Error>(()))?;
     let mut writing = Writer::writing(counting.end());
     tables.write(&mut writing, |_| Ok::<_, Error>(()))?;
     writing.end();
-    Ok((crc32c::crc32c_append(hash, &writing.take()), Revision(image.revision())))
+    Ok(crc32c::crc32c_append(hash, &writing.take()))
 }
 
 fn tables(image: &Image) -> Result<Tables, Error> {

@@ -21,6 +21,6 @@ mod overlay;
 pub mod restore;
 mod scratch;
 
-pub use dir::{DataDir, Error, Origin, Promise, Promised, Record};
+pub use dir::{Boot, DataDir, Error, History, Origin, Promise, Promised, Record};
 pub use inspect::{Contents, inspect};
 pub use open::OpenError;

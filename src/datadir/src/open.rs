@@ -44,6 +44,8 @@ pub struct Files {
 
 /// Recovers both files from a crash, and creates those of a new member. Blocks.
 pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
+    // Only a crash leaves this folder, and it takes nothing but space.
+    let _ = std::fs::remove_dir_all(dir.root().join("member").join(crate::export::SCRATCH));
     let path = dir.store();
     let verifies = options.verify && dir.places().has_marker(UNCHECKED);
     if verifies {

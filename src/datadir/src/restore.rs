@@ -37,7 +37,7 @@ use quorate_types::{ClusterId, MemberId, url};
 use crate::addresses::system_resolve;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::scratch::Scratch;
-use crate::{DataDir, Origin, Record};
+use crate::{DataDir, History, Origin, Record, export};
 
 use self::database::Database;
 use self::member::{Places, Rest};
@@ -289,6 +289,7 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &
         }
     };
     let revision = store.revision().0;
+    let base = Some(export::fingerprint(&store)?);
     applier.close()?;
     drop(store);
     made.count_boot(false)?;
@@ -299,6 +300,10 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &
         log_made: false,
         origin: Origin::Founded(members),
         founded_with: BTreeMap::new(),
+        history: History {
+            base,
+            ..History::default()
+        },
     })?;
     drop(made);
     let renamed = fs::rename(place.join("member"), data_dir.join("member"));

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! * [`users`] — who makes a request; [`tokens`], [`passwords`], [`sessions`];
+//! * [`recovery`] — logins without a quorum;
 //! * `needs` — what each method needs, in one table;
 //! * `keys` — the key ranges that a request reads and writes;
 //! * [`v2`] — the gate of the v2 API.
@@ -21,6 +22,7 @@
 mod keys;
 mod needs;
 mod passwords;
+pub mod recovery;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -53,7 +55,10 @@ pub fn check(member: &Member, caller: Caller<'_>, method: Method, request: &impl
     if needs::is_open(method) {
         return Ok(Principal::Unnamed);
     }
-    let identity = member.users.identify(&member.store, revision.get(), caller)?;
+    let identity = match member.users.identify(&member.store, revision.get(), caller) {
+        Err(Error::InvalidAuthToken) => Some(recovery::identify(member, revision.get(), caller, method)?),
+        identified => identified?,
+    };
     if method == Method::AuthStatus {
         return Ok(Principal::Unnamed);
     }

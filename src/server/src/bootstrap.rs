@@ -31,7 +31,7 @@ use crate::config::{ClusterState, Config, Discovery};
 use auto::said::Said;
 use peers::Peers;
 use quorate_datadir::addresses::Resolve;
-use quorate_datadir::{Contents, DataDir, Origin, Record, initial_cluster, inspect};
+use quorate_datadir::{Boot, Contents, DataDir, History, Origin, Record, initial_cluster, inspect};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
 use standing::Standing;
@@ -99,6 +99,8 @@ pub type Connect<'a> = &'a dyn Fn(&Discovery) -> Result<Box<dyn discovery::Servi
 pub struct Prepared {
     pub data_dir: DataDir,
     pub identity: Identity,
+    /// The number of the start before this one; 0 if there was none.
+    pub previous_boot: u64,
     pub start: Start,
     /// The content of the identity file.
     pub record: Record,
@@ -141,11 +143,15 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         found => found? == Contents::Empty,
     };
     let decided = match is_new {
-        true if config.force_new_cluster => return Err(Error::NothingToForce(root.to_path_buf())),
         true if is_auto => {
             auto::check(config, sources)?;
+            // On Kubernetes all members share their flags with the survivor.
+            if config.force_new_cluster {
+                warn!("--force-new-cluster has no effect, because this member has no data");
+            }
             None
         }
+        true if config.force_new_cluster => return Err(Error::NothingToForce(root.to_path_buf())),
         true => Some(decide()?),
         false => None,
     };
@@ -156,6 +162,9 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         expect(config, record.cluster, || {
             format!("{} has data of cluster {}", root.display(), record.cluster)
         })?;
+        if DataDir::is_rolled_back(root) && !config.force_new_cluster && !record.history.forcing {
+            return Err(quorate_datadir::Error::RolledBack { path: root.to_owned() }.into());
+        }
         let counted = !record.origin.members().is_empty();
         if !counted {
             record.origin = Origin::Founded(vec![alone(config, record.member)]);
@@ -171,6 +180,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         None if is_auto => auto::decide(config, sources, &data_dir)?,
         None => decide()?,
     };
+    record.history.base = matches!(record.origin, Origin::Founded(_)).then_some(History::EMPTY_BASE);
     // Others may have founded a cluster with this number.
     if let Some(promise) = data_dir.promise()? {
         record.incarnation = promise.incarnation;
@@ -193,15 +203,16 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
     Ok(prepared(data_dir, record, start, boot))
 }
 
-fn prepared(data_dir: DataDir, record: Record, start: Start, boot: u64) -> Prepared {
+fn prepared(data_dir: DataDir, record: Record, start: Start, boot: Boot) -> Prepared {
     Prepared {
         data_dir,
         identity: Identity {
             cluster: record.cluster,
             member: record.member,
             incarnation: record.incarnation,
-            boot,
+            boot: boot.number,
         },
+        previous_boot: boot.previous,
         start,
         record,
     }
@@ -258,6 +269,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
         log_made: false,
         origin,
         founded_with: BTreeMap::new(),
+        history: History::default(),
     })
 }
 

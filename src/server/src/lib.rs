@@ -7,6 +7,7 @@
 //! * `access` — who may do what;
 //! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
+//! * `lineage` — which history of writes this member belongs to;
 //! * `reconfigure` — changes of the cluster's membership;
 //! * `compactor` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `quota` — ends the alarm NOSPACE when there is room again;
@@ -23,6 +24,7 @@ mod compactor;
 mod config;
 mod defragment;
 mod integrity;
+mod lineage;
 mod member;
 mod metrics;
 mod peer;

@@ -5,6 +5,7 @@ use crate::access::Users;
 use crate::bootstrap::Identity;
 use crate::metrics::counts::Counts;
 use crate::metrics::requests::End;
+use crate::peer::handshake::Handshake;
 use quorate_raft::barrier::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::budget::Budget;
@@ -17,6 +18,7 @@ use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
 
 use quorate_store::command::{Command, Op, Outcome, Principal};
 use quorate_store::watch::Hub;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -73,6 +75,8 @@ pub struct Member {
     /// The first command of the cluster. This member proposes it unless another one has done so.
     pub first_command: ClusterInit,
     pub node: Arc<Node>,
+    pub handshake: Arc<Handshake>,
+    pub data_dir: PathBuf,
     pub store: Store,
     pub hub: Hub,
     pub limits: Limits,
@@ -98,6 +102,8 @@ impl Member {
         identity: Identity,
         first_command: ClusterInit,
         node: Arc<Node>,
+        handshake: Arc<Handshake>,
+        data_dir: PathBuf,
         hub: Hub,
         limits: Limits,
         users: Users,
@@ -114,6 +120,8 @@ impl Member {
             incarnation: identity.incarnation,
             first_command,
             node,
+            handshake,
+            data_dir,
             store,
             hub,
             limits,
@@ -227,6 +235,13 @@ impl Member {
             Ok(Ok(())) => Ok(()),
             Ok(Err(BarrierError::Stopped)) => Err(Error::Stopped.into()),
             Err(_) => Err(Error::Timeout.into()),
+        }
+    }
+
+    /// Returns when this member has no leader, and reaches too few voters to elect one.
+    pub async fn quorum_lost(&self) {
+        while !self.node.has_lost_quorum() {
+            tokio::time::sleep(self.limits.election_timeout / 10).await;
         }
     }
 

@@ -8,12 +8,14 @@
 //! * [`dial`] — opens every connection to a peer;
 //! * [`link`] — keeps links to all other members open: the network that consensus uses;
 //! * [`lane`] — one lane of a link, on the requesting side; `session` — one connection of a lane;
+//! * [`handshake`] — what members compare before they exchange votes or entries, and what follows from a refusal;
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot;
 //! * [`serve`] — the answering side; [`reverse`] — requests on connections that the answering member opened;
 //! * [`frames`] — messages on an HTTP/2 stream.
 
 pub mod dial;
 pub mod frames;
+pub mod handshake;
 pub mod lane;
 pub mod link;
 pub mod receive_snapshot;

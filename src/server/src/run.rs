@@ -89,6 +89,14 @@ pub fn main() -> ExitCode {
             ClusterState::Auto => return again::without_data(&config, &telemetry, &asked),
             _ => warn!("this member has been removed from the cluster; stopping"),
         },
+        Ok(Ended::RolledBack) => {
+            let path = config.data_dir.clone();
+            let cause = quorate_datadir::Error::RolledBack { path }.to_string();
+            if is_auto {
+                return again::damaged(&telemetry, &asked, &cause);
+            }
+            fatal(&telemetry, "stopping after a fatal error", &cause);
+        }
         Ok(Ended::Again) => return again::as_before(&telemetry, &asked),
         Err(Failure::DataDir(OpenError::Corrupt(cause))) if is_auto => {
             return again::damaged(&telemetry, &asked, &in_words(cause));

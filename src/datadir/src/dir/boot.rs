@@ -1,4 +1,4 @@
-//! `boot`: the number of times this member was started.
+//! `boot`: the number of the latest start of this member.
 //!
 //! Peers distinguish the batches that a member sends by the number of the start they come from. So no two starts may
 //! have the same number, whatever a crash has lost. The file is overwritten in place, because a full disk would prevent
@@ -9,6 +9,9 @@
 //! 512  boot 000000000000000b 000000000000000b ⏎     odd starts
 //! 1024
 //! ```
+//!
+//! The number grows by a random step. So a member on an older copy of its disk does not repeat the numbers that it has
+//! used since the copy, and its peers can tell.
 //!
 //! A start overwrites the older record. If that write is torn, the two halves of the record differ, and the previous
 //! record is intact, because it is in another sector.
@@ -22,10 +25,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const SLOT: usize = 512;
 const FILE: usize = 2 * SLOT;
+const STEP_MAX: u64 = 1 << 14;
 
-/// Counts this start durably and returns its number, from 1. `expected`: the member was started before, so the file
+/// The numbers of this start and of the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Boot {
+    /// From 1.
+    pub number: u64,
+    /// 0 at the first start.
+    pub previous: u64,
+}
+
+/// Counts this start durably. `expected`: the member was started before, so the file
 /// must exist.
-pub(super) fn count(path: &Path, expected: bool) -> Result<u64, Error> {
+pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
     let damaged = |reason: &str| Error::Damaged {
         path: path.to_path_buf(),
         reason: reason.to_owned(),
@@ -36,20 +49,25 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<u64, Error> {
             let mut content = vec![0; FILE];
             put(&mut content, 1);
             durable::replace(path, &content).map_err(Error::io("write", path))?;
-            return Ok(1);
+            return Ok(Boot { number: 1, previous: 0 });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged("it is missing")),
         Err(error) => return Err(Error::io("read", path)(error)),
     };
     let last = newest(&content).ok_or_else(|| damaged("neither of its two records is valid"))?;
-    let boot = last.checked_add(1).ok_or_else(|| damaged("its number overflows"))?;
+    // Odd, so that the two records alternate.
+    let step = rand::random_range(0..STEP_MAX) | 1;
+    let boot = last.checked_add(step).ok_or_else(|| damaged("its number overflows"))?;
     let write = || -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
         file.write_all_at(record(boot).as_bytes(), at(boot) as u64)?;
         file.sync_data()
     };
     write().map_err(Error::io("write", path))?;
-    Ok(boot)
+    Ok(Boot {
+        number: boot,
+        previous: last,
+    })
 }
 
 /// Whether the file has a valid number.
@@ -57,12 +75,12 @@ pub(super) fn is_readable(path: &Path) -> bool {
     fs::read(path).is_ok_and(|content| newest(&content).is_some())
 }
 
-/// Replaces a lost or damaged file. The seconds since 1970 are more than any member's number of starts, and more than what
-/// an earlier call has written.
+/// Replaces a lost or damaged file. The microseconds since 1970 exceed every number that the member has used, because
+/// they grow faster than a member can restart.
 pub(super) fn make_again(path: &Path) -> Result<(), Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut content = vec![0; FILE];
-    put(&mut content, now.as_secs());
+    put(&mut content, u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
     durable::replace(path, &content).map_err(Error::io("write", path))
 }
 
@@ -100,11 +118,13 @@ mod tests {
     fn every_start_has_a_number_of_its_own() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("boot");
-        let mut expected = false;
-        for boot in 1..=20 {
-            assert_eq!(count(&path, expected).unwrap(), boot);
+        let mut last = 0;
+        for _ in 0..20 {
+            let boot = count(&path, last > 0).unwrap();
+            assert!(boot.previous == last && boot.number > last, "{boot:?} after {last}");
+            assert_ne!(at(boot.number), at(last), "the newer record stays intact");
             assert_eq!(fs::metadata(&path).unwrap().len(), FILE as u64);
-            expected = true;
+            last = boot.number;
         }
         fs::remove_file(&path).unwrap();
         assert!(
@@ -115,20 +135,16 @@ mod tests {
 
     #[test]
     fn a_torn_write_loses_no_number_that_was_used() {
-        for used in 1..=3u64 {
-            let next = record(used + 1);
-            for cut in 0..=next.len() {
+        for starts in 1..=3 {
+            for cut in 0..=record(0).len() {
                 let temp = tempfile::tempdir().unwrap();
                 let path = temp.path().join("boot");
-                let mut expected = false;
-                for boot in 1..=used {
-                    assert_eq!(count(&path, expected).unwrap(), boot);
-                    expected = true;
-                }
+                let used = (0..starts).fold(0, |last, _| count(&path, last > 0).unwrap().number);
+                let next = record(used + 1);
                 // The power fails while the next start writes its record.
                 let file = OpenOptions::new().write(true).open(&path).unwrap();
                 file.write_all_at(&next.as_bytes()[..cut], at(used + 1) as u64).unwrap();
-                let boot = count(&path, true).unwrap();
+                let boot = count(&path, true).unwrap().number;
                 assert!(boot > used, "{boot} after {used}, torn at {cut}");
             }
         }

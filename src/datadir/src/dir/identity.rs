@@ -2,15 +2,16 @@
 
 use super::{Error, durable};
 use quorate_types::proto::etcdserverpb::Member;
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::{ClusterId, Lineage, MemberId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
 const FORMAT: u32 = 2;
 
-/// The content of the file. It is written before the member has any data, and only `log_made` changes later.
+/// The content of the file. It is written before the member has any data, and only `log_made` and `history` change
+/// later.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     pub cluster: ClusterId,
@@ -22,6 +23,30 @@ pub struct Record {
     pub origin: Origin,
     /// The incarnations of the founders' data directories, if this member has asked for them before it founded.
     pub founded_with: BTreeMap<u64, u64>,
+    pub history: History,
+}
+
+/// Which history of writes the data belong to. The cluster id does not tell, because it follows from flags alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// `None` until the member has served, and in a cluster that an earlier release has founded.
+    pub lineage: Option<Lineage>,
+    /// A hash of the data with which this founder began. Raft assumes that it is equal on all founders. `None` for a
+    /// member that has joined, because it gets all data from a leader.
+    pub base: Option<u64>,
+    /// The members from which this one has forked. They may report no lineage, so they are known by their ids.
+    pub forked_from: BTreeSet<u64>,
+    /// A forced start has begun. Each start continues it until the other members have been removed.
+    pub forcing: bool,
+}
+
+impl History {
+    /// The base of founders that began without data.
+    pub const EMPTY_BASE: u64 = 1;
+
+    pub fn is_restored(&self) -> bool {
+        self.base.is_some_and(|base| base != Self::EMPTY_BASE)
+    }
 }
 
 /// How a member came into its cluster, and the members at that time. It is decided once: after a crash before the first
@@ -64,6 +89,15 @@ struct IdentityFile {
     joined: bool,
     #[serde(default)]
     members: Vec<MemberFile>,
+    /// Earlier releases ignore the fields from here on, so the format number stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lineage: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    base: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    forked_from: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    forcing: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -122,6 +156,10 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
         log_made,
         joined,
         members,
+        lineage,
+        base,
+        forked_from,
+        forcing,
     } = serde_json::from_slice(&raw).map_err(|error| damaged(error.to_string()))?;
     let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| damaged(format!("{text:?}: {error}")));
     let mut founded_with = BTreeMap::new();
@@ -159,6 +197,12 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
             Origin::Founded(members)
         },
         founded_with,
+        history: History {
+            lineage: lineage.as_deref().map(hex).transpose()?.map(Lineage),
+            base: base.as_deref().map(hex).transpose()?,
+            forked_from: forked_from.iter().map(|id| hex(id)).collect::<Result<_, _>>()?,
+            forcing,
+        },
     }))
 }
 
@@ -170,6 +214,7 @@ pub(super) fn write(path: &Path, record: &Record) -> Result<(), Error> {
         log_made,
         origin,
         founded_with,
+        history,
     } = record;
     let in_file = |member: &Member| MemberFile {
         incarnation: founded_with
@@ -185,6 +230,10 @@ pub(super) fn write(path: &Path, record: &Record) -> Result<(), Error> {
         log_made: *log_made,
         joined: matches!(origin, Origin::Joined(_)),
         members: origin.members().iter().map(in_file).collect(),
+        lineage: history.lineage.map(|lineage| lineage.to_string()),
+        base: history.base.map(|base| format!("{base:x}")),
+        forked_from: history.forked_from.iter().map(|id| format!("{id:x}")).collect(),
+        forcing: history.forcing,
     };
     let text = serde_json::to_vec_pretty(&file).map_err(io::Error::from);
     text.and_then(|text| durable::replace(path, &text))

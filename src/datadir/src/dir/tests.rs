@@ -16,6 +16,12 @@ fn new_record() -> Record {
         member: MemberId(0x8e9),
         incarnation: 7,
         log_made: false,
+        history: History {
+            lineage: Some(quorate_types::Lineage(u64::MAX)),
+            base: Some(5),
+            forked_from: [3, 4].into(),
+            forcing: true,
+        },
         founded_with: [(u64::MAX, 9)].into(),
         origin: Origin::Joined(vec![
             Member {

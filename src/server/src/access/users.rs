@@ -11,6 +11,7 @@ use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 
 use super::passwords::{Passwords, Secret};
+use super::recovery::RecoveryTokens;
 use super::sessions::{Identity, Proof, Session, Sessions};
 use super::tokens::{Login, Tokens};
 use crate::config::Config;
@@ -46,6 +47,7 @@ async fn follow_keys(member: &Arc<Member>) {
 
 pub struct Users {
     pub tokens: Tokens,
+    pub recovery: RecoveryTokens,
     passwords: Arc<Passwords>,
     /// The sessions of callers with a certificate. `None`: certificates name no users.
     certificates: Option<Sessions>,
@@ -57,6 +59,7 @@ impl Users {
         let by_certificate = config.client_tls.client_cert_auth;
         Ok(Self {
             tokens: Tokens::open(&config.auth_token)?,
+            recovery: RecoveryTokens::default(),
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             certificates: by_certificate.then(Sessions::default),
         })

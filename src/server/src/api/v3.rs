@@ -44,9 +44,22 @@ impl Services {
         Self { state, has_reflection }
     }
 
+    /// Holds a call back while the member has not begun to serve, unless an operator needs it without a quorum.
+    async fn wait_until_serving(&self, method: Method, call: &CallContext) -> Result<(), Status> {
+        let member = self.state.started_member().ok_or(Error::Stopped)?;
+        if access::recovery::allows(method) {
+            return Ok(());
+        }
+        let serving = tokio::time::timeout(member.limits.request_timeout, self.state.serving_member());
+        match !call.caller().requires_leader() && serving.await.is_ok() {
+            true => Ok(()),
+            false => Err(Error::NoLeader.into()),
+        }
+    }
+
     /// Makes the checks of etcd's interceptors, in their order. `message` is the request of a unary call.
     fn admit(&self, method: Method, call: &CallContext, message: Option<&Bytes>) -> Result<&Arc<Member>, Status> {
-        let member = self.state.member().ok_or(Error::Stopped)?;
+        let member = self.state.started_member().ok_or(Error::Stopped)?;
         refuse_if_stale()?;
         if member.is_learner() && !is_for_learners(method, message) {
             return Err(Error::NotSupportedForLearner.into());
@@ -70,6 +83,9 @@ impl rpc::Api for Services {
     }
 
     async fn unary(&self, method: Method, call: &CallContext, mut message: Bytes) -> Result<Reply, Status> {
+        if self.state.member().is_none() {
+            Box::pin(self.wait_until_serving(method, call)).await?;
+        }
         let member = self.admit(method, call, Some(&message))?;
         let may_judge = member.store.level() >= AUTH_KNOWN;
         let mut attempts = if may_judge { access::ATTEMPTS_MAX } else { 1 };
@@ -93,6 +109,9 @@ impl rpc::Api for Services {
         incoming: Incoming,
         outgoing: Outgoing,
     ) -> Result<(), Status> {
+        if self.state.member().is_none() {
+            Box::pin(self.wait_until_serving(method, &call)).await?;
+        }
         let member = self.admit(method, &call, None)?;
         let caller = call.caller();
         match method {

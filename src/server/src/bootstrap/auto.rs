@@ -16,7 +16,7 @@ use quorate_raft::founding::{self, Heard, List, Newcomer, Part, Row, Verdict, Wo
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::{info, warn};
 
-use self::said::{Listed, Said};
+use self::said::{Listed, Said, Table};
 use self::sources::{Contact, Seeker, Sought};
 use super::peers::{Failure, Reply};
 use super::standing::{Lost, Stage, Standing};
@@ -51,6 +51,10 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
     let mut waiting = Waiting::default();
     loop {
         let mut sought = seeker.seek(expected.is_none());
+        // The flag says that data exist elsewhere, so an empty cluster must not take their place.
+        if config.force_new_cluster && sought.founders.take().is_some() {
+            sought.missing = Some("with --force-new-cluster, a member without data founds no cluster".to_owned());
+        }
         let mut promise = written.clone().unwrap_or_else(|| Promise {
             incarnation: rand::random(),
             list: None,
@@ -89,6 +93,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             log_made: false,
             origin,
             founded_with: Default::default(),
+            history: Default::default(),
         };
         let decided = match (founding::decide(&own, &heard), sought.founders) {
             (Verdict::Found(founded_with), Some(founders)) => {
@@ -99,7 +104,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
                 }
             }
             (Verdict::Join { heard: place, member }, _) => {
-                let (cluster, members) = told.into_iter().nth(place).flatten().unwrap_or_default();
+                let Table { cluster, members, .. } = told.into_iter().nth(place).flatten().unwrap_or_default();
                 let members = members.iter().map(Listed::member).collect();
                 record(cluster, member, Origin::Joined(members))
             }
@@ -162,11 +167,8 @@ fn promise_founders(config: &Config, sought: &mut Sought, promise: &mut Promise)
     }
 }
 
-/// The cluster and its members, as a quorum confirmed them.
-type Told = Option<(u64, Vec<Listed>)>;
-
 /// Asks all contacts at once. Of a contact with several URLs, the first answer counts.
-fn ask(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Heard>, Vec<Told>) {
+fn ask(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Heard>, Vec<Option<Table>>) {
     let urls: Vec<Url> = contacts
         .iter()
         .flat_map(|contact| contact.urls.iter().cloned())
@@ -222,6 +224,7 @@ fn word(config: &Config, sources: &Sources<'_>, said: &Said) -> Word {
             cluster_id,
             founded_with,
             members,
+            removed: _,
         } => Word::Member(Part {
             cluster: cluster_id.0,
             founded_with: founded_with

@@ -88,9 +88,12 @@ fn founders_remember_each_other() {
     // The member stopped before its first log entry. Flags and other members' answers have changed, but it founds the
     // same cluster.
     let peers = running();
-    for boot in 2..5 {
+    let mut boot = identity.boot;
+    for _ in 0..3 {
         let again = prepare_with(temp.path(), &EXISTING, &peers).unwrap();
         assert_eq!(again.start, Start::Restart);
+        assert!(again.previous_boot == boot && again.identity.boot > boot);
+        boot = again.identity.boot;
         assert_eq!(again.identity, Identity { boot, ..identity });
         assert_eq!(again.record.origin, origin);
     }
@@ -123,15 +126,16 @@ fn a_member_of_the_first_format_goes_on() {
     let path = temp.path().join("member/identity.json");
     let old = r#"{"format": 1, "cluster_id": "c1", "member_id": "8e9", "incarnation": "7"}"#;
     std::fs::write(&path, old).unwrap();
-    for boot in 1..3 {
-        let args: &[&str] = if boot == 1 { &NEW } else { &[] };
+    for previous_boot in 0..2 {
+        let args: &[&str] = if previous_boot == 0 { &NEW } else { &[] };
         let prepared = prepare_with(temp.path(), args, &Scripted::default()).unwrap();
         let wanted = Identity {
             cluster: ClusterId(0xc1),
             member: MemberId(0x8e9),
             incarnation: 7,
-            boot,
+            boot: prepared.identity.boot,
         };
+        assert_eq!(prepared.previous_boot, previous_boot);
         assert_eq!((prepared.start, prepared.identity), (Start::Restart, wanted));
         let Origin::Founded(founders) = prepared.record.origin else {
             panic!()
@@ -162,5 +166,5 @@ fn a_crash_before_the_identity_leaves_nothing_decided() {
     drop(prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap());
     std::fs::remove_file(temp.path().join("member/identity.json")).unwrap();
     let again = prepare_with(temp.path(), &EXISTING, &running()).unwrap();
-    assert_eq!((again.start, again.identity.boot), (Start::Join, 2));
+    assert_eq!((again.start, again.previous_boot), (Start::Join, 1));
 }

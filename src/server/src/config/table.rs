@@ -261,7 +261,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Upkeep, Idle("a downgrade ends when it is cancelled"), "downgrade-check-time", Kind::Duration, "5s", Same, "Time between two checks for a running downgrade."),
     flag(Upkeep, Full, "bootstrap-defrag-threshold-megabytes", Kind::Uint, "0", Same, "Defragment at start if that frees at least this many megabytes. 0: never."),
 
-    flag(Unsafe, Full, "force-new-cluster", Kind::Bool, "false", Same, "Make this member the only one of its cluster, if the majority of the others is lost for good. Takes effect once for a data directory."),
+    flag(Unsafe, Full, "force-new-cluster", Kind::Bool, "false", Same, "Make this member the only one of its cluster, if the majority of the others is lost for good. Refused while a quorum responds."),
     flag(Unsafe, Idle("no write is acknowledged before it is on disk"), "unsafe-no-fsync", Kind::Bool, "false", Same, "Do not sync writes to disk."),
 
     dropped("cluster-active-size"),

@@ -19,6 +19,7 @@ use quorate_raft::peer::{self, Answer, PeerError, Reason, Request};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
 use quorate_types::Url;
+use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -123,9 +124,6 @@ impl Lane {
                 _ => false,
             };
             self.tell(&ended, was_up, expected, &mut told);
-            if let Ended::Refused(refused) = &ended {
-                (self.identity.on_refused)(refused.reason(), &refused.text);
-            }
             tokio::select! {
                 () = sleep(pause) => {}
                 // The peer's URLs have changed, so retry at once. The sender is dropped only when this task is aborted.
@@ -229,19 +227,38 @@ impl Lane {
     }
 
     async fn greet(&self, session: &mut Session) -> Result<(), Ended> {
-        session.say(Request::Hello(self.identity.hello(self.to)));
-        match session.first().await? {
-            Answer::Welcome(welcome) if welcome.level.max(FIRST_LEVEL) < (self.identity.needed_level)() => {
-                Err(Ended::OlderVersion)
+        let handshake = &self.identity.handshake;
+        let response = session.greet(self.identity.hello(self.to)).await?;
+        let state = response.state.map(|state| *state);
+        match response.body {
+            Some(Answer::Welcome(welcome)) => {
+                let accepted = self.accept(&welcome, state);
+                // It has no reason code, because the refusal is this member's and proves nothing against it.
+                let refusal = accepted.as_ref().err().map(|ended| Refused {
+                    text: ended.to_string(),
+                    ..Refused::default()
+                });
+                handshake.record(self.to, state, refusal);
+                accepted
             }
-            Answer::Welcome(welcome) if (self.identity.is_known)(self.to, welcome.incarnation) => {
-                self.identity.clocks.heard(self.to, welcome.now);
-                Ok(())
+            Some(Answer::Refused(refused)) => {
+                handshake.refused(self.to, state, &refused);
+                Err(Ended::Refused(refused))
             }
-            Answer::Welcome(_) => Err(Ended::OtherIncarnation),
-            Answer::Refused(refused) => Err(Ended::Refused(refused)),
             _ => Err(Ended::Protocol),
         }
+    }
+
+    fn accept(&self, welcome: &Welcome, state: Option<MemberState>) -> Result<(), Ended> {
+        self.identity.handshake.check(self.to, state).map_err(Ended::Refused)?;
+        if welcome.level.max(FIRST_LEVEL) < (self.identity.needed_level)() {
+            return Err(Ended::OlderVersion);
+        }
+        if !(self.identity.is_known)(self.to, welcome.incarnation) {
+            return Err(Ended::OtherIncarnation);
+        }
+        self.identity.clocks.heard(self.to, welcome.now);
+        Ok(())
     }
 
     async fn dial(&mut self, turn: &mut usize) -> Result<Session, Ended> {

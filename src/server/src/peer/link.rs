@@ -1,13 +1,14 @@
 //! Keeps links to all other members open. This is the [`Network`] that a real node uses.
 
 use super::dial::Dialer;
+use super::handshake::Handshake;
 use super::lane::{Call, CallSender, Lane};
 use super::send_snapshot;
 use super::serve::PeerPort;
 use crate::metrics::peers::{self as counted, Peers};
 use parking_lot::Mutex;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{self, BoxFuture, Network, PROTOCOL, PeerError, Reason, Reply, Request, Snapshot};
+use quorate_raft::peer::{self, BoxFuture, Network, PROTOCOL, PeerError, Reply, Request, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::Hello;
@@ -22,9 +23,6 @@ use tokio::time::Instant;
 /// A connection is given up after this many election timeouts without an answer, but not before [`PATIENCE_MIN`].
 const PATIENCE_ELECTIONS: u32 = 2;
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
-
-/// Called with reason and text when a peer refuses this member.
-pub type OnRefused = Arc<dyn Fn(Reason, &str) + Send + Sync>;
 
 /// Whether a member may have a data directory of this incarnation. A member whose directory was wiped has lost votes
 /// and entries that the cluster counts on, but would answer as if it had them.
@@ -41,7 +39,7 @@ pub struct Identity {
     pub boot: u64,
     /// The feature level of the commands that this member can apply.
     pub level: u32,
-    pub on_refused: OnRefused,
+    pub handshake: Arc<Handshake>,
     pub is_known: IsKnown,
     pub needed_level: NeededLevel,
     /// Answers requests on connections that this member opened, and holds the streams that peers offer for requests.
@@ -181,6 +179,11 @@ impl Network for Links {
     }
 
     fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
+        // A snapshot has a connection of its own, without a handshake. It must not replace the data of another lineage.
+        if !self.connected(Duration::ZERO).contains(&to) {
+            let reason = "it has not completed a handshake".to_owned();
+            return Box::pin(std::future::ready(Err(PeerError::Unreachable { to, reason })));
+        }
         let urls = self.peers.lock().get(&to).map(|peer| peer.urls.borrow().clone());
         let metrics = self.metrics.peer(to);
         let sending = send_snapshot::Sending {
@@ -190,16 +193,12 @@ impl Network for Links {
             metrics: metrics.clone(),
             urls: urls.unwrap_or_default(),
         };
-        let on_refused = self.identity.on_refused.clone();
         Box::pin(async move {
             let transfer = metrics.sends_snapshot();
             let sent = sending.send(vote, snapshot).await;
             match &sent {
                 Ok(_) => transfer.done(),
                 Err(_) => metrics.send_failed(1),
-            }
-            if let Err(PeerError::Refused { reason, text, .. }) = &sent {
-                on_refused(*reason, text);
             }
             sent
         })

@@ -4,6 +4,7 @@
 //! in one write. Snapshots have connections and tasks of their own.
 
 use super::frames::{self, Reader};
+use super::handshake::Handshake;
 use super::receive_snapshot::{self, Receiving};
 use super::reverse::{self, Offers};
 use super::session::{LINK, PING_EVERY, SNAPSHOT};
@@ -20,6 +21,7 @@ use quorate_raft::peer::service::Service;
 use quorate_raft::peer::{Answer, BoxFuture, Reason, Request};
 use quorate_types::proto::quorate::peer as pb;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -41,7 +43,8 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Serves the peer ports. It refuses requests until consensus runs.
 #[derive(Clone)]
 pub struct PeerPort {
-    service: Arc<OnceLock<Service>>,
+    running: Arc<OnceLock<(Service, Arc<Handshake>)>>,
+    has_data: Arc<AtomicBool>,
     pub(super) metrics: Arc<Peers>,
     pub(super) receiving: Arc<Receiving>,
     pub(super) offers: Arc<Offers>,
@@ -50,23 +53,67 @@ pub struct PeerPort {
 impl PeerPort {
     pub fn new(metrics: Arc<Peers>) -> Self {
         Self {
-            service: Arc::default(),
+            running: Arc::default(),
+            has_data: Arc::default(),
             metrics,
             receiving: Arc::default(),
             offers: Arc::default(),
         }
     }
 
-    pub fn ready(&self, service: Service) {
-        let _ = self.service.set(service);
+    /// From now on peers learn that this member is opening its data, so that none forces a new cluster meanwhile.
+    pub fn opening(&self) {
+        self.has_data.store(true, Ordering::Relaxed);
+    }
+
+    pub fn ready(&self, service: Service, handshake: Arc<Handshake>) {
+        let _ = self.running.set((service, handshake));
+    }
+
+    /// Returns the welcome for a peer that may open a link.
+    fn admit(&self, hello: &pb::Hello, state: Option<pb::MemberState>) -> Result<Answer, pb::Refused> {
+        let (service, handshake) = self.running()?;
+        let admitted = service.admit(hello);
+        // The lineage comes first, because the members table says nothing about a member of another history.
+        if !admitted.as_ref().is_err_and(is_stranger) {
+            handshake.check(hello.from, state)?;
+        }
+        admitted.map(|()| service.welcome())
+    }
+
+    /// Wraps a response to a peer, with this member's state where the protocol has it.
+    fn response(&self, peer: u64, number: u64, body: Answer) -> pb::Answer {
+        let has_state = match &body {
+            Answer::Welcome(_) | Answer::Pong(_) => true,
+            Answer::Refused(refused) => refused.reason() != Reason::Malformed,
+            _ => false,
+        };
+        let state = has_state.then(|| match self.running.get() {
+            Some((_, handshake)) => handshake.state_for(peer),
+            None => Box::new(pb::MemberState {
+                opening: self.has_data.load(Ordering::Relaxed),
+                ..Default::default()
+            }),
+        });
+        let body = Some(body);
+        pb::Answer { number, body, state }
     }
 
     pub(super) fn service(&self) -> Result<&Service, pb::Refused> {
-        self.service.get().ok_or_else(|| pb::Refused {
+        Ok(&self.running()?.0)
+    }
+
+    fn running(&self) -> Result<&(Service, Arc<Handshake>), pb::Refused> {
+        self.running.get().ok_or_else(|| pb::Refused {
             reason: Reason::NotReady as i32,
             text: "this member is not ready yet".to_owned(),
         })
     }
+}
+
+/// Whether the refused peer does not even share the protocol and the cluster id.
+fn is_stranger(refused: &pb::Refused) -> bool {
+    matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster)
 }
 
 impl Http2Port for PeerPort {
@@ -313,16 +360,8 @@ impl Link {
 
     /// Sends a pong that answers no ping.
     fn sign(&mut self) {
-        if let Ok(service) = self.port.service() {
-            let body = Some(service.pong());
-            frames::put(
-                &mut self.out,
-                &pb::Answer {
-                    number: 0,
-                    body,
-                    state: None,
-                },
-            );
+        if let (Ok(service), Some(hello)) = (self.port.service(), &self.hello) {
+            frames::put(&mut self.out, &self.port.response(hello.from, 0, service.pong()));
         }
     }
 
@@ -338,8 +377,8 @@ impl Link {
     fn take(&mut self, request: pb::Request) {
         let number = request.number;
         let bytes = request.encoded_len();
-        let answer = match (&self.hello, request.body) {
-            (None, Some(Request::Hello(hello))) => self.greet(hello),
+        let (peer, answer) = match (&self.hello, request.body) {
+            (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.map(|state| *state))),
             (Some(hello), Some(request)) => {
                 let (hello, port) = (hello.clone(), self.port.clone());
                 if let Request::Append(append) = &request {
@@ -351,35 +390,24 @@ impl Link {
                         Ok(service) => service.handle(&hello, request).await,
                         Err(refused) => Answer::Refused(refused),
                     };
-                    let body = Some(body);
-                    (
-                        bytes,
-                        pb::Answer {
-                            number,
-                            body,
-                            state: None,
-                        },
-                    )
+                    (bytes, port.response(hello.from, number, body))
                 }));
                 return;
             }
-            (None, _) | (_, None) => Answer::Refused(pb::Refused {
-                reason: Reason::Malformed as i32,
-                text: "the first request must be a hello, and every request needs a body".to_owned(),
-            }),
+            (None, _) | (_, None) => (
+                0,
+                Answer::Refused(pb::Refused {
+                    reason: Reason::Malformed as i32,
+                    text: "the first request must be a hello, and every request needs a body".to_owned(),
+                }),
+            ),
         };
         self.ending |= matches!(answer, Answer::Refused(_));
-        let answer = pb::Answer {
-            number,
-            body: Some(answer),
-            state: None,
-        };
-        frames::put(&mut self.out, &answer);
+        frames::put(&mut self.out, &self.port.response(peer, number, answer));
     }
 
-    fn greet(&mut self, hello: pb::Hello) -> Answer {
-        let admit = |service: &Service| service.admit(&hello).map(|()| service.welcome());
-        match self.port.service().and_then(admit) {
+    fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Answer {
+        match self.port.admit(&hello, state) {
             Ok(welcome) => {
                 self.peer = Some(self.port.metrics.peer(hello.from));
                 self.hello = Some(Arc::new(hello));

@@ -2,6 +2,7 @@
 
 use super::dial::PeerStream;
 use super::frames::{self, Reader};
+use super::handshake::Handshake;
 use super::lane::{Call, Lane};
 use super::reverse::{self, Offered};
 use crate::metrics::peers::Peer;
@@ -140,6 +141,7 @@ pub(super) struct Session {
     pinged: VecDeque<(u64, Instant)>,
     metrics: Arc<Peer>,
     clocks: Arc<Clocks>,
+    handshake: Arc<Handshake>,
     patience: Duration,
 }
 
@@ -191,6 +193,7 @@ impl Session {
             pinged: VecDeque::new(),
             metrics: lane.metrics.clone(),
             clocks: lane.identity.clocks.clone(),
+            handshake: lane.identity.handshake.clone(),
             patience: lane.patience,
         }
     }
@@ -208,26 +211,27 @@ impl Session {
         self.over.as_ref().map(|(over, _)| over.clone())
     }
 
-    pub fn say(&mut self, request: Request) -> u64 {
+    fn say(&mut self, request: Request) -> u64 {
         self.number += 1;
         let request = pb::Request {
             number: self.number,
+            state: matches!(request, Request::Hello(_)).then(|| self.handshake.state_for(self.to)),
             body: Some(request),
-            state: None,
         };
         frames::put(&mut self.out, &request);
         self.number
     }
 
-    pub async fn first(&mut self) -> Result<Answer, Ended> {
+    /// Sends the hello, and waits for its response.
+    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Answer, Ended> {
+        self.say(Request::Hello(hello));
         std::future::poll_fn(|cx| {
             self.flush()?;
             if let Poll::Ready(answer) = self.poll_answer(cx) {
-                return Poll::Ready(answer.and_then(|answer| answer.body.ok_or(Ended::Protocol)));
+                return Poll::Ready(answer);
             }
             self.poll_connection(cx)?;
             self.poll_answer(cx)
-                .map(|answer| answer.and_then(|answer| answer.body.ok_or(Ended::Protocol)))
         })
         .await
     }
@@ -374,6 +378,10 @@ impl Session {
     fn answered(&mut self, answer: pb::Answer) -> Result<(), Ended> {
         let body = answer.body.ok_or(Ended::Protocol)?;
         if let Answer::Pong(pong) = body {
+            // The lineage may have been unknown at the hello, and a copy of this member may have started since.
+            let state = answer.state.map(|state| *state);
+            self.handshake.check(self.to, state).map_err(Ended::Refused)?;
+            self.handshake.record(self.to, state, None);
             self.clocks.heard(self.to, pong.now);
             self.ponged(answer.number);
             return Ok(());
@@ -397,6 +405,8 @@ impl Session {
         if matches!(reason, Reason::Malformed | Reason::NotReady) {
             return Ok(());
         }
+        self.handshake
+            .refused(self.to, answer.state.map(|state| *state), &refused);
         Err(Ended::Refused(refused))
     }
 }

@@ -12,7 +12,9 @@ pub(super) enum Ended {
     Fatal(String),
     /// The cluster has removed this member for good.
     Removed,
-    /// The member has to start again, because its data were wrong or are replaced. See [`crate::integrity`].
+    /// The data directory is an older copy.
+    RolledBack,
+    /// The member has to start again, because its data were wrong or are replaced, or to force a new cluster.
     Again,
 }
 

@@ -1,6 +1,7 @@
 //! Publishes this member to the cluster: founders write the replicated member table, and each member adds its name and
 //! client URLs to its row. Clients are served only afterwards, so no client is served before the cluster has a quorum.
 
+use super::events::Ended;
 use crate::api::ops::state::State;
 use crate::bootstrap::standing::{Lost, Stage, Standing};
 use crate::config::{ClusterState, Config};
@@ -8,7 +9,8 @@ use crate::member::Member;
 use anyhow::Context;
 use quorate_store::command::Command;
 use quorate_types::proto::quorate::MemberPublish;
-use quorate_types::{Code, Error, Status};
+use quorate_types::{Code, Error, Lineage, MemberId, Status};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
@@ -18,7 +20,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 /// Waits without limit until the cluster has a leader.
-pub(super) async fn introduce(member: &Arc<Member>, config: &Config, state: &State) -> anyhow::Result<()> {
+pub(super) async fn introduce(
+    member: &Arc<Member>,
+    config: &Config,
+    state: &State,
+) -> anyhow::Result<ControlFlow<Ended>> {
     let starts = || Standing::starts(member.cluster, member.id);
     // The local store shows the cluster's state only after a read barrier.
     while let Err(error) = member.linearize().await {
@@ -32,6 +38,9 @@ pub(super) async fn introduce(member: &Arc<Member>, config: &Config, state: &Sta
         });
         tokio::time::sleep(PAUSE).await;
     }
+    if member.handshake.finds_rollback_in_log() {
+        return Ok(ControlFlow::Break(Ended::RolledBack));
+    }
     state.stands(starts());
     if member.store.cluster_id().is_none() {
         // Every founder proposes the same member list; the first one applied takes effect.
@@ -43,19 +52,37 @@ pub(super) async fn introduce(member: &Arc<Member>, config: &Config, state: &Sta
     let client_urls: Vec<String> = config.advertise_client_urls.iter().map(|url| url.raw.clone()).collect();
     let known = member.store.member(member.id);
     let same = known.is_some_and(|known| known.name == config.name && known.client_ur_ls == client_urls);
-    if !same || member.store.incarnation(member.id) != Some(member.incarnation) {
+    let is_published = same && member.store.incarnation(member.id) == Some(member.incarnation);
+    // A repetition proves that this member's writes take effect, and makes its peers witnesses of this start.
+    if !is_published || member.store.members().len() > 1 {
         let publish = MemberPublish {
             id: member.id.0,
             name: config.name.clone(),
             client_urls,
             incarnation: member.incarnation,
         };
-        publish_self(member, Command::MemberPublish(publish), config, state)
-            .await
-            .context("publish name and client URLs")?;
+        match publish_self(member, Command::MemberPublish(publish), config, state).await {
+            // A member must start on a full disk, so that clients can delete keys.
+            Err(error) if is_published && error.code == Code::ResourceExhausted => {}
+            published => published.context("publish name and client URLs")?,
+        }
     }
+    settle_lineage(member);
     info!("member-id" = %member.id, "cluster-id" = %member.cluster, name = config.name, "published local member to cluster");
-    Ok(())
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have
+/// been left behind by a forced start.
+fn settle_lineage(member: &Member) {
+    let of_peers = member.handshake.contacts().into_iter().find_map(|(id, peer)| {
+        let is_current =
+            member.node.leader() == Some(id) || peer.state.serving && member.store.member(MemberId(id)).is_some();
+        (is_current && peer.refusal.is_none() && peer.state.lineage != 0).then_some(peer.state.lineage)
+    });
+    if let Err(error) = member.handshake.lineage.settle(of_peers.map(Lineage)) {
+        warn!(%error, "could not record the lineage; the next start tries again");
+    }
 }
 
 /// With `--initial-cluster-state=auto`, a member that the cluster refuses waits until it has been removed. Then its peers

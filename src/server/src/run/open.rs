@@ -13,9 +13,13 @@ use crate::config::{Config, INITIAL_CORRUPT_CHECK};
 use crate::integrity::at_start;
 use crate::member::Member;
 use anyhow::Context;
+use quorate_datadir::DataDir;
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
+use tracing::info;
 
 /// Returns the member when it may serve clients, or why the process ends instead.
 pub(super) async fn open(
@@ -40,7 +44,7 @@ pub(super) async fn open(
     let prepared = asking.run(prepare).await??;
     state.stands(Standing::starts(prepared.identity.cluster, prepared.identity.member));
     let was_here = prepared.start == bootstrap::Start::Restart;
-    let was_forced = prepared.data_dir.is_forced();
+    ports.peers.opening();
     ports.serve(ports::bind_unix(config).map_err(anyhow::Error::from)?);
     let open = move || {
         let member = starting.open(&prepared)?;
@@ -48,12 +52,56 @@ pub(super) async fn open(
         Ok::<_, Failure>(member)
     };
     let member = tokio::task::spawn_blocking(open).await.context("start the member")??;
-    // Serve peers before waiting for a leader, because the members may need this member's vote to elect one.
-    ports.peers.ready(member.node.service());
-    if was_here && config.gates.is_on(INITIAL_CORRUPT_CHECK) {
-        at_start::check(&member).await?;
+    state.started(member.clone());
+    let joined = tokio::select! {
+        joined = join(&member, config, frontend, was_here) => joined?,
+        never = admit_operators(&member, frontend), if was_here => match never {},
+    };
+    Ok(joined.map_continue(|()| member))
+}
+
+/// Waits until the member is part of a cluster with a quorum: its own, or one that it has forced.
+async fn join(
+    member: &Arc<Member>,
+    config: &Config,
+    frontend: &Frontend,
+    was_here: bool,
+) -> anyhow::Result<ControlFlow<Ended>> {
+    let Frontend { ports, state, .. } = frontend;
+    let serve_peers = || ports.peers.ready(member.node.service(), member.handshake.clone());
+    if member.handshake.lineage.history().forcing {
+        let introduced = introduce::introduce(member, config, state).await?;
+        if introduced.is_continue() {
+            forced::finish(member).await?;
+            serve_peers();
+        }
+        return Ok(introduced);
     }
-    introduce::introduce(&member, config, state).await?;
-    forced::remove_others(&member, config, was_forced).await?;
-    Ok(ControlFlow::Continue(member))
+    let may_force = config.force_new_cluster && was_here;
+    member.handshake.may_force.store(may_force, Ordering::Relaxed);
+    // Serve peers before waiting for a leader, because the members may need this member's vote to elect one.
+    serve_peers();
+    if !may_force {
+        DataDir::set_forced(&config.data_dir, false)?;
+    } else if let Some(ended) = forced::begin(member).await? {
+        return Ok(ControlFlow::Break(ended));
+    }
+    if was_here && config.gates.is_on(INITIAL_CORRUPT_CHECK) {
+        at_start::check(member).await?;
+    }
+    introduce::introduce(member, config, state).await
+}
+
+/// Opens the client ports for gRPC if the quorum is lost, so that an operator gets the status and a snapshot. They stay
+/// closed while another member serves, because clients use only the endpoints that accept their connections.
+async fn admit_operators(member: &Member, frontend: &Frontend) -> Infallible {
+    loop {
+        tokio::time::sleep(member.limits.election_timeout * 3 / 2).await;
+        let others_serve = member.handshake.contacts().values().any(|peer| peer.state.serving);
+        if member.node.has_lost_quorum() && !others_serve {
+            info!("no quorum responds; until one does, clients get only the status, the member list and snapshots");
+            frontend.gate.open_for_grpc();
+            return std::future::pending().await;
+        }
+    }
 }

@@ -9,6 +9,7 @@ use crate::member::Member;
 use crate::{access, compactor, defragment, quota};
 use signal_hook::consts::SIGTERM;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 
 pub(super) async fn serve(
@@ -19,6 +20,7 @@ pub(super) async fn serve(
     copy: doubt::Left,
 ) -> Ended {
     frontend.state.ready(member.clone());
+    member.handshake.serves.store(true, Ordering::Relaxed);
     frontend.gate.open();
     notify::ready();
 

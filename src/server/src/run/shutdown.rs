@@ -72,7 +72,7 @@ fn start_shutdown_watchdog(telemetry: &Telemetry, ended: Ended) {
             }
             Ended::Removed => std::process::exit(0),
             // Then a supervisor starts it again.
-            Ended::Fatal(_) | Ended::Again => std::process::exit(1),
+            Ended::Fatal(_) | Ended::RolledBack | Ended::Again => std::process::exit(1),
         }
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(watch) {

@@ -2,9 +2,9 @@
 
 use super::events::{Ended, Reporter};
 use super::failure::Failure;
-use super::hub;
 use super::limits::{limits, message_bytes_max};
 use super::observers::Observers;
+use super::{forced, hub};
 use crate::access::Users;
 use crate::api::ops::state::Roster;
 use crate::api::v2::events::KeyEvents;
@@ -13,16 +13,15 @@ use crate::config::{ByteSize, ClusterState, Config};
 use crate::member::Member;
 use crate::metrics::counts::Counts;
 use crate::peer::dial::Dialer;
+use crate::peer::handshake::{Handshake, Verdict};
 use crate::peer::link::{self, Links, PeerUrls};
 use crate::peer::serve::PeerPort;
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, Origin};
 use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
-use quorate_raft::log_store::make_alone;
 use quorate_raft::node::Threads;
-use quorate_raft::peer::Reason;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::seen::Seen;
 use quorate_raft::proposer::QUEUED_BYTES;
@@ -36,11 +35,10 @@ use quorate_types::Url;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
-use quorate_wal::{LogPos, Wal};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 /// How often the log is checked for segments that can be purged.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,12 +84,21 @@ impl Starting {
             founded_with: record.founded_with.clone(),
             store: store.clone(),
         });
-        if config.force_new_cluster && !data_dir.is_forced() {
-            force_alone(&wal, &store, identity.member)?;
+        if record.history.forcing {
+            forced::become_sole_voter(&wal, &store, identity.member)?;
         }
-        let options = self.raft_options(prepared, &store);
+        let on_verdict = on_verdict(config, self.reporter.clone());
+        let handshake = Arc::new(Handshake::new(
+            prepared,
+            store.clone(),
+            wal.clone(),
+            config.election_timeout,
+            on_verdict,
+        ));
+        let options = self.raft_options(prepared, &store, &handshake);
         let node = Node::start(self.threads, options, wal, store.clone(), applier)
             .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
+        handshake.attach(&node);
         if is_quarantined {
             node.doubt();
             warn!(
@@ -108,6 +115,8 @@ impl Starting {
             *identity,
             first_command(identity.cluster, record.origin.members(), &record.founded_with),
             node,
+            handshake,
+            config.data_dir.clone(),
             hub,
             limits(config),
             self.users,
@@ -151,7 +160,7 @@ impl Starting {
     }
 
     /// Also starts the links to the peers.
-    fn raft_options(&self, prepared: &Prepared, store: &Store) -> quorate_raft::Options {
+    fn raft_options(&self, prepared: &Prepared, store: &Store, handshake: &Arc<Handshake>) -> quorate_raft::Options {
         let (config, identity, origin) = (&self.config, prepared.identity, &prepared.record.origin);
         let reporter = self.reporter.clone();
         let on_removed = Arc::new(move || reporter.report(Ended::Removed));
@@ -171,11 +180,7 @@ impl Starting {
                 incarnation: identity.incarnation,
                 boot: identity.boot,
                 level,
-                on_refused: on_refused(
-                    config.initial_cluster_state,
-                    self.reporter.on_fatal(),
-                    on_removed.clone(),
-                ),
+                handshake: handshake.clone(),
                 is_known: is_known(store.clone(), seen.clone()),
                 needed_level: {
                     let store = store.clone();
@@ -186,7 +191,7 @@ impl Starting {
             },
             self.dialer.clone(),
             self.observers.peers.clone(),
-            book(store.clone(), origin.members().to_vec()),
+            book(store.clone(), origin.members().to_vec(), handshake.clone()),
             config.election_timeout,
             self.threads.handle().clone(),
         );
@@ -245,9 +250,11 @@ fn first_command(cluster: ClusterId, members: &[pb::Member], founded_with: &BTre
 
 /// Returns the peer URLs of the other members: from the replicated table, or from this member's origin while there is
 /// none.
-fn book(store: Store, told: Vec<pb::Member>) -> PeerUrls {
+fn book(store: Store, told: Vec<pb::Member>, handshake: Arc<Handshake>) -> PeerUrls {
     Arc::new(move |counted| {
         let members = match store.cluster_id() {
+            // The table still lists the members that a forced start leaves behind. They must not get its entries.
+            _ if handshake.lineage.history().forcing => Vec::new(),
             Some(_) => store.members_and_leaving(counted),
             None => told.clone(),
         };
@@ -263,49 +270,30 @@ fn is_known(store: Store, seen: Seen) -> link::IsKnown {
     Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
 }
 
-/// Lets this member go on without the others, see [`super::forced`].
-fn force_alone(wal: &Wal, store: &Store, member: MemberId) -> anyhow::Result<()> {
-    if store.cluster_id().is_none() {
-        return Err(anyhow!(
-            "--force-new-cluster needs the data of a member that has served, and this one has none"
-        ));
-    }
-    let applied = store.durable().last;
-    let applied = LogPos {
-        term: applied.term,
-        index: applied.index,
-    };
-    let committed = wal.committed().map_or(0, |committed| committed.index);
-    let last = wal.state().1.map_or(applied.index, |last| last.index);
-    let others = store.members().into_iter().filter(|other| other.id != member.0);
-    warn!(
-        "member-id" = %member,
-        "last-index" = last,
-        "committed-index" = committed,
-        removing = ?others.map(|other| other.name).collect::<Vec<_>>(),
-        "forcing a new cluster with this member alone: writes after the last index, which only the other members have, are \
-         lost; those after the committed index were perhaps never acknowledged, and are kept"
+/// Ends the process on a verdict of the handshake.
+fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
+    let (is_auto, data_dir) = (
+        config.initial_cluster_state == ClusterState::Auto,
+        config.data_dir.clone(),
     );
-    make_alone(wal, member.0, applied).context("change the membership in the log")?;
-    Ok(())
-}
-
-/// Handles a peer's refusal of this member.
-fn on_refused(
-    state: ClusterState,
-    on_fatal: Arc<dyn Fn(String) + Send + Sync>,
-    on_removed: Arc<dyn Fn() + Send + Sync>,
-) -> link::OnRefused {
-    Arc::new(move |reason, text| match reason {
-        Reason::Removed => {
-            info!(reason = text, "a peer says that this member has been removed");
-            on_removed();
+    let rolled_back = Once::new();
+    move |verdict| match verdict {
+        Verdict::Removed(reason) => {
+            info!(reason, "a peer says that this member has been removed");
+            reporter.report(Ended::Removed);
         }
         // It waits until it is removed. The link logs the reason.
-        Reason::OtherIncarnation if state == ClusterState::Auto => {}
-        Reason::OtherIncarnation => on_fatal(text.to_owned()),
-        _ => {}
-    })
+        Verdict::LostDisk(_) if is_auto => {}
+        Verdict::LostDisk(reason) => reporter.report(Ended::Fatal(reason)),
+        Verdict::RolledBack(evidence) => rolled_back.call_once(|| {
+            error!(evidence, "this member's data directory is an older copy");
+            // A later start may no longer find the evidence.
+            if let Err(error) = DataDir::set_rolled_back(&data_dir, true) {
+                warn!(%error, "could not mark the data directory as rolled back");
+            }
+            reporter.report(Ended::RolledBack);
+        }),
+    }
 }
 
 /// `--bootstrap-defrag-threshold-megabytes`. If the defragmentation fails the member starts all the same, with its file

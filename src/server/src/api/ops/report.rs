@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::Ops;
 use crate::bootstrap::standing::{Stage, Standing};
+use crate::member::Member;
 
 pub const PATH: &str = "/quorate/member";
 
@@ -29,7 +30,20 @@ pub struct Report {
     pub lost_disk: bool,
     pub reasons: Vec<String>,
     #[serde(flatten)]
+    pub log: Option<Log>,
+    #[serde(flatten)]
     pub serving: Option<Serving>,
+}
+
+/// Of a member that has opened its data, with or without a quorum.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Log {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
+    pub last_term: u64,
+    pub last_index: u64,
+    pub applied_index: u64,
 }
 
 /// Only of a member that serves.
@@ -42,7 +56,6 @@ pub struct Serving {
     /// Its data differ from the others', so it serves none. See [`crate::integrity`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub differs: bool,
-    pub applied_index: u64,
     pub committed_index: u64,
     pub revision: i64,
     pub alarms: Vec<&'static str>,
@@ -66,8 +79,27 @@ impl Report {
             cluster_id: cluster.as_ref().map(ClusterId::to_string),
             lost_disk: lost.is_some(),
             reasons: standing.reasons.clone(),
+            log: None,
             serving: None,
         }
+    }
+
+    /// Adds the position of the member's log. Without a leader, it also adds why peers that respond have no link.
+    pub fn with_log_of(mut self, member: &Member) -> Self {
+        let last = member.handshake.last_entry();
+        self.log = Some(Log {
+            lineage: member.handshake.lineage.get().map(|lineage| lineage.to_string()),
+            last_term: last.term,
+            last_index: last.index,
+            applied_index: member.node.status().applied,
+        });
+        if member.node.leader().is_none() {
+            let contacts = member.handshake.contacts().into_iter();
+            let refusals = contacts.filter_map(|(id, peer)| Some((MemberId(id), peer.refusal?.text)));
+            self.reasons
+                .extend(refusals.map(|(id, text)| format!("no link to member {id}: {text}")));
+        }
+        self
     }
 
     pub fn serves(name: &str, cluster: ClusterId, member: MemberId, serving: Serving) -> Self {
@@ -78,6 +110,7 @@ impl Report {
             cluster_id: Some(cluster.to_string()),
             lost_disk: false,
             reasons: Vec::new(),
+            log: None,
             serving: Some(serving),
         }
     }

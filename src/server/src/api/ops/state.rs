@@ -16,12 +16,15 @@ use quorate_types::{ClusterId, Error, MemberId, version};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::SetOnce;
 
 /// Shared by all listeners. The member is added when it is ready to serve.
 pub struct State {
     /// `--name`
     name: String,
-    member: OnceLock<Arc<Member>>,
+    member: SetOnce<Arc<Member>>,
+    /// The member from the moment when its consensus runs, which is before it serves.
+    started: OnceLock<Arc<Member>>,
     roster: OnceLock<Roster>,
     /// What the member says to others while it has no data.
     said: Mutex<Option<Said>>,
@@ -48,7 +51,8 @@ impl State {
     pub fn new(name: &str, registry: &Registry) -> prometheus::Result<Self> {
         Ok(Self {
             name: name.to_owned(),
-            member: OnceLock::new(),
+            member: SetOnce::new(),
+            started: OnceLock::new(),
             roster: OnceLock::new(),
             said: Mutex::default(),
             standing: Mutex::default(),
@@ -88,6 +92,20 @@ impl State {
     /// From now on the member serves requests.
     pub fn ready(&self, member: Arc<Member>) {
         let _ = self.member.set(member);
+    }
+
+    /// From now on the member tells the position of its log, even if it never finds a quorum.
+    pub fn started(&self, member: Arc<Member>) {
+        let _ = self.started.set(member);
+    }
+
+    pub fn started_member(&self) -> Option<&Arc<Member>> {
+        self.started.get()
+    }
+
+    /// Waits until the member serves.
+    pub async fn serving_member(&self) -> &Arc<Member> {
+        self.member.wait().await
     }
 
     pub fn member(&self) -> Option<&Arc<Member>> {
@@ -195,7 +213,9 @@ impl NodeState for State {
                 }
                 None => None,
             };
+            let removed = |id| (Hex(id), roster.store.incarnation(MemberId(id)).map(Hex));
             Some(Said::Member {
+                removed: Some(roster.store.removed_members().into_iter().map(removed).collect()),
                 cluster_id: Hex(roster.cluster.0),
                 founded_with: roster.founded_with.iter().map(hex).collect(),
                 members,
@@ -205,7 +225,11 @@ impl NodeState for State {
 
     fn report(&self) -> Report {
         let Some(member) = self.member() else {
-            return Report::of(&self.name, &self.standing.lock());
+            let report = Report::of(&self.name, &self.standing.lock());
+            return match self.started_member() {
+                Some(member) => report.with_log_of(member),
+                None => report,
+            };
         };
         let raft = member.node.status();
         let mut alarms: Vec<_> = self.alarms().into_iter().map(Alarm::name).collect();
@@ -215,13 +239,12 @@ impl NodeState for State {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_in_doubt(),
-            applied_index: raft.applied,
             committed_index: raft.committed,
             revision: member.store.revision().0,
             alarms,
             version: version::QUORATE_VERSION,
         };
-        Report::serves(&self.name, member.cluster, member.id, serving)
+        Report::serves(&self.name, member.cluster, member.id, serving).with_log_of(member)
     }
 
     fn raft_status(&self) -> serde_json::Value {

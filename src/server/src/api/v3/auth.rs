@@ -43,8 +43,15 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     let request: pb::AuthenticateRequest = decode(member, caller, Method::AuthAuthenticate, message)?;
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret::from(password);
-    // The user may have been added a moment ago, on another member.
-    member.linearize().await?;
+    tokio::select! {
+        biased;
+        // The user may have been added a moment ago, on another member.
+        linearized = member.linearize() => linearized?,
+        Some(token) = Box::pin(recovery_token(member, caller, &name, &password)) => {
+            let header = Some(member.header_now());
+            return reply(&pb::AuthenticateResponse { header, token });
+        }
+    }
     if member.store.auth_revision().is_none() {
         return Err(Error::AuthNotEnabled.into());
     }
@@ -60,6 +67,17 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
         header: Some(member.header_now()),
         token: member.users.tokens.issue(&login, &key)?,
     })
+}
+
+/// Waits until the quorum is lost, and then logs an administrator in by this member's own data.
+async fn recovery_token(member: &Member, caller: Caller<'_>, name: &str, password: &Secret) -> Option<String> {
+    member.quorum_lost().await;
+    member.store.auth_revision()?;
+    member.store.rights(name.as_bytes()).filter(|rights| rights.is_root)?;
+    let login = member
+        .users
+        .log_in(&member.store, address(caller), name, password.clone());
+    Some(member.users.recovery.issue(name, login.await.ok()?.auth_revision))
 }
 
 /// The key that signs simple tokens. After an import there is none until the first login.

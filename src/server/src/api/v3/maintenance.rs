@@ -30,7 +30,11 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
         version: version::ETCD_VERSION.to_owned(),
         db_size: sizes.total_bytes.try_into().unwrap_or(i64::MAX),
         leader: raft.leader.unwrap_or(0),
-        raft_index: raft.committed,
+        // Operators choose a survivor by it, and a forced start keeps the whole log.
+        raft_index: match member.node.has_lost_quorum() {
+            true => member.handshake.last_entry().index.max(raft.committed),
+            false => raft.committed,
+        },
         raft_term: raft.term,
         raft_applied_index: raft.applied,
         errors,

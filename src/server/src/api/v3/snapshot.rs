@@ -14,13 +14,13 @@ use crate::member::Member;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_datadir::export::{PIECE_BYTES, Part, write};
+use quorate_datadir::export::{self, PIECE_BYTES, Part, Sink};
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Status, version};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tracing::info;
 
@@ -46,9 +46,9 @@ pub async fn send(
     let _held = member.memory.reserve(HELD_BYTES).await?;
     let begun = Instant::now();
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
-    let store = member.store.clone();
+    let source = member.clone();
     let writing = tokio::task::spawn_blocking(move || {
-        write(&store, &mut |part| match parts.blocking_send(part) {
+        write(&source, &mut |part| match parts.blocking_send(part) {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
         })
@@ -83,6 +83,19 @@ pub async fn send(
     outgoing.send(response(0, sum)).await?;
     info!(took = ?begun.elapsed(), "successfully sent database snapshot to client");
     Ok(())
+}
+
+/// Blocks.
+fn write(member: &Member, sink: Sink<'_>) -> Result<(), Status> {
+    // The links tell of a lost majority before the leader counts as lost.
+    let connected = member.node.connected(Duration::ZERO);
+    if member.node.is_quorum(|id| connected.contains(&id)) {
+        return Ok(export::write(&member.store, sink)?);
+    }
+    export::write_with_log(&member.store, member.node.wal(), &member.data_dir, sink).map_err(|error| {
+        let text = format!("without a quorum, a snapshot needs a copy of the store with the end of the log: {error:#}");
+        Status::new(Code::Internal, text)
+    })
 }
 
 fn response(remaining_bytes: u64, blob: Bytes) -> Vec<u8> {

@@ -10,14 +10,11 @@ use tracing::error;
 
 use super::super::standing::{Stage, Standing};
 use super::super::{Error, Sources};
-use super::said::{Hex, Listed, Said};
+use super::said::{Hex, Said, Table};
 use super::sources::{Contact, Seeker, contact};
 use super::{Row, Waiting, ask, how_to_add, row};
 use crate::config::Config;
-use quorate_datadir::{DataDir, Record};
-
-/// A cluster's id and its members, as a quorum confirmed them.
-type Table = (u64, Vec<Listed>);
+use quorate_datadir::{DataDir, Origin, Record};
 
 /// This member's row in the members table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +43,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
         let (heard, told) = ask(config, sources, &contacts);
         let tables: Vec<Table> = told.into_iter().flatten().collect();
         match own {
-            Some(own) if is_removed(own, &tables) => {
+            Some(own) if tables.iter().any(|table| is_removed(own, record.as_ref(), table)) => {
                 DataDir::mark_removed(&config.data_dir, Some(ClusterId(own.cluster)))?;
                 return Ok(());
             }
@@ -54,10 +51,12 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
             // The later answers show whether it is still listed.
             None => own = find(config, sources, &tables),
         }
-        let is_listed = own.is_some_and(|own| tables.iter().any(|(cluster, _)| *cluster == own.cluster));
+        let has_quorum = own.is_some_and(|own| tables.iter().any(|table| table.cluster == own.cluster));
         let mut reasons = vec![cause.to_owned()];
         match own {
-            Some(own) if is_listed => reasons.push(format!(
+            Some(own) if has_quorum && !tables.iter().flat_map(|table| &table.members).any(|row| row.id.0 == own.member) => reasons.push(
+                "the cluster that responds never knew this data directory, so the member keeps it: empty it to let the member join".to_owned()),
+            Some(own) if has_quorum => reasons.push(format!(
                 "remove this member with 'etcdctl member remove {}', and add it again with '{}'",
                 MemberId(own.member),
                 how_to_add(config)
@@ -76,8 +75,12 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
             );
         }
         (sources.stands)(standing(own, reasons));
-        if let Some((_, newest)) = tables.last() {
-            members = newest.iter().map(|listed| peer_urls(&listed.member())).collect();
+        if let Some(newest) = tables.last() {
+            members = newest
+                .members
+                .iter()
+                .map(|listed| peer_urls(&listed.member()))
+                .collect();
         }
         waiting.pause();
     }
@@ -100,6 +103,7 @@ fn says(record: &Record) -> Said {
         cluster_id: Hex(record.cluster.0),
         founded_with: record.founded_with.iter().map(hex).collect(),
         members: None,
+        removed: None,
     }
 }
 
@@ -113,18 +117,30 @@ fn add_members(contacts: &mut Vec<Contact>, members: &BTreeMap<u64, Vec<Url>>, o
     }
 }
 
-/// The table listed the member before it was asked for, and ids are never used again. So one table without it is enough.
-fn is_removed(own: Own, tables: &[Table]) -> bool {
-    let is_missing =
-        |(cluster, members): &Table| *cluster == own.cluster && members.iter().all(|member| member.id.0 != own.member);
-    tables.iter().any(is_missing)
+/// Whether the table proves that these data are no longer needed. A cluster that was restored or founded again has the
+/// same id, and may lack this member without having its writes. So the table must name this data directory as removed.
+fn is_removed(own: Own, record: Option<&Record>, table: &Table) -> bool {
+    if table.cluster != own.cluster {
+        return false;
+    }
+    let Some(removed) = &table.removed else {
+        // An earlier release tells no more than its members.
+        return table.members.iter().all(|member| member.id.0 != own.member);
+    };
+    match (removed.get(&Hex(own.member)), record) {
+        (None, _) => false,
+        (Some(Some(incarnation)), Some(record)) => incarnation.0 == record.incarnation,
+        // The cluster never saw the member start. Only the id of an added member is unique to one history.
+        (Some(None), Some(record)) => matches!(record.origin, Origin::Joined(_)),
+        (Some(_), None) => true,
+    }
 }
 
 /// Finds a member that has lost its identity by its peer URLs.
 fn find(config: &Config, sources: &Sources<'_>, tables: &[Table]) -> Option<Own> {
     let expected = config.expected_cluster.map(|cluster| cluster.0);
-    let may_be_ours = |(cluster, _): &&Table| expected.is_none_or(|expected| expected == *cluster);
-    let own = |(cluster, members): &Table| match row(config, sources, members) {
+    let may_be_ours = |Table { cluster, .. }: &&Table| expected.is_none_or(|expected| expected == *cluster);
+    let own = |Table { cluster, members, .. }: &Table| match row(config, sources, members) {
         Row::Listed { member, .. } => Some(Own {
             cluster: *cluster,
             member,
@@ -137,4 +153,38 @@ fn find(config: &Config, sources: &Sources<'_>, tables: &[Table]) -> Option<Own>
 fn peer_urls(member: &Member) -> (u64, Vec<Url>) {
     let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
     (member.id, urls.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cluster_that_knew_the_data_directory_can_remove_it() {
+        let record = Record {
+            cluster: ClusterId(1),
+            member: MemberId(2),
+            incarnation: 7,
+            log_made: true,
+            origin: Origin::Founded(Vec::new()),
+            founded_with: BTreeMap::new(),
+            history: Default::default(),
+        };
+        let proves = |cluster, id, incarnation: Option<u64>| {
+            let removed = Some([(Hex(id), incarnation.map(Hex))].into());
+            let table = Table {
+                cluster,
+                members: Vec::new(),
+                removed,
+            };
+            is_removed(Own { cluster: 1, member: 2 }, Some(&record), &table)
+        };
+        assert!(proves(1, 2, Some(7)));
+        assert!(!proves(1, 3, Some(7)), "it is merely absent");
+        assert!(
+            !proves(1, 2, Some(8)) && !proves(1, 2, None),
+            "a restored cluster has reused the id"
+        );
+        assert!(!proves(9, 2, Some(7)));
+    }
 }

@@ -23,7 +23,21 @@ pub enum Said {
         /// The members table. Missing while no quorum confirms it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         members: Option<Vec<Listed>>,
+        /// Missing from earlier releases.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        removed: Option<Removed>,
     },
+}
+
+/// The removed members, each with its data directory if it has published one.
+pub type Removed = BTreeMap<Hex, Option<Hex>>;
+
+/// A cluster and its members, as a quorum confirmed them.
+#[derive(Debug, Default)]
+pub struct Table {
+    pub cluster: u64,
+    pub members: Vec<Listed>,
+    pub removed: Option<Removed>,
 }
 
 /// A row of the members table.
@@ -76,11 +90,18 @@ impl Said {
     }
 
     /// The cluster and its members, if a quorum confirmed them.
-    pub fn into_table(self) -> Option<(u64, Vec<Listed>)> {
+    pub fn into_table(self) -> Option<Table> {
         match self {
             Self::Member {
-                cluster_id, members, ..
-            } => Some((cluster_id.0, members?)),
+                cluster_id,
+                members,
+                removed,
+                ..
+            } => Some(Table {
+                cluster: cluster_id.0,
+                members: members?,
+                removed,
+            }),
             _ => None,
         }
     }

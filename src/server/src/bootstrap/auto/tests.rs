@@ -143,6 +143,7 @@ fn running(cluster: u64, urls: &[&str], incarnation: Option<u64>) -> Option<Said
         cluster_id: Hex(cluster),
         founded_with: Default::default(),
         members: Some((1..).zip(urls).map(row).collect()),
+        removed: None,
     })
 }
 

@@ -1,0 +1,261 @@
+//! The state that members exchange when they open a link, and with each ping. Both sides check it before any vote or
+//! entry passes.
+//!
+//! * [`crate::lineage`] — whether the peer is of the same history;
+//! * [`rollback`] — whether this member's data are an older copy;
+//! * [`refusal`] — whether a peer's refusal ends this member.
+
+mod refusal;
+mod rollback;
+
+use crate::bootstrap::{Identity, Prepared};
+use crate::lineage::OwnLineage;
+use parking_lot::Mutex;
+use quorate_raft::Node;
+use quorate_raft::offline::last_entry;
+use quorate_raft::peer::Reason;
+use quorate_store::Store;
+use quorate_types::MemberId;
+use quorate_types::proto::quorate::peer::{LogId, MemberState, Refused, Witnessed};
+use quorate_wal::{LogPos, Wal};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+use tracing::{error, warn};
+
+/// A peer counts as silent after this time without a response. Pings and retries come at least twice a second.
+const SILENT_AFTER: Duration = Duration::from_secs(3);
+
+/// A majority that starts has elected a leader after this many election timeouts.
+const ELECTIONS: u32 = 3;
+
+/// Why this member must stop, with the evidence.
+pub enum Verdict {
+    Removed(String),
+    LostDisk(String),
+    RolledBack(String),
+}
+
+/// The last response of a peer.
+#[derive(Clone, Debug)]
+pub struct Contact {
+    /// All zero from an earlier release.
+    pub state: MemberState,
+    /// Why there is no link; `None` if there is one.
+    pub refusal: Option<Refused>,
+    /// Since when `refusal` has been the same.
+    since: Instant,
+    at: Instant,
+}
+
+pub struct Handshake {
+    pub lineage: OwnLineage,
+    /// This member serves clients.
+    pub serves: AtomicBool,
+    /// This member will force a new cluster unless a quorum responds.
+    pub may_force: AtomicBool,
+    identity: Identity,
+    previous_boot: u64,
+    store: Store,
+    wal: Wal,
+    election: Duration,
+    /// Weak, because the node owns the links that hold this.
+    node: OnceLock<Weak<Node>>,
+    contacts: Mutex<BTreeMap<u64, Contact>>,
+    on_verdict: Box<dyn Fn(Verdict) + Send + Sync>,
+}
+
+impl Handshake {
+    pub fn new(
+        prepared: &Prepared,
+        store: Store,
+        wal: Wal,
+        election: Duration,
+        on_verdict: impl Fn(Verdict) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            lineage: OwnLineage::new(prepared.data_dir.root().to_owned(), &prepared.record, store.clone()),
+            serves: AtomicBool::new(false),
+            may_force: AtomicBool::new(false),
+            identity: prepared.identity,
+            previous_boot: prepared.previous_boot,
+            store,
+            wal,
+            election,
+            node: OnceLock::new(),
+            contacts: Mutex::default(),
+            on_verdict: Box::new(on_verdict),
+        }
+    }
+
+    /// The links start before the node, because the node needs them.
+    pub fn attach(&self, node: &Arc<Node>) {
+        let _ = self.node.set(Arc::downgrade(node));
+    }
+
+    fn node(&self) -> Option<Arc<Node>> {
+        self.node.get()?.upgrade()
+    }
+
+    fn has_leader(&self) -> bool {
+        self.node().is_some_and(|node| node.leader().is_some())
+    }
+
+    pub fn last_entry(&self) -> LogPos {
+        last_entry(&self.wal, &self.store)
+    }
+
+    /// The state that this member sends to a peer.
+    pub fn state_for(&self, peer: u64) -> Box<MemberState> {
+        let LogPos { term, index } = self.last_entry();
+        Box::new(MemberState {
+            lineage: self.lineage.get().unwrap_or_default().0,
+            base: self.lineage.history().base.unwrap_or(0),
+            opening: false,
+            serving: self.serves.load(Ordering::Relaxed) && self.has_leader(),
+            may_force: self.may_force.load(Ordering::Relaxed),
+            last: Some(LogId { term, index }),
+            witnessed: self.witnessed(peer),
+        })
+    }
+
+    fn witnessed(&self, member: u64) -> Option<Witnessed> {
+        let (boot, sequence) = self.store.origin(member).unwrap_or_default();
+        Some(Witnessed {
+            incarnation: self.store.incarnation(MemberId(member))?,
+            boot,
+            sequence,
+            index: self.node().map_or(0, |node| node.acknowledged_by(member)),
+        })
+    }
+
+    /// Checks the state that a peer of the same cluster id has sent with a hello, a welcome or a pong.
+    pub fn check(&self, peer: u64, theirs: Option<MemberState>) -> Result<(), Refused> {
+        let theirs = theirs.unwrap_or_default();
+        let own = self.identity.member;
+        if let Some(text) = self.lineage.conflict(own, MemberId(peer), &theirs) {
+            let reason = Reason::OtherLineage.into();
+            return Err(Refused { reason, text });
+        }
+        let Some(evidence) = theirs.witnessed.and_then(|witnessed| self.rollback_evidence(witnessed)) else {
+            return Ok(());
+        };
+        // A majority that was rolled back together may have taken new writes since. Then the witness steps aside.
+        if theirs.serving || !self.serves.load(Ordering::Relaxed) {
+            (self.on_verdict)(Verdict::RolledBack(evidence));
+        }
+        Err(Refused {
+            reason: Reason::RolledBack.into(),
+            text: format!("the data directory of member {own} was rolled back to an older copy"),
+        })
+    }
+
+    /// Looks for a rollback in the entries that this member has caught up with, because peers of an earlier release
+    /// tell it nothing. Returns true after the verdict.
+    pub fn finds_rollback_in_log(&self) -> bool {
+        let witnessed = self.witnessed(self.identity.member.0);
+        let evidence = witnessed.and_then(|witnessed| self.rollback_evidence(witnessed));
+        evidence.map(Verdict::RolledBack).map(&self.on_verdict).is_some()
+    }
+
+    fn rollback_evidence(&self, witnessed: Witnessed) -> Option<String> {
+        let own = rollback::Remembered {
+            incarnation: self.identity.incarnation,
+            previous_boot: self.previous_boot,
+            boot: self.identity.boot,
+            next_sequence: self.node().map_or(u64::MAX, |node| node.proposer().next_sequence()),
+            last_index: self.last_entry().index,
+        };
+        rollback::evidence(own, witnessed)
+    }
+
+    /// The peers that have responded lately.
+    pub fn contacts(&self) -> BTreeMap<u64, Contact> {
+        let mut contacts = self.contacts.lock();
+        contacts.retain(|_, contact| contact.at.elapsed() < SILENT_AFTER);
+        contacts.clone()
+    }
+
+    /// Records a peer's response. Returns for how long it has been the same.
+    pub fn record(&self, peer: u64, state: Option<MemberState>, refusal: Option<Refused>) -> Duration {
+        let (state, at) = (state.unwrap_or_default(), Instant::now());
+        let mut contacts = self.contacts.lock();
+        let unchanged = contacts.get(&peer).filter(|before| before.refusal == refusal);
+        let since = unchanged.map_or(at, |before| before.since);
+        contacts.insert(
+            peer,
+            Contact {
+                state,
+                refusal,
+                since,
+                at,
+            },
+        );
+        at - since
+    }
+
+    /// Records that a peer refuses this member, and acts on it if the refusal is proven.
+    pub fn refused(&self, peer: u64, state: Option<MemberState>, refused: &Refused) {
+        let lasts = self.record(peer, state, Some(refused.clone()));
+        // The link retries, so the refusal comes again when the node runs.
+        let Some(node) = self.node() else { return };
+        let facts = || self.facts(&node, peer, state, lasts);
+        let text = refused.text.clone();
+        match refused.reason() {
+            Reason::Removed if facts().prove_removal() => (self.on_verdict)(Verdict::Removed(text)),
+            Reason::OtherIncarnation if facts().prove_lost_disk() => (self.on_verdict)(Verdict::LostDisk(text)),
+            Reason::RolledBack
+                if state.is_some_and(|state| state.serving)
+                    && !self.has_leader()
+                    && lasts > self.election * ELECTIONS =>
+            {
+                self.step_aside()
+            }
+            _ => {}
+        }
+    }
+
+    fn facts(&self, node: &Node, peer: u64, state: Option<MemberState>, lasts: Duration) -> refusal::Facts {
+        let Identity {
+            member, incarnation, ..
+        } = self.identity;
+        let (history, standing, contacts) = (self.lineage.history(), self.store.standing(member), self.contacts());
+        let refuses = |id| {
+            let reason = contacts
+                .get(&id)
+                .and_then(|contact| contact.refusal.as_ref())
+                .map(Refused::reason);
+            matches!(reason, Some(Reason::Removed | Reason::OtherIncarnation))
+        };
+        let shares_history = |state: MemberState| {
+            let knows_directory = state.witnessed.is_some_and(|known| known.incarnation == incarnation);
+            knows_directory || self.lineage.get().is_some_and(|own| own.0 == state.lineage)
+        };
+        refusal::Facts {
+            has_data: history.is_restored() || history.lineage.is_some() || standing.incarnation == Some(incarnation),
+            is_restored: history.is_restored(),
+            has_applied_removal: standing.is_removed,
+            has_other_leader: node.leader().is_some_and(|leader| leader != peer),
+            is_outvoted: !node.is_quorum(|id| !refuses(id)),
+            persists: lasts > self.election * ELECTIONS,
+            shares_history: state.map(shares_history),
+        }
+    }
+
+    /// Takes a new lineage, because a majority serves from older copies. The evidence fades when those members restart,
+    /// and their leader would then overwrite the writes that only this member has.
+    fn step_aside(&self) {
+        error!(
+            "a majority of the members serves from older copies of their data; this member keeps the writes that they \
+             have lost, and no longer joins them"
+        );
+        let members = self.store.members().into_iter().map(|member| member.id);
+        if let Err(error) = self
+            .lineage
+            .fork(members.filter(|id| *id != self.identity.member.0), false)
+        {
+            warn!(%error, "could not record the new lineage; retrying");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! A member on an older copy of its disk does not serve.
+
+use quorate_kit::wait::until;
+
+use super::site::{OTHER_LINEAGE, SOON, Site};
+
+#[test]
+fn a_forgotten_start_ends_the_member_until_it_is_forced() {
+    let mut site = Site::new(3, "new");
+    site.check(&[0]);
+    site.stop(&[0]);
+    let copy = site.copy_disk(0);
+    site.start(&[0]);
+    site.stop(&[0, 1, 2]);
+    site.roll_back(0, &copy);
+    site.start(&[1, 2]);
+    for force in [false, true] {
+        site.set_force(0, force);
+        site.launch(&[0]);
+        site.assert_ends_as_rolled_back(0);
+    }
+    // The verdict stands without witnesses.
+    site.stop(&[1, 2]);
+    site.set_force(0, false);
+    site.launch(&[0]);
+    site.assert_ends_as_rolled_back(0);
+    for force in [true, false] {
+        site.set_force(0, force);
+        site.start(&[0]);
+        site.check(&[0]);
+        site.stop(&[0]);
+    }
+}
+
+#[test]
+fn forgotten_entries_make_an_auto_member_wait_for_its_replacement() {
+    let mut site = Site::new(3, "auto");
+    let leader = site.nodes.wait_leader();
+    let follower = (leader + 1) % 3;
+    site.nodes[follower].pause();
+    let copy = site.copy_disk(follower);
+    site.nodes[follower].resume();
+    site.check(&[0, 1, 2]);
+    site.nodes[follower].kill();
+    site.roll_back(follower, &copy);
+    site.launch(&[follower]);
+    let reaches = |site: &Site, state| until(state, SOON, || (site.report(follower)["state"] == state).then_some(()));
+    reaches(&site, "damaged");
+    let report = site.report(follower);
+    assert!(report["reasons"].to_string().contains("rolled back"), "{report}");
+    site.nodes[leader]
+        .etcdctl()
+        .ok(&["member", "remove", report["memberId"].as_str().unwrap()]);
+    reaches(&site, "waits");
+    site.check(&[leader]);
+}
+
+#[test]
+fn a_majority_that_serves_from_old_copies_and_its_witness_stay_apart() {
+    let mut site = Site::new(3, "new");
+    site.stop(&[0, 1, 2]);
+    let (copies, saved) = ([0, 1].map(|member| site.copy_disk(member)), site.keys.clone());
+    site.start(&[0, 1, 2]);
+    site.check(&[2]);
+    site.stop(&[0, 1, 2]);
+    (0..2).for_each(|member| site.roll_back(member, &copies[member]));
+    site.keys = saved;
+    site.start(&[0, 1]);
+    site.launch(&[2]);
+    site.wait_log(2, OTHER_LINEAGE);
+    site.stop(&[0, 1]);
+    site.start(&[0, 1]);
+    site.check(&[0, 1]);
+    assert_eq!(site.report(2)["state"], "starts");
+}
