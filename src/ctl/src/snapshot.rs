@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use quorate_datadir::restore::Input;
-use quorate_etcdfile::snapshot::Status;
+use quorate_etcdfile::snapshot::{HashError, Status, check_hash};
 use serde_json::json;
 
 use crate::new_member::NewMember;
@@ -75,7 +75,9 @@ impl Command {
         match self {
             Command::Status { file } => {
                 find(&file)?;
-                output.line(shown(&Status::read(&file)?, format));
+                let status = Status::read(&file)?;
+                verify(&file, output)?;
+                output.line(shown(&status, format));
                 Ok(())
             }
             Command::Restore(flags) => flags.run(output),
@@ -97,6 +99,23 @@ impl Restore {
         };
         self.member.make(input, self.data_dir, self.wal_dir, output)
     }
+}
+
+/// Only the hash at the end of the file shows a changed key or value, because pages have no checksums.
+fn verify(file: &Path, output: &mut Output) -> Result<()> {
+    let name = file.display();
+    match check_hash(file) {
+        Ok(()) => {}
+        // A database from a data directory consists of whole pages.
+        Err(HashError::Missing) if std::fs::metadata(file)?.len().is_multiple_of(512) => output.warn(format_args!(
+            "{name} has no SHA-256 at its end, so its keys and values are unchecked, and a restore needs --skip-hash-check"
+        )),
+        Err(HashError::Missing | HashError::Different { .. }) => {
+            bail!("snapshot file integrity check failed: {name} does not match the sha256 at its end. Use another backup")
+        }
+        Err(error @ HashError::Io(_)) => return Err(error).context(format!("read {name}")),
+    }
+    Ok(())
 }
 
 /// The errors of a reader don't name the file.

@@ -12,8 +12,10 @@ use quorate_client::Client;
 use quorate_etcdfile::snapshot::check_hash;
 use quorate_types::proto::etcdserverpb::SnapshotRequest;
 
-use super::{Done, Failure, INTERRUPTED, Session};
+use super::{Done, Failure, Global, INTERRUPTED, Session};
 use crate::staged::sync_dir;
+use crate::v2::client as v2;
+use crate::v2::keys::{path, understood};
 use crate::{go_text, progress};
 
 /// Pages have a multiple of this many bytes, and the hash follows them.
@@ -22,6 +24,9 @@ const HASH_BYTES: u64 = 32;
 
 /// A member may take as long as it needs, unless `--command-timeout` is given.
 const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The question about v2 data must not hold up a finished backup.
+const V2_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
@@ -53,7 +58,32 @@ impl Snapshot {
         if !version.is_empty() {
             writeln!(session.out, "Server version {version}")?;
         }
+        let asked = tokio::time::timeout(V2_TIMEOUT, has_v2_data(session.global, &version)).await;
+        if let Ok(Some(has)) = asked {
+            writeln!(
+                session.err,
+                "warning: this member {has} v2 data, which no snapshot contains. `quoratectl v2 backup --with-v3` copies \
+                 them from a stopped member"
+            )?;
+        }
         Ok(())
+    }
+}
+
+/// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.
+async fn has_v2_data(settings: &Global, storage_version: &str) -> Option<&'static str> {
+    let client = v2::Client::of(settings).await.ok()?;
+    // Only Quorate has both a storage version and the v2 API. Its index tells, without a listing and for hidden keys, too.
+    let key = if storage_version.is_empty() {
+        "/"
+    } else {
+        "/_quoratectl-probe"
+    };
+    match client.send(http::Method::GET, &path(key, &[]), v2::Body::None).await {
+        Ok(response) => (!understood(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
+        Err(error) if error.is_unauthorized() => Some("may have"),
+        Err(v2::Error::Key(missing)) if missing.index > 0 => Some("has"),
+        Err(_) => None,
     }
 }
 

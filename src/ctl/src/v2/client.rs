@@ -51,7 +51,7 @@ pub struct KeyError {
     #[serde(default)]
     cause: String,
     #[serde(default)]
-    index: u64,
+    pub index: u64,
 }
 
 impl fmt::Display for Error {
@@ -83,6 +83,21 @@ impl Error {
     /// Whether the state of a key does not allow the request.
     pub fn is_about_key(&self) -> bool {
         matches!(self, Self::Key(KeyError { code: 100..200, .. }))
+    }
+
+    /// Whether a comparison failed, the key exists, or the directory is not empty.
+    pub fn is_conflict(&self) -> bool {
+        matches!(
+            self,
+            Self::Key(KeyError {
+                code: 101 | 105 | 108,
+                ..
+            })
+        )
+    }
+
+    pub fn is_unauthorized(&self) -> bool {
+        matches!(self, Self::Key(KeyError { code: 110, .. }))
     }
 
     /// What etcdctl prints below the error.
