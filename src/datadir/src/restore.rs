@@ -13,9 +13,11 @@
 //!
 //! * [`database`] — reads etcd's database file, which is also its snapshot;
 //! * [`member`] — reads a stopped etcd member; [`keys`] — its v2 store;
-//! * [`own`] — reads a stopped member of Quorate.
+//! * [`own`] — reads a stopped member of Quorate;
+//! * [`inherit`] — the name and peer URLs that an imported member keeps.
 
 mod database;
+mod inherit;
 mod keys;
 mod member;
 mod own;
@@ -40,7 +42,7 @@ use crate::scratch::Scratch;
 use crate::{DataDir, History, Origin, Record, export};
 
 use self::database::Database;
-use self::member::{Places, Rest};
+use self::member::Rest;
 
 /// The position of raft's first entry, which names the founders.
 const FIRST: Applied = Applied { index: 1, term: 0 };
@@ -64,7 +66,8 @@ pub enum Input {
     },
 }
 
-/// As the flags of `etcdutl snapshot restore`.
+/// As the flags of `etcdutl snapshot restore`. With [`Input::Member`], an empty name, cluster or list of peer URLs
+/// follows from the old member.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub input: Input,
@@ -90,11 +93,23 @@ pub struct Restored {
     pub v2_index: Option<u64>,
     /// Ids and peer URLs of all members of the new cluster.
     pub members: Vec<(MemberId, Vec<String>)>,
+    /// What was left out, or is in doubt.
+    pub warnings: Vec<String>,
 }
 
-pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
-    // Refuses wrong flags before it reads gigabytes.
-    founders(settings, "")?;
+/// Makes all checks of [`restore`] by running it in a temporary directory.
+pub fn dry_run(settings: &Settings) -> anyhow::Result<Restored> {
+    let data_dir = free_place(settings)?;
+    let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-dry-run-{:016x}", rand::random::<u64>())))?;
+    let restored = restore(&Settings {
+        data_dir: Some(scratch.path().join("data")),
+        ..settings.clone()
+    })?;
+    Ok(Restored { data_dir, ..restored })
+}
+
+/// The new data directory, if nothing is in the way.
+fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
     let default = || PathBuf::from(format!("{}.etcd", settings.name));
     let data_dir = settings.data_dir.clone().unwrap_or_else(default);
     // An interrupted restore has left only its own directory.
@@ -109,7 +124,18 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     if let Some(wal_dir) = settings.wal_dir.as_ref().filter(|dir| dir.exists()) {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
+    Ok(data_dir)
+}
+
+pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
+    // Refuses wrong flags before it reads gigabytes.
+    if !settings.inherits() {
+        founders(settings, "")?;
+    }
+    let data_dir = free_place(settings)?;
     let mut source = Source::open(&settings.input, &data_dir)?;
+    let mut warnings = source.rest.as_ref().map_or_else(Vec::new, |rest| rest.warnings.clone());
+    let settings = &settings.inherit(&source.database.cluster, &mut warnings)?;
     if settings.without_auth {
         source.database.switch_auth_off();
     }
@@ -137,6 +163,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         cluster: ClusterId(founders.cluster_id),
         member: founders.member_id(),
         v2_index,
+        warnings,
         members: founders
             .membership()
             .members
@@ -219,13 +246,10 @@ impl Source {
                 own::open(data_dir, wal_dir.as_deref(), place)
             }
             Input::Member { data_dir, wal_dir } => {
-                let places = Places::find(data_dir, wal_dir.as_deref())?;
-                let mut database = Database::open(&places.database)?;
-                let rest = Rest::open(&places, &database)?;
-                database.beside.v2_users = rest.v2_users();
+                let (database, rest) = Rest::open(data_dir, wal_dir.as_deref())?;
                 let (index, term) = rest.last();
                 Ok(Self {
-                    path: places.database,
+                    path: rest.database_path().to_owned(),
                     database,
                     rest: Some(rest),
                     v2: None,
@@ -271,13 +295,16 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &
         applier.install(filling.finish(cluster, founding_membership(voters), beside)?)?;
         Ok((store, applier))
     };
-    let (store, applier) = match rest.filter(Rest::has_requests) {
+    let (store, applier) = match rest
+        .as_ref()
+        .filter(|rest| rest.has_requests() && !database.is_v3_left_out)
+    {
         None => fill(&made.store())?,
         // A member starts only if its log has all entries that its store has applied, or if the store was received whole.
         // So the requests are applied to another store, which the new one then receives.
         Some(rest) => {
             let (other, mut applier) = fill(&place.join("before.redb"))?;
-            rest.apply(&mut applier, FIRST)?;
+            rest.apply(&other, &mut applier, FIRST)?;
             other.flush()?;
             let (store, mut applier) = open(&made.store())?;
             let mut incoming = store.receive()?;

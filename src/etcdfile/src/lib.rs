@@ -17,7 +17,7 @@
 //! A member of etcd 3.5 and older has more than its database: the entries after the last commit of it, and the keys of
 //! the v2 API.
 //!
-//! * [`wal`] — reads its log; [`raft`] — what the log contains;
+//! * [`wal`] — reads its log; [`raft`] and [`v3`] — what the log contains;
 //! * [`v2`] — reads the keys of the v2 API from its raft snapshots.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -28,6 +28,7 @@ pub mod reader;
 pub mod schema;
 pub mod snapshot;
 pub mod v2;
+pub mod v3;
 pub mod wal;
 pub mod writer;
 

@@ -2,7 +2,6 @@
 //! API takes any.
 
 use prost::Message;
-use quorate_types::proto::etcdserverpb as pb;
 
 /// `walpb.Record`
 #[derive(Clone, PartialEq, Message)]
@@ -34,8 +33,31 @@ pub const REQUEST: i32 = 0;
 /// `raftpb.HardState`
 #[derive(Clone, PartialEq, Message)]
 pub struct HardState {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
     #[prost(uint64, tag = "3")]
     pub commit: u64,
+}
+
+/// `etcdserverpb.Metadata`: the owner of a log.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct Owner {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster: u64,
+}
+
+/// `walpb.Snapshot`: the log's record of a raft snapshot.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct SnapshotRecord {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// Declared so that no other kind of record decodes as this one.
+    #[prost(message, optional, tag = "3")]
+    pub membership: Option<Other>,
 }
 
 /// `raftpb.ConfChange`
@@ -81,70 +103,25 @@ pub struct Metadata {
     pub term: u64,
 }
 
-/// `etcdserverpb.InternalRaftRequest`, up to etcd 3.5.
+/// The parts of `etcdserverpb.InternalRaftRequest` that change the v2 store. [`crate::v3`] has the others.
 #[derive(Clone, PartialEq, Message)]
 pub struct Request {
     #[prost(message, optional, tag = "2")]
     pub v2: Option<V2Request>,
-    #[prost(message, optional, tag = "4")]
-    pub put: Option<pb::PutRequest>,
+    /// Declared so that a v2 request without an envelope, which has a number here, does not decode as this message.
     #[prost(message, optional, tag = "5")]
-    pub delete_range: Option<pb::DeleteRangeRequest>,
-    #[prost(message, optional, tag = "6")]
-    pub txn: Option<pb::TxnRequest>,
-    #[prost(message, optional, tag = "7")]
-    pub compaction: Option<pb::CompactionRequest>,
-    #[prost(message, optional, tag = "8")]
-    pub lease_grant: Option<pb::LeaseGrantRequest>,
-    #[prost(message, optional, tag = "9")]
-    pub lease_revoke: Option<pb::LeaseRevokeRequest>,
+    pub delete_range: Option<Other>,
     #[prost(message, optional, tag = "1300")]
-    pub version: Option<Other>,
+    pub version: Option<ClusterVersion>,
     #[prost(message, optional, tag = "1301")]
     pub attributes: Option<Attributes>,
-    // Changes of users and roles.
-    #[prost(message, optional, tag = "1000")]
-    pub auth_enable: Option<Other>,
-    #[prost(message, optional, tag = "1011")]
-    pub auth_disable: Option<Other>,
-    #[prost(message, optional, tag = "1100")]
-    pub user_add: Option<Other>,
-    #[prost(message, optional, tag = "1101")]
-    pub user_delete: Option<Other>,
-    #[prost(message, optional, tag = "1103")]
-    pub user_change_password: Option<Other>,
-    #[prost(message, optional, tag = "1104")]
-    pub user_grant_role: Option<Other>,
-    #[prost(message, optional, tag = "1105")]
-    pub user_revoke_role: Option<Other>,
-    #[prost(message, optional, tag = "1200")]
-    pub role_add: Option<Other>,
-    #[prost(message, optional, tag = "1201")]
-    pub role_delete: Option<Other>,
-    #[prost(message, optional, tag = "1203")]
-    pub role_grant: Option<Other>,
-    #[prost(message, optional, tag = "1204")]
-    pub role_revoke: Option<Other>,
 }
 
-impl Request {
-    pub fn changes_users(&self) -> bool {
-        [
-            &self.auth_enable,
-            &self.auth_disable,
-            &self.user_add,
-            &self.user_delete,
-            &self.user_change_password,
-            &self.user_grant_role,
-            &self.user_revoke_role,
-            &self.role_add,
-            &self.role_delete,
-            &self.role_grant,
-            &self.role_revoke,
-        ]
-        .iter()
-        .any(|change| change.is_some())
-    }
+/// `membershippb.ClusterVersionSetRequest`
+#[derive(Clone, PartialEq, Message)]
+pub struct ClusterVersion {
+    #[prost(bytes = "vec", tag = "1")]
+    pub version: Vec<u8>,
 }
 
 /// A message of which only the presence counts.

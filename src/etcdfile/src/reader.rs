@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::page::{self, BRANCH, BUCKET, ELEMENT, FREE, HEADER, LEAF, MAGIC, VERSION};
 
@@ -26,6 +26,18 @@ pub enum Error {
     Version,
     #[error("snapshot file integrity check failed: {0}")]
     Damaged(String),
+    /// A fault in the log or in a raft snapshot.
+    #[error("{}: {what}", path.display())]
+    Corrupt { path: PathBuf, what: String },
+}
+
+impl Error {
+    pub(crate) fn corrupt(path: &Path, what: impl ToString) -> Self {
+        Self::Corrupt {
+            path: path.to_owned(),
+            what: what.to_string(),
+        }
+    }
 }
 
 fn damaged(what: impl Into<String>) -> Error {

@@ -138,6 +138,30 @@ fn member(member: &Member) -> Entry {
     (id.into_bytes(), value.to_string().into_bytes())
 }
 
+/// A member as etcd encodes it in its database, its v2 store and its log.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StoredMember {
+    pub id: u64,
+    pub name: String,
+    #[serde(rename = "peerURLs")]
+    pub peer_urls: Option<Vec<String>>,
+    pub is_learner: bool,
+    /// Only in the log: the change promotes a learner.
+    pub is_promote: bool,
+}
+
+/// The minor number of a version such as `3.5.0`.
+pub fn minor_version(text: &[u8]) -> Option<u32> {
+    std::str::from_utf8(text)
+        .ok()?
+        .strip_prefix("3.")?
+        .split('.')
+        .next()?
+        .parse()
+        .ok()
+}
+
 /// The revision of a version: main, sub, and whether it is a tombstone.
 pub fn parse_revision(key: &[u8]) -> Result<(i64, u32, bool), Error> {
     let parse = || {

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use prost::Message;
 use serde::Deserialize;
 
-use crate::raft::{Sealed, Snapshot};
+use crate::raft::{Sealed, Snapshot, SnapshotRecord};
 use crate::reader::Error;
 
-/// The newest raft snapshot.
+/// A raft snapshot.
 #[derive(Debug)]
 pub struct Saved {
     /// The last raft entry that it includes.
@@ -115,33 +115,20 @@ impl Store {
 }
 
 impl Saved {
-    /// Reads the newest undamaged snapshot in `dir`; `None` if there is none, as in a young member.
-    pub fn newest(dir: &Path) -> Result<Option<Self>, Error> {
-        let mut names = Vec::new();
-        for entry in std::fs::read_dir(dir)? {
-            let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "snap") {
-                names.push(path);
-            }
-        }
-        names.sort();
-        let mut first_error = None;
-        for path in names.iter().rev() {
-            match Self::read(path) {
-                Ok(saved) => return Ok(Some(saved)),
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
-        }
-        first_error.map_or(Ok(None), Err)
-    }
-
-    fn read(path: &Path) -> Result<Self, Error> {
-        let bad = |what: String| Error::Damaged(format!("{}: {what}", path.display()));
-        let sealed = Sealed::decode(&std::fs::read(path)?[..]).map_err(|error| bad(error.to_string()))?;
+    /// Reads the snapshot in `dir` that the log has recorded.
+    pub fn read(dir: &Path, record: &SnapshotRecord) -> Result<Self, Error> {
+        let path = dir.join(format!("{:016x}-{:016x}.snap", record.term, record.index));
+        let bad = |what: String| Error::corrupt(&path, what);
+        let bytes = std::fs::read(&path).map_err(|error| bad(error.to_string()))?;
+        let sealed = Sealed::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
+        drop(bytes);
         if sealed.data.is_empty() || crc32c::crc32c(&sealed.data) != sealed.sum {
             return Err(bad("it has a wrong checksum".to_owned()));
         }
         let snapshot = Snapshot::decode(&sealed.data[..]).map_err(|error| bad(error.to_string()))?;
+        if (snapshot.at.index, snapshot.at.term) != (record.index, record.term) {
+            return Err(bad("it contains another snapshot than its name says".to_owned()));
+        }
         let store = serde_json::from_slice(&snapshot.data).map_err(|error| bad(error.to_string()))?;
         Ok(Self {
             index: snapshot.at.index,

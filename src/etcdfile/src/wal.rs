@@ -6,26 +6,40 @@
 //! record    kind, checksum over the data of all records up to this one, data
 //! ```
 
+mod segment;
+
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use crate::raft::{Entry, HardState, Record};
+use self::segment::{Found, Frame, HEADER};
+use crate::raft::{Entry, HardState, Owner, REQUEST, Record, SnapshotRecord};
 use crate::reader::Error;
 
-/// Kinds of records. Others hold nothing that is needed.
+/// Kinds of records.
+const OWNER: i64 = 1;
 const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const SUM: i64 = 4;
+const SNAPSHOT: i64 = 5;
 
-/// The entries after an index, each read when it is asked for.
-#[derive(Debug)]
+/// A log whose records were all checked. Entries are read again when they are asked for.
+#[derive(Debug, Default)]
 pub struct Log {
+    dir: PathBuf,
     files: Vec<File>,
+    /// By ascending index. Entries that the member received as a snapshot are missing.
     places: Vec<Place>,
+    pub owner: Option<Owner>,
+    /// The last entry that the log records as committed. Later ones may be committed, too.
+    pub commit: u64,
+    /// The committed raft snapshots, by ascending index.
+    pub snapshots: Vec<SnapshotRecord>,
+    /// The log ends with a write that a crash interrupted.
+    pub is_torn: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,177 +51,156 @@ struct Place {
     term: u64,
 }
 
-fn damaged(path: &Path, what: &str) -> Error {
-    Error::Damaged(format!("{}: {what}", path.display()))
-}
-
-/// The number of a segment and the index of its first entry.
-fn segment(name: &str) -> Option<(u64, u64)> {
-    let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
-    let hex = |text: &str| u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-    Some((hex(sequence)?, hex(index)?))
-}
-
 impl Log {
-    /// Checks the log from the segment with the entry after `after`, and finds all entries after that one.
-    pub fn open(dir: &Path, after: u64) -> Result<Self, Error> {
-        let segments = segments(dir, after)?;
+    /// Checks all segments, as etcd does when it starts.
+    pub fn open(dir: &Path) -> Result<Self, Error> {
         let mut log = Self {
-            files: Vec::new(),
-            places: Vec::new(),
+            dir: dir.to_owned(),
+            ..Self::default()
         };
-        let mut commit = 0;
+        let segments = segments(dir)?;
         let mut sum = None;
         for (at, path) in segments.iter().enumerate() {
-            let mut reading = Reading::open(path)?;
-            let is_last = at + 1 == segments.len();
-            loop {
-                match reading.next(&mut sum) {
-                    Ok(None) => break,
-                    Ok(Some(record)) => log.take(&record, &reading, after, &mut commit)?,
-                    // A crash can cut off the last record.
-                    Err(_) if is_last => break,
-                    Err(error) => return Err(error),
-                }
-            }
-            log.files.push(reading.file.into_inner());
+            log.scan(path, &mut sum, at + 1 == segments.len())?;
         }
-        let last = log.places.last().map_or(after, |place| place.index);
+        let commit = log.commit;
+        log.snapshots.retain(|snapshot| (1..=commit).contains(&snapshot.index));
+        log.snapshots.sort_by_key(|snapshot| snapshot.index);
+        let (last, _) = log.last();
         if last < commit {
-            return Err(damaged(
-                dir,
-                &format!("the log ends at entry {last}, and entries up to {commit} were committed"),
-            ));
+            let what = format!("the log ends at entry {last}, and entries up to {commit} were committed");
+            return Err(Error::corrupt(dir, what));
         }
         Ok(log)
     }
 
-    fn take(&mut self, record: &Record, reading: &Reading<'_>, after: u64, commit: &mut u64) -> Result<(), Error> {
-        let bad = |error: prost::DecodeError| damaged(reading.path, &error.to_string());
-        match record.kind {
-            STATE => *commit = HardState::decode(&record.data[..]).map_err(bad)?.commit.max(*commit),
+    fn scan(&mut self, path: &Path, sum: &mut Option<u32>, is_last: bool) -> Result<(), Error> {
+        let mut file = File::open(path).map_err(|error| Error::corrupt(path, error))?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)
+            .map_err(|error| Error::corrupt(path, error))?;
+        let mut offset = 0;
+        loop {
+            let bad = move |what: &str| Error::corrupt(path, format!("the record at byte {offset} {what}"));
+            match segment::read(&bytes, offset, *sum) {
+                Found::Record(frame) => {
+                    self.take(&frame, offset).ok_or_else(|| bad("is invalid"))?;
+                    (*sum, offset) = (Some(frame.record.sum), frame.end);
+                }
+                // etcd syncs the first records of a segment before it gives the file its name.
+                Found::End if offset > 0 => break,
+                Found::Torn if offset > 0 && is_last => {
+                    self.is_torn = true;
+                    break;
+                }
+                Found::End | Found::Torn => return Err(bad("is incomplete")),
+                Found::Corrupt(what) => return Err(bad(what)),
+            }
+        }
+        self.files.push(file);
+        Ok(())
+    }
+
+    /// Returns `None` if the record's data do not fit its kind, which the checksum does not cover.
+    fn take(&mut self, frame: &Frame, offset: usize) -> Option<()> {
+        let data = &frame.record.data[..];
+        match frame.record.kind {
+            OWNER => {
+                let owner = Owner::decode(data).ok()?;
+                (*self.owner.get_or_insert(owner) == owner).then_some(())?;
+            }
+            STATE => {
+                // The entry of a request decodes as a state of term 0.
+                let state = HardState::decode(data).ok().filter(|state| state.term > 0)?;
+                self.commit = self.commit.max(state.commit);
+            }
             ENTRY => {
-                let Entry { index, term, .. } = Entry::decode(&record.data[..]).map_err(bad)?;
-                if index <= after {
-                    return Ok(());
-                }
-                // A new leader has replaced the entries from here on.
-                while self.places.last().is_some_and(|place| place.index >= index) {
-                    self.places.pop();
-                }
-                let expected = self.places.last().map_or(after, |place| place.index) + 1;
-                if index != expected {
-                    return Err(damaged(
-                        reading.path,
-                        &format!("entry {index} follows, and {expected} is missing"),
-                    ));
-                }
+                let Entry {
+                    kind,
+                    index,
+                    term,
+                    data,
+                } = Entry::decode(data).ok()?;
+                (index > 0 && (kind == REQUEST || !data.is_empty())).then_some(())?;
+                // A new leader may have replaced the entries from here on.
+                self.places.truncate(self.count_up_to(index - 1));
+                let (file, offset, len) = (self.files.len(), (offset + HEADER) as u64, frame.len);
                 self.places.push(Place {
-                    file: self.files.len(),
-                    offset: reading.begun,
-                    len: reading.len,
+                    file,
+                    offset,
+                    len,
                     index,
                     term,
                 });
             }
-            _ => {}
+            SNAPSHOT => {
+                let snapshot = SnapshotRecord::decode(data).ok()?;
+                // A leader's snapshot replaces the entries that contradict it.
+                if let Ok(at) = self.places.binary_search_by_key(&snapshot.index, |place| place.index)
+                    && self.places[at].term != snapshot.term
+                {
+                    self.places.truncate(at);
+                }
+                self.snapshots.push(snapshot);
+            }
+            SUM => {}
+            _ => return None,
         }
-        Ok(())
+        Some(())
     }
 
-    /// Index and term of the last entry, if there is one. Members whose last entries are the same have the same log.
-    pub fn last(&self) -> Option<(u64, u64)> {
-        self.places.last().map(|place| (place.index, place.term))
+    fn count_up_to(&self, index: u64) -> usize {
+        self.places.partition_point(|place| place.index <= index)
     }
 
-    /// The entries in their order.
-    pub fn entries(&self) -> impl Iterator<Item = Result<Entry, Error>> {
-        self.places.iter().map(|place| {
+    /// Index and term of the last entry. Members whose last entries are the same have the same log.
+    pub fn last(&self) -> (u64, u64) {
+        let entry = self.places.last().map(|place| (place.index, place.term));
+        let snapshot = self.snapshots.last().map(|snapshot| (snapshot.index, snapshot.term));
+        entry.max(snapshot).unwrap_or_default()
+    }
+
+    /// All entries after an index, in order. Fails if one of them is missing.
+    pub fn entries(&self, after: u64) -> Result<impl Iterator<Item = Result<Entry, Error>>, Error> {
+        let places = &self.places[self.count_up_to(after)..];
+        let mut indexes = places.iter().map(|place| place.index);
+        if let Some(before) = (after..self.last().0).find(|before| indexes.next() != Some(before + 1)) {
+            return Err(Error::corrupt(
+                &self.dir,
+                format!("no segment has the entry after {before}"),
+            ));
+        }
+        Ok(places.iter().map(|place| {
             let mut raw = vec![0; place.len];
             self.files[place.file].read_exact_at(&mut raw, place.offset)?;
             let decoded = Record::decode(&raw[..]).and_then(|record| Entry::decode(&record.data[..]));
-            decoded.map_err(|error| Error::Damaged(format!("log entry {}: {error}", place.index)))
-        })
+            decoded.map_err(|error| Error::corrupt(&self.dir, format!("entry {}: {error}", place.index)))
+        }))
     }
 }
 
-/// The paths of the segments from the one with the entry after `after`.
-fn segments(dir: &Path, after: u64) -> Result<Vec<PathBuf>, Error> {
+/// The sequence number in the name of a segment.
+fn sequence(name: &str) -> Option<u64> {
+    let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
+    let hex = |text: &str| u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+    hex(index).and(hex(sequence))
+}
+
+/// The paths of all segments, in order.
+fn segments(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
+    for entry in std::fs::read_dir(dir).map_err(|error| Error::corrupt(dir, error))? {
         let entry = entry?;
-        if let Some((sequence, index)) = entry.file_name().to_str().and_then(segment) {
-            found.push((sequence, index, entry.path()));
+        if let Some(sequence) = entry.file_name().to_str().and_then(sequence) {
+            found.push((sequence, entry.path()));
         }
     }
     found.sort();
-    let first = found.iter().rposition(|(_, index, _)| *index <= after + 1);
-    let first = first.ok_or_else(|| damaged(dir, &format!("no segment has the entry after {after}")))?;
-    let rest = found.split_off(first);
-    if let Some(gap) = rest.windows(2).find(|pair| pair[0].0 + 1 != pair[1].0) {
-        return Err(damaged(&gap[1].2, "the segment before it is missing"));
+    if found.is_empty() {
+        return Err(Error::corrupt(dir, "the log has no segments"));
     }
-    Ok(rest.into_iter().map(|(_, _, path)| path).collect())
-}
-
-struct Reading<'a> {
-    path: &'a Path,
-    file: BufReader<File>,
-    /// Length of the file.
-    bytes: u64,
-    /// Where the next frame begins.
-    offset: u64,
-    /// Where the last record begins, and its length.
-    begun: u64,
-    len: usize,
-}
-
-impl<'a> Reading<'a> {
-    fn open(path: &'a Path) -> Result<Self, Error> {
-        let file = File::open(path)?;
-        Ok(Self {
-            path,
-            bytes: file.metadata()?.len(),
-            file: BufReader::with_capacity(1 << 20, file),
-            offset: 0,
-            begun: 0,
-            len: 0,
-        })
+    if let Some(gap) = found.windows(2).find(|pair| pair[1].0 - pair[0].0 != 1) {
+        return Err(Error::corrupt(&gap[1].1, "the segment before it is missing"));
     }
-
-    /// The next record; `None` at the end. `sum` is the checksum so far, unknown before the first record.
-    fn next(&mut self, sum: &mut Option<u32>) -> Result<Option<Record>, Error> {
-        let mut head = [0; 8];
-        match self.file.read_exact(&mut head) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
-            read => read?,
-        }
-        let frame = u64::from_le_bytes(head);
-        if frame == 0 {
-            return Ok(None);
-        }
-        let len = frame & ((1 << 56) - 1);
-        let padding = if frame >> 63 == 1 { frame >> 56 & 7 } else { 0 };
-        if len > self.bytes {
-            return Err(damaged(self.path, "a record ends after the file"));
-        }
-        let mut raw = vec![0; len as usize + padding as usize];
-        self.file.read_exact(&mut raw)?;
-        let record = Record::decode(&raw[..len as usize]).map_err(|error| damaged(self.path, &error.to_string()))?;
-        if record.kind == SUM {
-            if sum.is_some_and(|sum| sum != record.sum) {
-                return Err(damaged(self.path, "it does not continue the segment before it"));
-            }
-            *sum = Some(record.sum);
-        } else {
-            let now = crc32c::crc32c_append(sum.unwrap_or(0), &record.data);
-            if now != record.sum {
-                return Err(damaged(self.path, "a record has a wrong checksum"));
-            }
-            *sum = Some(now);
-        }
-        (self.begun, self.len) = (self.offset + 8, len as usize);
-        self.offset += 8 + raw.len() as u64;
-        Ok(Some(record))
-    }
+    Ok(found.into_iter().map(|(_, path)| path).collect())
 }

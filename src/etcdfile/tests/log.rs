@@ -1,4 +1,4 @@
-//! Reads logs that are written as etcd writes them. Damage causes an error or ends the log, and no panic.
+//! Reads logs that are written as etcd writes them. A torn write ends the log, and corruption is an error.
 
 #![allow(clippy::unwrap_used)]
 
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use prost::Message;
-use quorate_etcdfile::raft::{Entry, HardState, Record, Sealed};
+use quorate_etcdfile::raft::{Entry, HardState, Record, Sealed, SnapshotRecord};
 use quorate_etcdfile::v2::Saved;
 use quorate_etcdfile::wal::Log;
 
@@ -63,7 +63,7 @@ impl Written {
     }
 
     fn commit(&mut self, commit: u64) {
-        self.record(3, HardState { commit }.encode_to_vec());
+        self.record(3, HardState { term: 3, commit }.encode_to_vec());
     }
 
     fn store(&self, dir: &Path) {
@@ -92,8 +92,8 @@ fn sample() -> Written {
 }
 
 fn read(dir: &Path, after: u64) -> Result<Vec<(u64, u64)>, quorate_etcdfile::reader::Error> {
-    let log = Log::open(dir, after)?;
-    log.entries()
+    let log = Log::open(dir)?;
+    log.entries(after)?
         .map(|entry| entry.map(|entry| (entry.index, entry.term)))
         .collect()
 }
@@ -124,17 +124,15 @@ fn missing_parts_are_errors_and_a_cut_end_is_none() {
     let (_, last) = log.segments.last_mut().unwrap();
     // The last entry was not written whole. It was not committed.
     let len = last.len();
-    last.truncate(len - 40);
+    last.truncate(len - 48);
     log.store(dir.path());
     assert_eq!(read(dir.path(), 9).unwrap(), [(10, 2)]);
-    log.commit(11);
-    log.store(dir.path());
     std::fs::remove_file(dir.path().join("0000000000000001-000000000000000a.wal")).unwrap();
     let text = read(dir.path(), 0).map(|entries| entries.len());
     assert_eq!(text.unwrap(), 9);
     std::fs::remove_file(dir.path().join("0000000000000000-0000000000000000.wal")).unwrap();
     let text = read(dir.path(), 0).unwrap_err().to_string();
-    assert!(text.contains("no segment has the entry after 0"), "{text}");
+    assert!(text.contains("the log has no segments"), "{text}");
     let mut log = sample();
     log.commit(20);
     log.store(dir.path());
@@ -145,27 +143,81 @@ fn missing_parts_are_errors_and_a_cut_end_is_none() {
     );
 }
 
-proptest! {
-    #[test]
-    fn damage_invents_no_entries(place in any::<prop::sample::Index>(), bits in 1..=255u8) {
-        let mut log = sample();
-        let whole: usize = log.segments.iter().map(|(_, bytes)| bytes.len()).sum();
-        let mut at = place.index(whole);
-        for (_, bytes) in &mut log.segments {
-            if at < bytes.len() {
-                bytes[at] ^= bits;
-                break;
+#[test]
+fn a_changed_bit_is_an_error_or_changes_no_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    sample().store(dir.path());
+    let whole = read(dir.path(), 0).unwrap();
+    for (segment, (_, bytes)) in sample().segments.iter().enumerate() {
+        for bit in 0..bytes.len() * 8 {
+            let mut log = sample();
+            log.segments[segment].1[bit / 8] ^= 1 << (bit % 8);
+            log.store(dir.path());
+            if let Ok(entries) = read(dir.path(), 0) {
+                assert_eq!(entries, whole, "segment {segment}, bit {bit}");
             }
-            at -= bytes.len();
-        }
-        let dir = tempfile::tempdir().unwrap();
-        log.store(dir.path());
-        if let Ok(entries) = read(dir.path(), 0) {
-            let known: Vec<_> = (1..=8).map(|index| (index, 1)).chain([(9, 1), (10, 1), (9, 2), (10, 2), (11, 3)]).collect();
-            prop_assert!(entries.iter().all(|entry| known.contains(entry)), "{entries:?}");
         }
     }
+}
 
+#[test]
+fn a_lost_sector_is_a_torn_write_only_after_the_last_sync() {
+    for is_synced in [false, true] {
+        let mut log = sample();
+        (12..100).for_each(|index| log.entry(index, 3));
+        log.commit(11);
+        if is_synced {
+            log.entry(100, 3);
+        }
+        log.segments[1].1[512..1024].fill(0);
+        let dir = tempfile::tempdir().unwrap();
+        log.store(dir.path());
+        match Log::open(dir.path()) {
+            Ok(log) => assert!(!is_synced && log.is_torn && (12..30).contains(&log.last().0)),
+            Err(error) => assert!(
+                is_synced && error.to_string().contains("synced entries follow"),
+                "{error}"
+            ),
+        }
+    }
+}
+
+#[test]
+fn a_missing_segment_is_an_error_if_its_entries_are_needed() {
+    let mut log = sample();
+    log.cut(12);
+    log.entry(12, 3);
+    let dir = tempfile::tempdir().unwrap();
+    log.store(dir.path());
+    let error = |after| read(dir.path(), after).unwrap_err().to_string();
+    std::fs::remove_file(dir.path().join("0000000000000001-000000000000000a.wal")).unwrap();
+    assert!(error(0).contains("the segment before it is missing"));
+    std::fs::remove_file(dir.path().join("0000000000000000-0000000000000000.wal")).unwrap();
+    assert!(error(10).contains("no segment has the entry after 10"));
+    assert_eq!(read(dir.path(), 11).unwrap(), [(12, 3)]);
+}
+
+#[test]
+fn a_leaders_snapshot_replaces_the_entries_that_contradict_it() {
+    let mut log = sample();
+    log.entry(12, 3);
+    log.record(
+        5,
+        SnapshotRecord {
+            index: 11,
+            term: 4,
+            membership: None,
+        }
+        .encode_to_vec(),
+    );
+    log.commit(11);
+    let dir = tempfile::tempdir().unwrap();
+    log.store(dir.path());
+    assert_eq!(read(dir.path(), 11).unwrap(), []);
+    assert!(read(dir.path(), 0).is_err());
+}
+
+proptest! {
     #[test]
     fn any_bytes_are_no_reason_to_panic(bytes in prop::collection::vec(any::<u8>(), 0..400), is_sealed: bool) {
         let dir = tempfile::tempdir().unwrap();
@@ -173,7 +225,7 @@ proptest! {
         let _ = read(dir.path(), 0);
         let sealed = Sealed { sum: crc32c::crc32c(&bytes), data: bytes.clone() };
         let content = if is_sealed { sealed.encode_to_vec() } else { bytes };
-        std::fs::write(dir.path().join("1-1.snap"), content).unwrap();
-        let _ = Saved::newest(dir.path());
+        std::fs::write(dir.path().join("0000000000000000-0000000000000000.snap"), content).unwrap();
+        let _ = Saved::read(dir.path(), &Default::default());
     }
 }

@@ -1,8 +1,9 @@
 //! The database file of etcd as a source.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcdfile::reader::Error as FileError;
@@ -10,6 +11,7 @@ use quorate_etcdfile::{Reader, schema};
 use quorate_store::backend::{Row, RowId};
 use quorate_store::tables::auth::v2::ENABLED;
 use quorate_store::{Beside, Filling, RestoredLease};
+use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
 
 fn is_auth_on((bucket, key, value): &(Bytes, Bytes, Bytes)) -> bool {
@@ -24,8 +26,46 @@ pub struct Database {
     /// The last raft entry that it includes; 0 if it does not say.
     pub applied: u64,
     pub beside: Beside,
+    pub cluster: OldCluster,
     /// Whether the keys of the v3 API are left out.
-    is_v3_left_out: bool,
+    pub is_v3_left_out: bool,
+}
+
+/// What a database says about the cluster that wrote it. None of it is copied.
+#[derive(Default)]
+pub struct OldCluster {
+    /// The 4 of etcd 3.4; 0 if the database does not say.
+    pub minor_version: u32,
+    /// The member whose directory has the database; 0 for a snapshot.
+    pub member: u64,
+    pub members: BTreeMap<u64, schema::StoredMember>,
+    /// Raised alarms, with the members that they name.
+    pub alarms: BTreeSet<(AlarmType, u64)>,
+    /// Names the first of these records that can't be decoded.
+    corrupt: Option<String>,
+}
+
+impl OldCluster {
+    /// Returns `None` if the record is corrupt.
+    fn read(&mut self, bucket: &[u8], key: &[u8], value: &[u8]) -> Option<()> {
+        match (bucket, key) {
+            (b"cluster", b"clusterVersion") | (b"meta", b"storageVersion") => {
+                self.minor_version = self.minor_version.max(schema::minor_version(value)?);
+            }
+            (b"members", _) => {
+                let member: schema::StoredMember = serde_json::from_slice(value).ok()?;
+                self.members.insert(member.id, member);
+            }
+            (b"alarm", _) => {
+                let alarm = AlarmMember::decode(key).ok()?;
+                if alarm.alarm() != AlarmType::None {
+                    self.alarms.insert((alarm.alarm(), alarm.member_id));
+                }
+            }
+            _ => {}
+        }
+        Some(())
+    }
 }
 
 impl Database {
@@ -34,6 +74,7 @@ impl Database {
         let mut seen = file.seen();
         let (mut revision, mut compacted, mut applied) = (1, -1, 0);
         let mut beside = Beside::default();
+        let mut cluster = OldCluster::default();
         for bucket in file.buckets(&mut seen)? {
             let is_auth = schema::AUTH.iter().any(|name| name.as_bytes() == bucket.name);
             file.entries(&bucket, &mut seen, &mut |key, value| {
@@ -58,7 +99,13 @@ impl Database {
                         let [bucket, key, value] = [&bucket.name, key, value].map(Bytes::copy_from_slice);
                         beside.auth.push((bucket, key, value));
                     }
-                    _ => {}
+                    (name, _) => {
+                        if cluster.read(name, key, value).is_none() {
+                            cluster
+                                .corrupt
+                                .get_or_insert_with(|| format!("{}/{}", name.escape_ascii(), key.escape_ascii()));
+                        }
+                    }
                 }
                 Ok::<_, FileError>(())
             })?;
@@ -70,13 +117,35 @@ impl Database {
             compacted,
             applied,
             beside,
+            cluster,
             is_v3_left_out: false,
         })
     }
 
-    /// Whether users have to log in.
-    pub fn has_auth_on(&self) -> bool {
-        self.beside.auth.iter().any(is_auth_on)
+    /// Looks for records that contradict themselves, because a member's database has no checksums.
+    pub fn check_rows(&self) -> anyhow::Result<()> {
+        if let Some(name) = &self.cluster.corrupt {
+            anyhow::bail!("the record {name} is corrupt");
+        }
+        let mut seen = self.file.seen();
+        let mut buckets = self.file.buckets(&mut seen)?.into_iter();
+        let keys = buckets.find(|bucket| bucket.name == schema::KEY.as_bytes());
+        self.file.entries(
+            &keys.context("it has no bucket of keys")?,
+            &mut seen,
+            &mut |key, value| {
+                let (main, _, tombstone) = schema::parse_revision(key)?;
+                let fits = |pair: KeyValue| match pair.key.is_empty() {
+                    true => value.is_empty(),
+                    false => tombstone || pair.mod_revision == main,
+                };
+                ensure!(
+                    KeyValue::decode(value).is_ok_and(fits),
+                    "the row of revision {main} is corrupt"
+                );
+                Ok(())
+            },
+        )
     }
 
     /// From now on users do not have to log in.

@@ -3,6 +3,7 @@
 
 use anyhow::{Context, bail};
 use quorate_etcdfile::raft::{ConfChange, REMOVE_MEMBER, Request, UPDATE_MEMBER, V2Request};
+use quorate_etcdfile::schema::{self, StoredMember};
 use quorate_etcdfile::v2::{Node, Store, View};
 use quorate_store::tables::auth::v2::ENABLED;
 use quorate_store::tables::v2::import::{Foreign, ForeignView};
@@ -11,6 +12,7 @@ use quorate_types::proto::quorate::V2UsersRecord;
 
 use bytes::Bytes;
 use prost::Message;
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 /// The directory with the keys of clients.
@@ -20,7 +22,10 @@ const USERS: &[u8] = b"/2";
 const VERSION: &str = "/0/version";
 
 #[derive(Clone, Default)]
-pub struct Keys(Tree);
+pub struct Keys {
+    tree: Tree,
+    members: BTreeMap<u64, StoredMember>,
+}
 
 impl Keys {
     pub fn of(store: &Store) -> anyhow::Result<Self> {
@@ -33,7 +38,10 @@ impl Keys {
         if !tree.has_whole_history() {
             bail!("the events of the v2 store are incomplete");
         }
-        Ok(Self(tree))
+        Ok(Self {
+            tree,
+            members: members_of(store).unwrap_or_default(),
+        })
     }
 
     /// Applies what a log entry did to the store. What it refused then is refused again.
@@ -41,8 +49,8 @@ impl Keys {
         if let Some(attributes) = request.attributes {
             self.attributes(attributes.member);
         }
-        if request.version.is_some() {
-            self.set(VERSION, b"");
+        if let Some(cluster) = &request.version {
+            self.set(VERSION, &cluster.version);
         }
         if let Some(request) = &request.v2 {
             self.v2(request);
@@ -59,7 +67,7 @@ impl Keys {
             ..
         } = request;
         if request.method == b"SYNC" {
-            self.0.advance(request.time / 1_000_000);
+            self.tree.advance(request.time / 1_000_000);
             return;
         }
         if let Some(member) = attributes_of(path) {
@@ -82,62 +90,88 @@ impl Keys {
             ..write
         };
         let done = match (&request.method[..], request.prev_exist) {
-            (b"POST", _) => self.0.create_in_order(path, write()),
-            (b"DELETE", _) if compares => self.0.compare_and_delete(path, &condition),
-            (b"DELETE", _) => self.0.delete(path, *dir, request.recursive),
-            (b"PUT", Some(false)) => self.0.create(path, write()),
-            (b"PUT", _) if compares => self.0.compare_and_swap(path, &condition, changed(write())),
-            (b"PUT", Some(true)) => self.0.update(path, changed(write())),
-            (b"PUT", None) => self.0.set(path, write()),
+            (b"POST", _) => self.tree.create_in_order(path, write()),
+            (b"DELETE", _) if compares => self.tree.compare_and_delete(path, &condition),
+            (b"DELETE", _) => self.tree.delete(path, *dir, request.recursive),
+            (b"PUT", Some(false)) => self.tree.create(path, write()),
+            (b"PUT", _) if compares => self.tree.compare_and_swap(path, &condition, changed(write())),
+            (b"PUT", Some(true)) => self.tree.update(path, changed(write())),
+            (b"PUT", None) => self.tree.set(path, write()),
             _ => return,
         };
         if let Ok(event) = done
             && request.method != b"DELETE"
         {
             let end = (request.expiration > 0).then_some(request.expiration / 1_000_000);
-            self.0.expire_at(&event.node.path, end);
+            self.tree.expire_at(&event.node.path, end);
         }
     }
 
-    /// Applies a change of raft's membership, which etcd notes in the store.
+    /// Applies a change of raft's membership, which etcd notes in the store unless it refuses the change.
     pub fn membership(&mut self, data: &[u8]) -> anyhow::Result<()> {
         let change = ConfChange::decode(data).context("read a change of the members")?;
-        let of = |what: &str, suffix: &str| format!("/0/{what}/{:x}{suffix}", change.member);
-        let is_promotion = || {
-            let context: serde_json::Value = serde_json::from_slice(&change.context).unwrap_or_default();
-            context["isPromote"] == true
-        };
-        match change.kind {
-            REMOVE_MEMBER => {
-                if self.0.delete(of("members", "").as_bytes(), true, true).is_ok() {
-                    self.set(&of("removed_members", ""), b"");
-                }
+        let id = change.member;
+        let (path, removed) = (format!("/0/members/{id:x}"), format!("/0/removed_members/{id:x}"));
+        if self.tree.value(removed.as_bytes()).is_some() {
+            return Ok(());
+        }
+        if change.kind == REMOVE_MEMBER {
+            if self.tree.delete(path.as_bytes(), true, true).is_ok() {
+                self.members.remove(&id);
+                self.set(&removed, b"");
             }
-            UPDATE_MEMBER => self.set(&of("members", "/raftAttributes"), b""),
-            _ if is_promotion() => self.set(&of("members", "/raftAttributes"), b""),
-            _ => {
-                let _ = self.0.create(of("members", "/raftAttributes").as_bytes(), file(b""));
-            }
+        } else if let Some(member) = self.changed_member(&change) {
+            self.members.insert(id, StoredMember { id, ..member });
+            self.set(&format!("{path}/raftAttributes"), b"");
         }
         Ok(())
+    }
+
+    /// The member after it was added, promoted or updated; `None` if etcd's `ValidateConfigurationChange` refuses that.
+    fn changed_member(&self, change: &ConfChange) -> Option<StoredMember> {
+        let new: StoredMember = serde_json::from_slice(&change.context).ok()?;
+        let others = || self.members.values().filter(|other| other.id != change.member);
+        let mut taken = others().flat_map(|other| other.peer_urls.iter().flatten());
+        let has_taken_url = taken.any(|taken| new.peer_urls.iter().flatten().any(|url| url == taken));
+        match self.members.get(&change.member).cloned() {
+            old if new.is_promote => old.filter(|old| old.is_learner).map(|old| StoredMember {
+                is_learner: false,
+                ..old
+            }),
+            _ if has_taken_url => None,
+            old if change.kind == UPDATE_MEMBER => old.map(|old| StoredMember { name: old.name, ..new }),
+            Some(_) => None,
+            // The versions with a v2 API allow one learner.
+            None if new.is_learner && others().any(|other| other.is_learner) => None,
+            None => Some(new),
+        }
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = StoredMember> {
+        self.members.values().cloned()
+    }
+
+    /// The minor number of the cluster's version, if the members have agreed on one.
+    pub fn minor_version(&self) -> Option<u32> {
+        schema::minor_version(&self.tree.value(VERSION.as_bytes())?)
     }
 
     /// A member has published its name and its client URLs. etcd ignores those of a member that it does not know.
     fn attributes(&mut self, member: u64) {
         let path = format!("/0/members/{member:x}");
-        if self.0.get(path.as_bytes(), false, 0).is_ok() {
+        if self.tree.get(path.as_bytes(), false, 0).is_ok() {
             self.set(&format!("{path}/attributes"), b"");
         }
     }
 
     fn set(&mut self, path: &str, value: &[u8]) {
         // It can't fail, because nothing else writes there.
-        let _ = self.0.set(path.as_bytes(), file(value));
+        let _ = self.tree.set(path.as_bytes(), file(value));
     }
 
     /// The users and roles of the v2 API, and whether they count. Empty if there never were any.
     pub fn users(&self) -> Vec<V2UsersRecord> {
-        let files = self.0.clone().below(USERS, 0);
+        let files = self.tree.clone().below(USERS, 0);
         let records = files.files().filter_map(|(path, value)| {
             let name = std::str::from_utf8(path.strip_prefix(b"/")?).ok()?;
             Some(V2UsersRecord {
@@ -155,13 +189,26 @@ impl Keys {
     /// The keys of clients; `None` if they never wrote any.
     pub fn of_clients(self) -> anyhow::Result<Option<Tree>> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
-        if self.0.get(CLIENTS, false, 0).is_err() {
+        if self.tree.get(CLIENTS, false, 0).is_err() {
             return Ok(None);
         }
-        let tree = self.0.below(CLIENTS, i64::try_from(now.as_millis())?);
+        let tree = self.tree.below(CLIENTS, i64::try_from(now.as_millis())?);
         // Members of version 0.1 can't follow a cluster that has v2 keys.
         Ok(Some(tree).filter(|tree| !tree.is_unused()))
     }
+}
+
+fn members_of(store: &Store) -> Option<BTreeMap<u64, StoredMember>> {
+    fn child<'a>(node: &'a Node, name: &str) -> Option<&'a Node> {
+        node.children.as_ref()?.get(name)
+    }
+    let members = child(child(&store.root, "0")?, "members")?.children.iter().flatten();
+    let members = members.filter_map(|(id, node)| {
+        let id = u64::from_str_radix(id, 16).ok()?;
+        let member = serde_json::from_str(&child(node, "raftAttributes")?.value).ok()?;
+        Some((id, StoredMember { id, ..member }))
+    });
+    Some(members.collect())
 }
 
 fn file(value: &[u8]) -> Write {
@@ -225,9 +272,9 @@ mod tests {
             ConfChange { kind, member, context }.encode_to_vec()
         };
         keys.membership(&change(0, 0xab, "{}")).unwrap();
-        keys.membership(&change(3, 0xcd, "{}")).unwrap();
+        keys.membership(&change(3, 0xcd, r#"{"isLearner":true}"#)).unwrap();
         keys.membership(&change(0, 0xcd, r#"{"isPromote":true}"#)).unwrap();
-        assert_eq!(keys.0.index(), 3);
+        assert_eq!(keys.tree.index(), 3);
         let put = |path: &str, value: &str| V2Request {
             method: b"PUT".to_vec(),
             path: path.as_bytes().to_vec(),
@@ -236,10 +283,10 @@ mod tests {
         };
         keys.v2(&put("/0/members/ab/attributes", "{}"));
         keys.v2(&put("/0/members/99/attributes", "{}"));
-        assert_eq!(keys.0.index(), 4, "a member that is not known has no attributes");
+        assert_eq!(keys.tree.index(), 4, "a member that is not known has no attributes");
         keys.v2(&put("/1/a/b", "1"));
         keys.membership(&change(1, 0xcd, "")).unwrap();
-        assert_eq!(keys.0.index(), 7);
+        assert_eq!(keys.tree.index(), 7);
         let tree = keys.clone().of_clients().unwrap().unwrap();
         assert_eq!(tree.value(b"/a/b").as_deref(), Some(&b"1"[..]));
         assert!(Keys::default().of_clients().unwrap().is_none());

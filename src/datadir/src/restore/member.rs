@@ -1,187 +1,206 @@
-//! The data directory of a stopped etcd member as a source: its database, the entries that its log has after the last
-//! commit of it, and the keys of the v2 API.
+//! The data directory of a stopped etcd member as a source. The result is what etcd serves after a restart on that
+//! directory, or an error.
+//!
+//! ```text
+//! raft snapshot + later entries ─► v2 keys and users
+//! database + later entries ─► alarms, users and roles ─► which writes etcd executes ─► v3 keys and leases
+//! ```
+//!
+//! * [`files`] — which files count;
+//! * [`gate`] — etcd's checks of permissions and alarms;
+//! * [`users`], [`writes`] — the effects of the requests that pass them.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
+mod files;
+mod gate;
+mod users;
+mod writes;
 
-use anyhow::{Context, bail};
-use quorate_etcdfile::raft::{self, Request};
-use quorate_etcdfile::v2::Saved;
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use prost::Message;
 use quorate_etcdfile::wal::Log;
-use quorate_store::Applier;
+use quorate_etcdfile::{raft, v3};
 use quorate_store::backend::Applied;
-use quorate_store::command::{Command, Commands, Principal};
-use quorate_types::proto::quorate::{LeaseGrant, LeaseRevoke, V2UsersRecord};
+use quorate_store::tables::v2::Tree;
+use quorate_store::{Applier, Store};
+use quorate_types::MemberId;
+use quorate_types::proto::etcdserverpb::AlarmType;
 
+use self::files::Files;
+use self::gate::Gate;
+use self::writes::Writer;
 use super::database::Database;
 use super::keys::Keys;
 
-/// Commands that are applied at a time.
-const BATCH: usize = 512;
-
-/// Where the parts of a member are.
-pub struct Places {
-    pub database: PathBuf,
-    snapshots: PathBuf,
-    log: PathBuf,
-}
-
-impl Places {
-    /// Refuses a directory that is none of etcd, or that etcd is using.
-    pub fn find(data_dir: &Path, wal_dir: Option<&Path>) -> anyhow::Result<Self> {
-        let member = data_dir.join("member");
-        let places = Self {
-            database: member.join("snap/db"),
-            snapshots: member.join("snap"),
-            log: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
-        };
-        let database = File::open(&places.database)
-            .with_context(|| format!("{} is no data directory of etcd", data_dir.display()))?;
-        // A running etcd holds a lock on the file.
-        if database.try_lock_shared().is_err() {
-            bail!("an etcd is running with {}: stop it first", data_dir.display());
-        }
-        Ok(places)
-    }
-}
-
 /// What the database of the member does not have.
 pub struct Rest {
+    files: Files,
     log: Log,
     /// The last entry that the database has.
     applied: u64,
-    /// Whether the database says that users have to log in.
-    has_auth_on: bool,
-    /// The last entry in `keys`.
-    saved: u64,
+    /// As of `applied`.
+    gate: Gate,
     keys: Keys,
+    /// What the user must know about the result.
+    pub warnings: Vec<String>,
 }
 
 impl Rest {
-    pub fn open(places: &Places, database: &Database) -> anyhow::Result<Self> {
-        let applied = database.applied;
-        let saved = Saved::newest(&places.snapshots)?;
-        let (saved, keys) = match saved {
-            Some(saved) => (saved.index, Keys::of(&saved.store)?),
-            None => (0, Keys::default()),
-        };
-        let log = Log::open(&places.log, saved.min(applied)).context("read the log")?;
+    /// The returned database has the users and roles as of the end of the log.
+    pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Database, Self)> {
+        let mut files = Files::find(data_dir, wal_dir)?;
+        let database = files.open_database()?;
+        let log = files.open_log().map_err(|error| files.without_log(&error))?;
+        let mut database = files.newest_database(database, &log)?;
+        let keys = replay_v2(&files, &log, &database).map_err(|error| files.without_log(&error))?;
+        let minor = keys.minor_version().unwrap_or(0).max(database.cluster.minor_version);
+        // The database of a member that crashed soon after its first start lists no members yet.
+        for member in keys.members() {
+            database.cluster.members.entry(member.id).or_insert(member);
+        }
         let mut rest = Self {
+            gate: Gate::new(&database, minor)?,
+            applied: database.applied,
+            files,
             log,
-            applied,
-            has_auth_on: database.has_auth_on(),
-            saved,
             keys,
+            warnings: Vec::new(),
         };
-        rest.replay_keys()?;
-        Ok(rest)
+        rest.check_end(&database)
+            .map_err(|error| rest.files.without_log(&error))?;
+        let gate = rest.replay_v3(|_, _, _| Ok(()))?;
+        rest.check_alarms(&gate)?;
+        database.cluster.member = rest.member();
+        database.beside.auth = gate.users.records();
+        database.beside.v2_users = rest.keys.users();
+        Ok((database, rest))
     }
 
-    /// Applies the requests of the v2 API, and what else changed the index of the v2 store.
-    fn replay_keys(&mut self) -> anyhow::Result<()> {
-        for entry in self.log.entries() {
-            let entry = entry?;
-            if entry.index <= self.saved || entry.data.is_empty() {
-                continue;
-            }
-            match entry.kind {
-                raft::REQUEST => self.keys.request(&request(&entry)?),
-                _ => self.keys.membership(&entry.data)?,
-            }
+    fn check_end(&mut self, database: &Database) -> Result<()> {
+        let (applied, (last, _)) = (self.applied, self.log.last());
+        drop(self.log.entries(applied)?);
+        if last < applied {
+            let text = format!("the log ends at entry {last}, but the member had applied entry {applied}");
+            // etcd's restart fills one index with an empty entry. With a larger gap it skips new requests as applied.
+            let has_v2_data = self.keys()?.is_some() || !self.keys.users().is_empty();
+            ensure!(applied - last == 1 && !has_v2_data, "{text}, so writes may be lost");
+            self.warnings
+                .push(format!("{text}: writes that are not in its database are lost"));
+        } else if self.log.is_torn {
+            self.warnings.push(format!(
+                "an incomplete write after log entry {last} is left out, as in a restart of etcd"
+            ));
+        }
+        // A member learns of a commit late, so dropping these entries could lose acknowledged writes.
+        let committed = self.log.commit.max(applied);
+        let voters = database.cluster.members.values().filter(|member| !member.is_learner);
+        if committed < last && voters.count() > 1 {
+            self.warnings.push(format!(
+                "this member did not know whether log entries {} to {last} were committed. They are imported, as if it \
+                 had won the next election. If other members ran longer, import one of them instead",
+                committed + 1
+            ));
         }
         Ok(())
+    }
+
+    fn check_alarms(&mut self, gate: &Gate) -> Result<()> {
+        for (kind, member) in &gate.alarms {
+            let text = format!("etcd's alarm {} for member {}", kind.as_str_name(), MemberId(*member));
+            // Member 0: etcd could not tell which one is corrupt.
+            ensure!(
+                *kind != AlarmType::Corrupt || ![0, self.member()].contains(member),
+                "{text} says that these data may be corrupt. Import the directory of a member that the alarm does not \
+                 name. To accept these data, start etcd, run `etcdctl alarm disarm`, stop etcd, and import again"
+            );
+            self.warnings.push(format!(
+                "{text} is not imported: the new cluster accepts writes up to its own quota"
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn database_path(&self) -> &Path {
+        &self.files.database
+    }
+
+    /// The id that the member had in etcd.
+    fn member(&self) -> u64 {
+        self.log.owner.map_or(0, |owner| owner.member)
     }
 
     /// Index and term of the last raft entry. Equal for members with equal data.
     pub fn last(&self) -> (u64, u64) {
-        self.log.last().unwrap_or((self.applied.max(self.saved), 0))
+        self.log.last().max((self.applied, 0))
     }
 
     /// The keys of the v2 API, if there ever were any.
-    pub fn keys(&self) -> anyhow::Result<Option<quorate_store::tables::v2::Tree>> {
+    pub fn keys(&self) -> Result<Option<Tree>> {
         self.keys.clone().of_clients()
-    }
-
-    /// The users and roles of the v2 API, and whether they count.
-    pub fn v2_users(&self) -> Vec<V2UsersRecord> {
-        self.keys.users()
     }
 
     /// Whether the log may have requests of the v3 API that the database lacks.
     pub fn has_requests(&self) -> bool {
-        self.log.last().is_some_and(|(index, _)| index > self.applied)
+        self.log.last().0 > self.applied
     }
 
-    /// Applies the requests of the v3 API that the database lacks. `at`: the last position of the store.
-    pub fn apply(&self, applier: &mut Applier, mut at: Applied) -> anyhow::Result<()> {
-        let mut commands = Commands::default();
-        let mut outcomes = Vec::new();
-        let mut apply = |commands: &mut Commands| {
-            if commands.is_empty() {
+    /// Applies the writes that the database lacks and that etcd would execute. `at`: the last position of the store.
+    pub fn apply(&self, store: &Store, applier: &mut Applier, at: Applied) -> Result<()> {
+        let mut writer = Writer { store, applier, at };
+        self.replay_v3(|gate, header, write| writer.apply(gate, header, write))
+            .map(drop)
+    }
+
+    /// Calls `each` with the writes after the database's last entry. Returns the gate as of the end of the log.
+    fn replay_v3(&self, mut each: impl FnMut(&Gate, &v3::Header, v3::Write) -> Result<()>) -> Result<Gate> {
+        let mut gate = self.gate.clone();
+        let mut replay = |entry: &raft::Entry| {
+            if entry.kind != raft::REQUEST || raft::request(&entry.data)?.v2.is_some() {
                 return Ok(());
             }
-            at.index += 1;
-            outcomes.clear();
-            applier.apply(at, std::mem::take(commands), &mut outcomes)
+            let request = v3::Request::decode(&entry.data[..])?;
+            gate.advance(&request)?;
+            request
+                .write
+                .map_or(Ok(()), |write| each(&gate, &request.header, write))
         };
-        for entry in self.log.entries() {
+        for entry in self.log.entries(self.applied)? {
             let entry = entry?;
-            if entry.index <= self.applied || entry.kind != raft::REQUEST || entry.data.is_empty() {
-                continue;
-            }
-            let request = request(&entry)?;
-            // etcd writes this one into the database at once, but not always the number of its entry.
-            if request.auth_enable.is_some() && self.has_auth_on {
-                continue;
-            }
-            if request.changes_users() {
-                bail!(
-                    "the last requests of this member changed users or roles, and its database does not have them yet: \
-                     start etcd with this directory, stop it in order, and import it then"
-                );
-            }
-            if let Some(command) = command(request) {
-                // etcd has judged it.
-                commands.push(Principal::Member, command);
-            }
-            if commands.len() >= BATCH {
-                apply(&mut commands)?;
-            }
+            replay(&entry).map_err(|error| not_replayed(entry.index, error))?;
         }
-        apply(&mut commands)?;
-        Ok(())
+        Ok(gate)
     }
 }
 
-fn request(entry: &raft::Entry) -> anyhow::Result<Request> {
-    raft::request(&entry.data).with_context(|| format!("read log entry {}", entry.index))
+/// A plain restart is no remedy, because etcd 3.4 records a refused entry as applied only with the next snapshot or write.
+fn not_replayed(index: u64, error: anyhow::Error) -> anyhow::Error {
+    match error.is::<quorate_store::Error>() {
+        true => error.context(format!("apply log entry {index}")),
+        false => anyhow!(
+            "only etcd can replay log entry {index}: {error:#}. Start etcd on this directory with --snapshot-count=1, \
+             stop it with SIGTERM once it serves clients, and import again"
+        ),
+    }
 }
 
-/// The command with the same effect. Requests about the cluster have none, because the members are new.
-fn command(request: Request) -> Option<Command> {
-    let Request {
-        put,
-        delete_range,
-        txn,
-        compaction,
-        lease_grant,
-        lease_revoke,
-        ..
-    } = request;
-    put.map(Command::Put)
-        .or(delete_range.map(Command::DeleteRange))
-        .or(txn.map(Command::Txn))
-        .or(compaction.map(Command::Compact))
-        .or(lease_grant.map(|grant| {
-            Command::LeaseGrant(LeaseGrant {
-                id: grant.id,
-                ttl_secs: grant.ttl,
-            })
-        }))
-        .or(lease_revoke.map(|revoke| {
-            Command::LeaseRevoke(LeaseRevoke {
-                id: revoke.id,
-                expired_in_term: 0,
-            })
-        }))
+/// The v2 store as of the end of the log.
+fn replay_v2(files: &Files, log: &Log, database: &Database) -> Result<Keys> {
+    // etcd 3.7 has no v2 store, and starts without its snapshot files.
+    if database.cluster.minor_version >= 7 && !log.snapshots.is_empty() {
+        return Ok(Keys::default());
+    }
+    let (saved, mut keys) = match files.snapshot(log)? {
+        Some(saved) => (saved.index, Keys::of(&saved.store)?),
+        None => (0, Keys::default()),
+    };
+    for entry in log.entries(saved)? {
+        let entry = entry?;
+        let context = || format!("read log entry {}", entry.index);
+        match entry.kind {
+            raft::REQUEST => keys.request(&raft::request(&entry.data).with_context(context)?),
+            _ => keys.membership(&entry.data).with_context(context)?,
+        }
+    }
+    Ok(keys)
 }

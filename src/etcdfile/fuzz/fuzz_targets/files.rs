@@ -23,13 +23,13 @@ fuzz_target!(|input: &[u8]| {
         0 => drop(Status::read(&write("db"))),
         1 => {
             write("0000000000000000-0000000000000000.wal");
-            if let Ok(log) = Log::open(&dir, 0) {
-                log.entries().for_each(drop);
+            if let Ok(log) = Log::open(&dir) {
+                log.entries(0).into_iter().flatten().for_each(drop);
             }
         }
         _ => {
-            write("1-1.snap");
-            drop(Saved::newest(&dir));
+            write("0000000000000000-0000000000000000.snap");
+            drop(Saved::read(&dir, &Default::default()));
         }
     }
 });

@@ -1,0 +1,124 @@
+//! Reads the records of one segment, and tells a torn write from corruption.
+//!
+//! etcd takes an unreadable record for a torn write if the file ends within it or one of its sectors is all zeros
+//! (`isTornEntry` in `wal/decoder.go`). This reader also looks at what follows, because etcd's rule alone drops synced
+//! entries after a zeroed sector or a changed length.
+
+use prost::Message;
+use prost::encoding::decode_varint;
+
+use super::{ENTRY, STATE, SUM};
+use crate::raft::Record;
+
+/// Length of a frame's header. Frames are padded to a multiple of it.
+pub const HEADER: usize = 8;
+/// A disk writes this many bytes atomically.
+const SECTOR: usize = 512;
+
+/// What a segment has at an offset.
+pub enum Found {
+    Record(Frame),
+    /// Only zeros follow.
+    End,
+    /// A write that a crash interrupted.
+    Torn,
+    Corrupt(&'static str),
+}
+
+pub struct Frame {
+    pub record: Record,
+    /// Length of the encoded record.
+    pub len: usize,
+    /// Offset of the next frame.
+    pub end: usize,
+}
+
+/// `sum` is the checksum of the previous record, if there is one.
+pub fn read(segment: &[u8], offset: usize, sum: Option<u32>) -> Found {
+    match frame(segment, offset) {
+        Some(frame) if continues(&frame.record, sum) => Found::Record(frame),
+        _ if is_zero(&segment[offset..]) => Found::End,
+        _ if has_wrong_length(segment, offset, sum) => Found::Corrupt("has a wrong length"),
+        _ if !looks_torn(segment, offset) => Found::Corrupt("has a wrong checksum"),
+        _ if is_synced_after(segment, offset) => Found::Corrupt("is unreadable, and synced entries follow it"),
+        _ => Found::Torn,
+    }
+}
+
+/// The length of the record at `offset`, and the end of its frame.
+fn bounds(segment: &[u8], offset: usize) -> Option<(usize, usize)> {
+    let header = u64::from_le_bytes(*segment.get(offset..)?.first_chunk()?);
+    let len = usize::try_from(header & ((1 << 56) - 1)).ok()?;
+    let padding = if header >> 63 == 1 { header >> 56 & 7 } else { 0 };
+    let end = len.checked_add(offset + HEADER + padding as usize)?;
+    (header != 0 && end <= segment.len()).then_some((len, end))
+}
+
+fn frame(segment: &[u8], offset: usize) -> Option<Frame> {
+    let (len, end) = bounds(segment, offset).filter(|(_, end)| end.is_multiple_of(HEADER))?;
+    let record = Record::decode(&segment[offset + HEADER..][..len]).ok()?;
+    Some(Frame { record, len, end })
+}
+
+fn continues(record: &Record, sum: Option<u32>) -> bool {
+    match record.kind {
+        SUM => sum.is_none_or(|sum| sum == record.sum),
+        _ => crc32c::crc32c_append(sum.unwrap_or(0), &record.data) == record.sum,
+    }
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes
+        .chunks(SECTOR)
+        .all(|sector| *sector == [0; SECTOR][..sector.len()])
+}
+
+/// etcd's rule.
+fn looks_torn(segment: &[u8], offset: usize) -> bool {
+    let Some((len, _)) = bounds(segment, offset) else {
+        return true;
+    };
+    let start = offset + HEADER;
+    let (first, rest) = segment[start..][..len].split_at(len.min(SECTOR - start % SECTOR));
+    is_zero(first) || rest.chunks(SECTOR).any(is_zero)
+}
+
+/// Whether an intact record follows a header that does not describe it.
+fn has_wrong_length(segment: &[u8], offset: usize, sum: Option<u32>) -> bool {
+    let start = offset + HEADER;
+    let Some(rest) = segment.get(start..) else { return false };
+    // A crash can lose the sector that ends with the header, and keep the next one.
+    if start.is_multiple_of(SECTOR) && is_zero(&segment[offset..start]) {
+        return false;
+    }
+    let len = encoded_len(rest).filter(|len| len.next_multiple_of(HEADER) <= rest.len());
+    len.is_some_and(|len| Record::decode(&rest[..len]).is_ok_and(|record| continues(&record, sum)))
+}
+
+/// The length of a record by its own encoding: three tags, followed by the kind, the checksum and the data's length.
+fn encoded_len(record: &[u8]) -> Option<usize> {
+    let mut rest = record;
+    for _ in 0..5 {
+        decode_varint(&mut rest).ok()?;
+    }
+    let data_len = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+    Some(record.len() - rest.get(data_len..)?.len())
+}
+
+/// etcd writes entries, then its state, and then syncs. So a record after both proves that all before it was synced.
+fn is_synced_after(segment: &[u8], mut offset: usize) -> bool {
+    let (mut sum, mut has_entry, mut has_state) = (None, false, false);
+    while offset < segment.len() {
+        let Some(Frame { record, end, .. }) = frame(segment, offset) else {
+            offset += HEADER;
+            continue;
+        };
+        if has_state && continues(&record, sum) {
+            return true;
+        }
+        has_entry |= record.kind == ENTRY;
+        has_state |= has_entry && record.kind == STATE;
+        (sum, offset) = (Some(record.sum), end);
+    }
+    false
+}
