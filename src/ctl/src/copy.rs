@@ -1,5 +1,7 @@
 //! Copies the keys of one cluster to another one, and then their changes, in order and revision by revision.
 
+pub mod claim;
+
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, Code, Status};
@@ -7,6 +9,9 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::event::EventType;
 use quorate_types::proto::mvccpb::{Event, KeyValue};
+use tokio::sync::Mutex;
+
+use self::claim::{Claim, is_marker, key_of};
 
 /// Servers accept 1.5 MiB by default, and a request has more than keys and values.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -16,7 +21,7 @@ const PAGE_KEYS: i64 = 1000;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Copy {
     pub from: Client,
     pub to: Client,
@@ -26,9 +31,10 @@ pub struct Copy {
     pub new_prefix: Vec<u8>,
     /// Most keys that one transaction may write.
     pub ops_max: usize,
-    /// How long the destination may refuse writes because it has no leader. Writing the same again does no harm, because
-    /// only this program writes there.
+    /// How long the destination may refuse writes because it has no leader.
     pub patience: Duration,
+    /// With a claim, no key of a client is overwritten. It adds one operation to each transaction.
+    pub claim: Option<Mutex<Claim>>,
 }
 
 /// The end of the range of all keys with this prefix.
@@ -50,6 +56,7 @@ pub struct Pages {
     limit: i64,
     /// The number of keys in the whole range.
     pub count: i64,
+    modified_after: Option<i64>,
 }
 
 impl Pages {
@@ -62,6 +69,16 @@ impl Pages {
             revision,
             limit: 100,
             count: 0,
+            modified_after: None,
+        }
+    }
+
+    /// Returns only the keys that were modified after this revision, without their values.
+    pub fn keys_modified_after(self, revision: i64) -> Self {
+        Self {
+            modified_after: Some(revision),
+            limit: PAGE_KEYS,
+            ..self
         }
     }
 
@@ -72,6 +89,8 @@ impl Pages {
             range_end: self.end.clone().into(),
             limit: self.limit,
             revision: self.revision,
+            keys_only: self.modified_after.is_some(),
+            min_mod_revision: self.modified_after.map_or(0, |revision| revision + 1),
             ..Default::default()
         };
         let answer = self.client.send(request).await?;
@@ -100,7 +119,8 @@ impl Copy {
         let mut done = 0;
         while let Some(page) = pages.next().await? {
             done += page.len() as u64;
-            self.write(page.into_iter().map(|kv| self.put(kv)).collect()).await?;
+            let pairs = page.into_iter().filter(|kv| self.takes(kv));
+            self.write(pairs.map(|kv| self.put(kv)).collect()).await?;
             copied(done, pages.count as u64);
         }
         Ok(pages.revision)
@@ -130,7 +150,8 @@ impl Copy {
 
     /// Writes the changes of each revision in a transaction of its own, because a key may change in several of them.
     pub async fn apply(&self, events: Vec<Event>) -> Result<(), Status> {
-        let mut events = events.into_iter().peekable();
+        let is_taken = |event: &Event| event.kv.as_ref().is_none_or(|kv| self.takes(kv));
+        let mut events = events.into_iter().filter(is_taken).peekable();
         while let Some(first) = events.next() {
             let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             let at = revision(&first);
@@ -141,6 +162,11 @@ impl Copy {
             self.write(ops).await?;
         }
         Ok(())
+    }
+
+    /// The marker of an import into the source means nothing in the destination.
+    fn takes(&self, kv: &KeyValue) -> bool {
+        self.claim.is_none() || !is_marker(&kv.key)
     }
 
     fn change(&self, event: Event) -> Request {
@@ -172,9 +198,12 @@ impl Copy {
     pub async fn write(&self, requests: Vec<Request>) -> Result<(), Status> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for request in requests {
+            let key = key_of(&request).map_or(&[][..], |key| key);
+            // A claim names each key three times.
+            let key_bytes = key.len() * if self.claim.is_some() { 3 } else { 1 };
             let size = match &request {
-                Request::RequestPut(put) => put.key.len() + put.value.len(),
-                _ => 0,
+                Request::RequestPut(put) => key_bytes + put.value.len(),
+                _ => key_bytes,
             };
             if !batch.is_empty() && (batch.len() >= self.ops_max || bytes + size > REQUEST_BYTES_MAX) {
                 self.commit(std::mem::take(&mut batch)).await?;
@@ -190,14 +219,22 @@ impl Copy {
     }
 
     async fn commit(&self, success: Vec<RequestOp>) -> Result<(), Status> {
+        if let Some(claim) = &self.claim {
+            return claim.lock().await.commit(self, success).await;
+        }
         let request = TxnRequest {
             success,
             ..Default::default()
         };
+        self.retried(request).await.map(drop)
+    }
+
+    /// Sends a transaction that may run twice.
+    pub async fn retried(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
         let begun = Instant::now();
         loop {
             match self.to.send(request.clone()).await {
-                Ok(_) => return Ok(()),
+                Ok(response) => return Ok(response),
                 Err(status) if is_passing(&status) && begun.elapsed() < self.patience => {
                     tokio::time::sleep(PAUSE).await;
                 }

@@ -4,17 +4,21 @@
 //! * From a running cluster it copies the keys to another running one, follows their changes, and compares both at the end:
 //!   [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
 
+mod flags;
 mod live;
 mod v2;
 
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
-use quorate_datadir::restore::Input;
+use quorate_datadir::restore::{self, Input};
 
+use self::flags::Given;
 use crate::etcdctl::Global;
-use crate::new_member::NewMember;
+use crate::new_member::{NewMember, report};
 use crate::{Misuse, Output};
+
+const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
 
 /// Take over the data of another cluster, of etcd or Quorate
 ///
@@ -27,9 +31,13 @@ use crate::{Misuse, Output};
 ///   quoratectl import --data-dir=old.etcd --to=new.etcd
 /// It takes all keys of the v3 API with their history, the leases, the users, and the keys of the v2 API. It changes
 /// nothing in the old directory. For a cluster of several members, run it for each of them with the same old directory.
+/// The new member keeps the name and the peer URLs of the old one, unless flags give others.
 #[derive(Debug, clap::Args)]
-#[command(verbatim_doc_comment)]
+#[command(verbatim_doc_comment, mut_args = inherited)]
 pub struct Arguments {
+    // First, because clap removes each flag from the matches when it fills its field.
+    #[command(flatten)]
+    given: Given,
     /// Data directory of the stopped member
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
@@ -46,6 +54,14 @@ pub struct Arguments {
     /// The cluster that gets the keys
     #[command(flatten)]
     there: Global,
+}
+
+/// Removes the defaults of `snapshot restore`, because an imported member keeps what it had.
+fn inherited(flag: clap::Arg) -> clap::Arg {
+    match flag.get_id().as_str() {
+        "name" | "initial_cluster" | "initial_advertise_peer_urls" => flag.default_value("").hide_default_value(true),
+        _ => flag,
+    }
 }
 
 /// What concerns running clusters.
@@ -84,10 +100,10 @@ struct Live {
     /// What they begin with afterwards, in place of --prefix
     #[arg(long)]
     dest_prefix: Option<String>,
-    /// Only say what would be copied
+    /// Only check, and say what would be copied and deleted
     #[arg(long)]
     dry_run: bool,
-    /// Delete what the destination has below --dest-prefix first
+    /// Delete what the destination has below --dest-prefix, once the source has been read
     #[arg(long)]
     replace: bool,
     /// Follow the changes until Ctrl-C or SIGTERM, and only then finish
@@ -116,6 +132,21 @@ impl Live {
         }
     }
 
+    /// The end of a dry run. `present`: the number of keys that are in the way.
+    fn preview(&self, present: i64, obstacle: Option<String>, output: &mut Output) {
+        match obstacle {
+            Some(obstacle) => output.warn(format_args!("the import would fail: {obstacle}")),
+            None if present > 0 => output.line(format_args!("would first delete {present} keys of the new cluster")),
+            None => {}
+        }
+        if self.follow {
+            output.line("would follow the changes until Ctrl-C or SIGTERM");
+        }
+        if self.stop_writes {
+            output.line("would raise the alarm NOSPACE in the old cluster");
+        }
+    }
+
     fn new_prefix(&self) -> &str {
         self.dest_prefix.as_deref().unwrap_or(&self.prefix)
     }
@@ -126,6 +157,7 @@ impl Arguments {
         let Some(from) = self.live.from.clone() else {
             return self.make_files(output);
         };
+        self.given.check_for_clusters(&self.live, output)?;
         self.there
             .fill(|name| std::env::var(name).ok())
             .map_err(|failure| anyhow!(failure.text))?;
@@ -144,12 +176,26 @@ impl Arguments {
             let text = "give --from and --endpoints for running clusters, or --data-dir and --to for files";
             return Err(Misuse(text.to_owned()).into());
         };
+        self.given.check_for_files(output)?;
         let input = Input::Member {
             data_dir,
             wal_dir: self.wal_dir,
         };
-        self.member.make(input, Some(to), None, output)
+        let settings = self.member.settings(input, Some(to), None);
+        let (verb, restored) = match self.live.dry_run {
+            true => ("would restore", restore::dry_run(&settings)?),
+            false => ("restored", restore::restore(&settings)?),
+        };
+        report(verb, &restored, output);
+        for (id, urls) in &restored.members {
+            output.line(format_args!("peer URLs of member {id}: {}", urls.join(",")));
+        }
+        Ok(())
     }
+}
+
+fn occupied(count: impl std::fmt::Display) -> String {
+    format!("the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them")
 }
 
 /// What a comparison of two clusters has found.

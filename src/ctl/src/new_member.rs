@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use quorate_datadir::restore::{self, Input};
+use quorate_datadir::restore::{self, Input, Restored, Settings};
 
 use crate::Output;
 
@@ -36,7 +36,16 @@ impl NewMember {
         wal_dir: Option<PathBuf>,
         output: &mut Output,
     ) -> Result<()> {
-        let restored = restore::restore(&restore::Settings {
+        report(
+            "restored",
+            &restore::restore(&self.settings(input, data_dir, wal_dir))?,
+            output,
+        );
+        Ok(())
+    }
+
+    pub fn settings(self, input: Input, data_dir: Option<PathBuf>, wal_dir: Option<PathBuf>) -> Settings {
+        Settings {
             input,
             name: self.name,
             initial_cluster: self.initial_cluster,
@@ -46,20 +55,23 @@ impl NewMember {
             wal_dir,
             without_auth: self.without_auth,
             only_v2: false,
-        })?;
-        for (id, urls) in &restored.members {
-            output.added.push((*id, urls.clone()));
         }
-        let v2 = restored
-            .v2_index
-            .map_or_else(String::new, |index| format!(" and v2 index {index}"));
-        output.line(format_args!(
-            "restored member {} of cluster {} at revision {}{v2} in {}",
-            restored.member,
-            restored.cluster,
-            restored.revision,
-            restored.data_dir.display()
-        ));
-        Ok(())
     }
+}
+
+pub fn report(verb: &str, restored: &Restored, output: &mut Output) {
+    restored.warnings.iter().for_each(|warning| output.warn(warning));
+    for (id, urls) in &restored.members {
+        output.added.push((*id, urls.clone()));
+    }
+    let v2 = restored
+        .v2_index
+        .map_or_else(String::new, |index| format!(" and v2 index {index}"));
+    output.line(format_args!(
+        "{verb} member {} of cluster {} at revision {}{v2} in {}",
+        restored.member,
+        restored.cluster,
+        restored.revision,
+        restored.data_dir.display()
+    ));
 }

@@ -90,6 +90,7 @@ impl MakeMirror {
             new_prefix: new_prefix.to_owned().into_bytes(),
             ops_max: self.max_txn_ops.max(1),
             patience: Duration::ZERO,
+            claim: None,
         };
         let written = Cell::new(0);
         let mirror = async {

@@ -7,6 +7,8 @@
 //!
 //! Keys get their leases at the end, because no client renews them in the new cluster until then.
 
+mod room;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -16,8 +18,10 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
 use tokio::time::{Instant, timeout};
 
-use super::{Difference, Live};
+use self::room::Survey;
+use super::{Difference, Live, SAME_CLUSTER};
 use crate::Output;
+use crate::copy::claim::{self, is_marker, marker_key};
 use crate::copy::{Copy, Pages, range_of};
 use crate::etcdctl::turn::Stop;
 use crate::etcdctl::{Failure, Global};
@@ -31,18 +35,18 @@ const REQUEST_TIME: Duration = Duration::from_secs(60);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// After this time without an event or an answer, there is nothing more to follow. etcd 3.3 does not tell the progress.
 const SILENCE: Duration = Duration::from_secs(3);
-/// Exists in the new cluster while an import is not finished. Its value is the new prefix of that import. The next import
-/// to the same place deletes the keys that this one has left there.
-const UNFINISHED: &[u8] = b"quoratectl/unfinished-import";
-/// As many as servers accept in a transaction by default.
-const OPS_MAX: usize = 128;
+/// Servers accept 128 operations in a transaction by default, and one of them is the marker.
+const OPS_MAX: usize = 127;
 
-fn text(status: Status) -> anyhow::Error {
+pub fn text(status: Status) -> anyhow::Error {
     anyhow!("{}", status.message())
 }
 
 async fn client(settings: &Global, whose: &str) -> Result<Client> {
-    let client = async { Ok(settings.client().await?.within(REQUEST_TIME + settings.dial_time()?)) };
+    let client = async {
+        let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIME);
+        Ok(settings.client().await?.within(timeout + settings.dial_time()?))
+    };
     let client: Result<_, Failure> = client.await;
     client
         .map_err(|failure| anyhow!(failure.text))
@@ -50,26 +54,57 @@ async fn client(settings: &Global, whose: &str) -> Result<Client> {
 }
 
 pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Output) -> Result<()> {
-    let copy = Copy {
+    let mut copy = Copy {
         from: client(source, "old").await?,
         to: client(there, "new").await?,
         prefix: live.prefix.clone().into_bytes(),
         new_prefix: live.new_prefix().to_owned().into_bytes(),
         ops_max: OPS_MAX,
         patience: PATIENCE,
+        claim: None,
     };
     refuse_itself(&copy).await?;
+    let survey = Survey::take(&copy, live).await?;
     if live.dry_run {
-        let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
-        pages.next().await.map_err(text).context("read the old cluster")?;
         output.line(format_args!(
             "would copy {} keys of revision {}",
-            pages.count, pages.revision
+            survey.old_keys, survey.claim.old_revision
         ));
-        return Ok(());
+        live.preview(survey.new_keys, survey.obstacle(&copy, live).await?, output);
+    } else {
+        copy.claim = Some(survey.make_room(&copy, live).await?.into());
+        transfer(&copy, live).await?.judge(output)?;
+        delete_key(&copy, marker_key(&copy.new_prefix)).await?;
     }
-    make_room(&copy, live.replace).await?;
+    name_omissions(&copy, output).await;
+    Ok(())
+}
 
+async fn name_omissions(copy: &Copy, output: &mut Output) {
+    output.warn(
+        "not copied: revisions and history, leases without keys, users and roles, and v2 keys (see --v2). `import \
+         --data-dir` takes them all",
+    );
+    // etcd 3.4 does not tell whether authentication is on.
+    let has_users = match copy.from.send(AuthUserListRequest {}).await {
+        Ok(list) => !list.users.is_empty(),
+        Err(status) => status.code() == quorate_client::Code::PermissionDenied,
+    };
+    if has_users
+        && copy
+            .to
+            .send(AuthStatusRequest {})
+            .await
+            .is_ok_and(|status| !status.enabled)
+    {
+        output.warn(
+            "the old cluster has users, but authentication is off in the new one: add them, and run `auth enable`",
+        );
+    }
+}
+
+/// Copies keys, changes and leases into an empty destination, and compares the clusters.
+async fn transfer(copy: &Copy, live: &Live) -> Result<Difference> {
     let mut bar = None;
     let copied = copy.all(|done, total| {
         let bar = bar.get_or_insert_with(|| progress::of_steps(total, "keys"));
@@ -81,10 +116,10 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
     }
     note(format_args!("copied the keys of revision {revision}"));
 
-    let mut follower = Follower::new(&copy, revision).await?;
+    let mut follower = Follower::new(copy, revision).await?;
     if live.follow {
-        note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
         let mut stop = Stop::new()?;
+        note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
         let mut reported = Instant::now();
         loop {
             tokio::select! {
@@ -94,7 +129,7 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
                 answer = follower.watch.next() => follower.take(answer).await?,
                 () = tokio::time::sleep_until(reported + REPORT_INTERVAL) => {
                     reported = Instant::now();
-                    let newest = newest(&copy.from).await?;
+                    let newest = newest(copy).await?;
                     note(format_args!("revision {} of {newest}, {} changes", follower.at, follower.changes));
                 }
             }
@@ -108,30 +143,34 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
             "the old cluster refuses writes now; `etcdctl alarm disarm` there allows them again"
         ));
     }
-    follower.reach(newest(&copy.from).await?).await?;
-    let leased = lease_again(&copy).await.context("copy the leases")?;
+    follower.reach(newest(copy).await?).await?;
+    let leased = lease_again(copy).await.context("copy the leases")?;
     note(format_args!(
         "copied {} changes up to revision {}, and {leased} leases",
         follower.changes, follower.at
     ));
-    compare(&copy, follower.at)
-        .await
-        .context("compare the clusters")?
-        .judge(output)?;
-    let done = DeleteRangeRequest {
-        key: UNFINISHED.into(),
-        ..Default::default()
-    };
-    copy.to.send(done).await.map(drop).map_err(text)
+    compare(copy, follower.at).await.context("compare the clusters")
 }
 
-async fn newest(client: &Client) -> Result<i64> {
+async fn delete_key(copy: &Copy, key: bytes::Bytes) -> Result<()> {
+    let success = vec![claim::delete(key.into(), Vec::new())];
+    copy.retried(TxnRequest {
+        success,
+        ..Default::default()
+    })
+    .await
+    .map(drop)
+    .map_err(text)
+}
+
+/// The revision of the old cluster. It asks within the prefix, because the user may have no other permission.
+async fn newest(copy: &Copy) -> Result<i64> {
     let request = RangeRequest {
-        key: vec![0].into(),
+        key: range_of(&copy.prefix).0.into(),
         count_only: true,
         ..Default::default()
     };
-    let answer = client.send(request).await.map_err(text)?;
+    let answer = copy.from.send(request).await.map_err(text)?;
     Ok(answer.header.unwrap_or_default().revision)
 }
 
@@ -148,7 +187,7 @@ async fn refuse_itself(copy: &Copy) -> Result<()> {
     let old = cluster(&copy.from).await.context("ask the old cluster")?;
     let new = cluster(&copy.to).await.context("ask the new cluster")?;
     match old == new && shares_leases(copy).await.context("compare the clusters")? {
-        true => bail!("--from and --endpoints lead to the same cluster"),
+        true => bail!(SAME_CLUSTER),
         false => Ok(()),
     }
 }
@@ -161,51 +200,6 @@ async fn shares_leases(copy: &Copy) -> Result<bool> {
     let found = copy.from.send(LeaseTimeToLiveRequest { id, keys: false }).await;
     copy.to.send(LeaseRevokeRequest { id }).await.map_err(text)?;
     Ok(found.map_err(text)?.ttl > 0)
-}
-
-/// Refuses a destination that has keys, or deletes them. Those of an import to the same place that was not finished are
-/// always deleted.
-async fn make_room(copy: &Copy, replace: bool) -> Result<()> {
-    let (key, range_end) = range_of(&copy.new_prefix);
-    let request = RangeRequest {
-        key: key.clone().into(),
-        range_end: range_end.clone().into(),
-        count_only: true,
-        ..Default::default()
-    };
-    let count = copy.to.send(request).await.map_err(text)?.count;
-    let mark = RangeRequest {
-        key: UNFINISHED.into(),
-        ..Default::default()
-    };
-    let left = copy.to.send(mark).await.map_err(text)?.kvs;
-    let is_left = left.first().is_some_and(|mark| mark.value == copy.new_prefix);
-    let count = count
-        - left
-            .iter()
-            .filter(|mark| mark.key.starts_with(&copy.new_prefix))
-            .count() as i64;
-    let mark = PutRequest {
-        key: UNFINISHED.into(),
-        value: copy.new_prefix.clone().into(),
-        ..Default::default()
-    };
-    if count == 0 {
-        return copy.to.send(mark).await.map(drop).map_err(text);
-    }
-    if !replace && !is_left {
-        bail!(
-            "the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them"
-        );
-    }
-    let request = DeleteRangeRequest {
-        key: key.into(),
-        range_end: range_end.into(),
-        ..Default::default()
-    };
-    copy.to.send(request).await.map_err(text)?;
-    note(format_args!("deleted {count} keys of the new cluster"));
-    copy.to.send(mark).await.map(drop).map_err(text)
 }
 
 /// Writes the changes of the old cluster to the new one.
@@ -372,7 +366,7 @@ impl Keys {
 
     async fn next(&mut self) -> Result<Option<quorate_types::proto::mvccpb::KeyValue>> {
         loop {
-            if let Some(kv) = self.page.find(|kv| kv.key != UNFINISHED) {
+            if let Some(kv) = self.page.find(|kv| !is_marker(&kv.key)) {
                 return Ok(Some(kv));
             }
             match self.pages.next().await.map_err(text)? {

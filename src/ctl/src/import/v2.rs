@@ -3,25 +3,28 @@
 //! The server lists no hidden keys (those with a name that begins with `_`), so they are not copied, unless --prefix names
 //! them.
 
+mod target;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail};
 use http::Method;
-use quorate_client::Client as V3;
-use quorate_types::proto::etcdserverpb::*;
 use tokio::time::{Duration, timeout};
 
-use super::{Difference, Live};
+use self::target::{Target, There};
+use super::{Difference, Live, SAME_CLUSTER, occupied};
 use crate::Output;
-use crate::copy::{Pages, range_of};
 use crate::etcdctl::Global;
 use crate::etcdctl::turn::Stop;
 use crate::progress::{self, note};
 use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{Answer, Node, encoded, path, understood};
+use crate::v2::keys::{Node, path, understood};
 
 /// How long the last changes may take to come.
 const SILENCE: Duration = Duration::from_secs(1);
+
+const LEFT_OUT: &str = "not copied: hidden keys (names that begin with _), which no server lists, indexes, users and \
+                        roles, and v3 keys. `import --data-dir` takes them all";
 
 /// What a key or an empty directory is at the old cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,11 +35,6 @@ struct Entry {
 }
 
 type Entries = BTreeMap<String, Entry>;
-
-enum There {
-    V2(Client),
-    V3(V3),
-}
 
 fn plain(error: Error) -> anyhow::Error {
     anyhow!("{error}")
@@ -66,7 +64,7 @@ async fn all(client: &Client, prefix: &str) -> Result<(Entries, u64)> {
     let answer = client.send(Method::GET, &path(prefix, &query), Body::None).await;
     let answer = match answer {
         Ok(answer) => understood(&answer).map_err(plain)?,
-        Err(error) if error.is_missing_key() => return Ok((Entries::new(), 0)),
+        Err(ref error @ Error::Key(ref key)) if error.is_missing_key() => return Ok((Entries::new(), key.index)),
         Err(error) => return Err(plain(error)),
     };
     let mut entries = Entries::new();
@@ -74,122 +72,68 @@ async fn all(client: &Client, prefix: &str) -> Result<(Entries, u64)> {
     Ok((entries, answer.index))
 }
 
-/// Where the keys go.
-struct Target<'a> {
-    there: There,
-    prefix: &'a str,
-    new_prefix: &'a str,
+/// A path as the server spells it, except that the root is empty.
+fn normalized(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            name => names.push(format!("/{name}")),
+        }
+    }
+    names.concat()
 }
 
-impl Target<'_> {
-    fn renamed(&self, key: &str) -> String {
-        let rest = key.strip_prefix(self.prefix.trim_end_matches('/')).unwrap_or(key);
-        format!("{}{rest}", self.new_prefix.trim_end_matches('/'))
-    }
+/// `/ab` is not within `/a`.
+fn is_within(key: &str, directory: &str) -> bool {
+    key.strip_prefix(directory)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
 
-    async fn set(&self, key: &str, entry: &Entry) -> Result<()> {
-        let key = self.renamed(key);
-        match &self.there {
-            There::V2(client) => {
-                let mut form = vec![match &entry.value {
-                    Some(value) => ("value", value.clone()),
-                    None => ("dir", "true".to_owned()),
-                }];
-                form.extend(entry.ttl.map(|ttl| ("ttl", ttl.to_string())));
-                let put = client
-                    .send(Method::PUT, &path(&key, &[]), Body::Form(encoded(&form)))
-                    .await;
-                match put {
-                    // A directory that exists already.
-                    Err(error) if entry.value.is_none() && !error.is_missing_key() && error.is_about_key() => Ok(()),
-                    put => put.map(drop).map_err(plain),
-                }
-            }
-            There::V3(client) => {
-                // v3 has no directories.
-                let Some(value) = &entry.value else { return Ok(()) };
-                let text = |status: quorate_client::Status| anyhow!("{}", status.message());
-                let lease = match entry.ttl {
-                    Some(ttl) => client.send(LeaseGrantRequest { ttl, id: 0 }).await.map_err(text)?.id,
-                    None => 0,
-                };
-                let put = PutRequest {
-                    key: key.into_bytes().into(),
-                    value: value.clone().into_bytes().into(),
-                    lease,
-                    ..Default::default()
-                };
-                client.send(put).await.map(drop).map_err(text)
-            }
+/// Whether a key exists, and the index of the store.
+async fn look_up(client: &Client, key: &str) -> Result<(bool, u64)> {
+    match client
+        .send(Method::GET, &path(key, &[("quorum", "true".to_owned())]), Body::None)
+        .await
+    {
+        Ok(response) => Ok((true, understood(&response).map_err(plain)?.index)),
+        Err(ref error @ Error::Key(ref key)) if error.is_about_key() && !error.is_unauthorized() => {
+            Ok((false, key.index))
         }
+        Err(error) => Err(plain(error)),
     }
+}
 
-    async fn remove(&self, key: &str) -> Result<()> {
-        let key = self.renamed(key);
-        match &self.there {
-            There::V2(client) => {
-                let query = [("recursive", "true".to_owned())];
-                match client.send(Method::DELETE, &path(&key, &query), Body::None).await {
-                    Err(error) if error.is_missing_key() => Ok(()),
-                    done => done.map(drop).map_err(plain),
-                }
-            }
-            There::V3(client) => {
-                // The key itself, and what was in the directory.
-                let below = range_of(format!("{key}/").as_bytes());
-                for (key, range_end) in [(key.into_bytes(), Vec::new()), below] {
-                    let request = DeleteRangeRequest {
-                        key: key.into(),
-                        range_end: range_end.into(),
-                        ..Default::default()
-                    };
-                    let deleted = client.send(request).await;
-                    deleted.map_err(|status| anyhow!("{}", status.message()))?;
-                }
-                Ok(())
-            }
-        }
+/// Clusters that were founded with the same peer URLs have the same id. So this compares their indexes, and if those fit,
+/// looks in one of them for a temporary hidden key of the other. Both clients may read `directory`.
+async fn is_one_cluster(from: &Client, to: &Client, directory: &str) -> Result<bool> {
+    let probe = format!("/_quoratectl-import-{:016x}", rand::random::<u64>());
+    let index = async |client| anyhow::Ok(look_up(client, &format!("{directory}{probe}")).await?.1);
+    let (before, between, after) = (index(from).await?, index(to).await?, index(from).await?);
+    if !(before..=after).contains(&between) {
+        return Ok(false);
     }
+    let written = target::put(to, &probe, ("value", ""), Some(600), &[])
+        .await
+        .map_err(plain)?;
+    let found = look_up(from, &probe).await;
+    target::delete(to, &probe, ("prevIndex", written.to_string())).await?;
+    Ok(found?.0)
+}
 
-    /// Writes one change of the old cluster.
-    async fn change(&self, change: &Answer) -> Result<()> {
-        let node = &change.node;
-        match &change.action[..] {
-            "delete" | "expire" | "compareAndDelete" => self.remove(&node.key).await,
-            _ => {
-                let value = (!node.dir).then(|| node.value.clone());
-                let ttl = (node.ttl > 0).then_some(node.ttl);
-                self.set(&node.key, &Entry { value, ttl }).await
-            }
-        }
+/// Refuses to copy keys to a place where they are copied again.
+async fn refuse_itself(from: &Client, there: &There, prefix: &str, new_prefix: &str) -> Result<()> {
+    let There::V2(to) = there else { return Ok(()) };
+    let (outer, inner) = (prefix.min(new_prefix), prefix.max(new_prefix));
+    if is_within(inner, outer)
+        && is_one_cluster(from, to, inner)
+            .await
+            .context("check that the clusters differ")?
+    {
+        bail!(SAME_CLUSTER);
     }
-
-    /// All keys that the new cluster has there, with the names that they have in the old one.
-    async fn entries(&self) -> Result<BTreeMap<String, Option<String>>> {
-        let mut found = BTreeMap::new();
-        match &self.there {
-            There::V2(client) => {
-                for (key, entry) in all(client, self.new_prefix).await?.0 {
-                    found.insert(key, entry.value);
-                }
-            }
-            There::V3(client) => {
-                let mut pages = Pages::new(client, self.new_prefix.as_bytes(), 0);
-                while let Some(page) = pages.next().await.map_err(|status| anyhow!("{}", status.message()))? {
-                    for kv in page {
-                        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                        let key = text(&kv.key);
-                        // `/ab` is not below `/a`.
-                        let rest = key.strip_prefix(self.new_prefix.trim_end_matches('/'));
-                        if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
-                            found.insert(key, Some(text(&kv.value)));
-                        }
-                    }
-                }
-            }
-        }
-        Ok(found)
-    }
+    Ok(())
 }
 
 pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Output) -> Result<()> {
@@ -197,43 +141,43 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
         bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
     }
     let from = v2_client(source).await.context("connect to the old cluster")?;
-    let prefix = if live.prefix.is_empty() { "/" } else { &live.prefix };
-    let target = Target {
-        there: match live.v2_to_v3 {
-            true => There::V3(there.client().await.map_err(|failure| anyhow!(failure.text))?),
-            false => There::V2(v2_client(there).await.context("connect to the new cluster")?),
-        },
-        prefix,
-        new_prefix: live.dest_prefix.as_deref().unwrap_or(prefix),
+    let there = match live.v2_to_v3 {
+        true => There::V3(there.client().await.map_err(|failure| anyhow!(failure.text))?),
+        false => There::V2(v2_client(there).await.context("connect to the new cluster")?),
     };
-    let (mut entries, index) = all(&from, prefix).await.context("read the old cluster")?;
+    let prefix = &normalized(&live.prefix);
+    let new_prefix = &match &live.dest_prefix {
+        Some(given) if live.v2_to_v3 => given.trim_end_matches('/').to_owned(),
+        _ => normalized(live.new_prefix()),
+    };
+    let (entries, index) = all(&from, prefix).await.context("read the old cluster")?;
+    let mut target = Target::new(there, prefix, new_prefix, live.replace);
+    let present = target.entries().await.context("read the new cluster");
     if live.dry_run {
-        for (key, entry) in &entries {
-            let kind = if entry.value.is_none() {
-                ", an empty directory"
-            } else {
-                ""
-            };
-            let ttl = entry.ttl.map_or_else(String::new, |ttl| format!(", ends in {ttl} s"));
-            output.line(format_args!("{key} -> {}{kind}{ttl}", target.renamed(key)));
+        list(&entries, &target, output);
+        match present.map(|present| present.len()) {
+            Ok(count) => live.preview(
+                count as i64,
+                (count > 0 && !live.replace).then(|| occupied(count)),
+                output,
+            ),
+            Err(error) => live.preview(0, Some(format!("{error:#}")), output),
         }
+        output.warn(LEFT_OUT);
         return Ok(());
     }
-    let present = target.entries().await.context("read the new cluster")?;
+    let present = present?;
+    refuse_itself(&from, &target.there, prefix, new_prefix).await?;
     if !present.is_empty() {
         if !live.replace {
-            let count = present.len();
-            bail!(
-                "the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them"
-            );
+            bail!(occupied(present.len()));
         }
-        for child in top_names(&present, target.new_prefix) {
-            let old = format!("{}{child}", prefix.trim_end_matches('/'));
-            target
-                .remove(&old)
-                .await
-                .context("delete the keys of the new cluster")?;
-        }
+        target.rehearse(&entries).await.context("nothing was deleted")?;
+        target
+            .clear(&present)
+            .await
+            .context("delete the keys of the new cluster")?;
+        note(format_args!("deleted {} keys of the new cluster", present.len()));
     }
     let bar = progress::of_steps(entries.len() as u64, "keys");
     for (key, entry) in &entries {
@@ -242,7 +186,22 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
     }
     bar.finish_and_clear();
     note(format_args!("copied {} keys of index {index}", entries.len()));
+    follow(live, &from, prefix, index, &mut target).await?;
+    let found = compare(&from, prefix, &target).await.context("compare the clusters")?;
+    output.warn(LEFT_OUT);
+    found.judge(output)
+}
 
+fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
+    for (key, entry) in entries {
+        let kind = entry.value.as_ref().map_or(", an empty directory", |_| "");
+        let ttl = entry.ttl.map_or_else(String::new, |ttl| format!(", ends in {ttl} s"));
+        output.line(format_args!("{key} -> {}{kind}{ttl}", target.renamed(key)));
+    }
+}
+
+/// Copies the changes after `index`.
+async fn follow(live: &Live, from: &Client, prefix: &str, index: u64, target: &mut Target<'_>) -> Result<()> {
     let mut next = index + 1;
     let mut changes = 0;
     let mut stop = Stop::new()?;
@@ -284,12 +243,15 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
         changes += 1;
     }
     note(format_args!("copied {changes} changes"));
+    Ok(())
+}
 
-    entries = all(&from, prefix).await.context("compare the clusters")?.0;
-    let mut there = target.entries().await.context("compare the clusters")?;
+async fn compare(from: &Client, prefix: &str, target: &Target<'_>) -> Result<Difference> {
+    let (entries, _) = all(from, prefix).await?;
+    let mut there = target.entries().await?;
     let mut found = Difference::default();
     for (key, entry) in &entries {
-        if live.v2_to_v3 && entry.value.is_none() {
+        if matches!(target.there, There::V3(_)) && entry.value.is_none() {
             continue;
         }
         match there.remove(&target.renamed(key)) {
@@ -298,7 +260,7 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
         }
     }
     there.keys().for_each(|key| found.add(key.as_bytes()));
-    found.judge(output)
+    Ok(found)
 }
 
 /// The names directly below `prefix`, each with a slash before it.
@@ -346,16 +308,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_get_their_new_prefix() {
-        for (prefix, new_prefix, key, wanted) in [
-            ("/", "/", "/a/b", "/a/b"),
-            ("/", "/old", "/a", "/old/a"),
-            ("/x", "/y/", "/x/a", "/y/a"),
-            ("/x", "", "/x/a", "/a"),
-        ] {
-            let strip = key.strip_prefix(prefix.trim_end_matches('/')).unwrap();
-            assert_eq!(format!("{}{strip}", new_prefix.trim_end_matches('/')), wanted);
-        }
+    fn paths_are_compared_by_whole_names() {
+        assert_eq!(
+            ["/", "a", "//a/./b/", "/a/../b"].map(normalized),
+            ["", "/a", "/a/b", "/b"]
+        );
+        assert_eq!(
+            ["/a", "/a/b", "/ab"].map(|key| is_within(key, "/a")),
+            [true, true, false]
+        );
         let keys = ["/p/a", "/p/b/1", "/p/b/2"].map(|key| (key.to_owned(), None)).into();
         assert_eq!(top_names(&keys, "/p"), ["/a", "/b"]);
     }

@@ -44,6 +44,9 @@ impl Backup {
             only_v2: !self.with_v3,
         });
         let restored = restored.map_err(|error| Failure::new(BAD_ARGS, format!("{error:#}")))?;
+        for warning in &restored.warnings {
+            writeln!(session.err, "warning: {warning}")?;
+        }
         let folder = restored.data_dir.display();
         Ok(writeln!(
             session.err,

@@ -1,0 +1,175 @@
+//! Makes room in the destination, after all checks have passed.
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use quorate_client::{Client, Code};
+use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::mvccpb::KeyValue;
+
+use super::{Follower, compare, delete_key, text};
+use crate::copy::claim::{Claim, MARKERS, Origin, is_marker, marker_key, ranges_without_markers};
+use crate::copy::{Copy, Pages};
+use crate::import::{Live, occupied};
+use crate::progress::note;
+
+/// What both clusters have before the import writes anything.
+pub struct Survey {
+    pub old_keys: i64,
+    /// Keys that are in the way.
+    pub new_keys: i64,
+    pub claim: Claim,
+    /// Earlier releases left a marker that names only the prefix.
+    has_plain_marker: bool,
+}
+
+impl Survey {
+    pub async fn take(copy: &Copy, live: &Live) -> Result<Self> {
+        let (old_keys, old) = count(&copy.from, &copy.prefix).await.context("read the old cluster")?;
+        let (new_keys, new) = count(&copy.to, &copy.new_prefix)
+            .await
+            .context("read the new cluster")?;
+        let origin = Origin {
+            old_cluster: old.cluster_id,
+            new_cluster: new.cluster_id,
+            prefix: live.prefix.clone(),
+        };
+        let plain = read_marker(copy, MARKERS.into()).await?;
+        Ok(Self {
+            old_keys,
+            new_keys,
+            claim: Claim::new(origin, old.revision, new.revision),
+            has_plain_marker: plain.is_some_and(|marker| marker.value == copy.new_prefix),
+        })
+    }
+
+    /// Why the keys in the destination must not be deleted; `None` if they may.
+    pub async fn obstacle(&self, copy: &Copy, live: &Live) -> Result<Option<String>> {
+        if self.new_keys == 0 || live.replace {
+            return Ok(None);
+        }
+        let refusal = occupied(self.new_keys);
+        let marker = read_marker(copy, marker_key(&copy.new_prefix)).await?;
+        let Some(left) = marker.as_ref().and_then(Claim::of_marker) else {
+            // A plain marker proves nothing, but copies of the source's keys can be deleted without a loss.
+            let are_copies = self.has_plain_marker && compare(copy, 0).await?.equal == self.new_keys.unsigned_abs();
+            return Ok((!are_copies).then_some(refusal));
+        };
+        // A source that was founded again has the same id, and usually a lower revision.
+        if left.origin != self.claim.origin || left.old_revision > self.claim.old_revision {
+            return Ok(Some(format!(
+                "{refusal}. An unfinished import from another source has left keys there"
+            )));
+        }
+        let foreign = left
+            .foreign_key(copy)
+            .await
+            .map_err(text)
+            .context("read the new cluster")?;
+        Ok(foreign.map(|kv| {
+            format!(
+                "{refusal}. A client has written {} since the unfinished import began",
+                kv.key.escape_ascii()
+            )
+        }))
+    }
+
+    /// Leaves the destination without keys below the prefix, or fails and leaves it unchanged.
+    pub async fn make_room(mut self, copy: &Copy, live: &Live) -> Result<Claim> {
+        if let Some(obstacle) = self.obstacle(copy, live).await? {
+            bail!(obstacle);
+        }
+        if self.new_keys > 0 {
+            self.rehearse(copy, live).await.context("nothing was deleted")?;
+        }
+        self.claim
+            .begin(copy, live.replace)
+            .await
+            .map_err(text)
+            .context("write to the new cluster")?;
+        if self.has_plain_marker && !copy.new_prefix.is_empty() {
+            delete_key(copy, MARKERS.into()).await?;
+        }
+        if self.new_keys > 0 {
+            note(format_args!("deleted {} keys of the new cluster", self.new_keys));
+        }
+        Ok(self.claim)
+    }
+
+    /// Tries each kind of request that the import will send, without an effect.
+    async fn rehearse(&self, copy: &Copy, live: &Live) -> Result<()> {
+        let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
+        let mut largest = None;
+        while let Some(page) = pages.next().await.map_err(text).context("read the old cluster")? {
+            let pairs = page.into_iter().filter(|kv| !is_marker(&kv.key));
+            largest = pairs.chain(largest).max_by_key(|kv| kv.key.len() + kv.value.len());
+        }
+        Follower::new(copy, pages.revision).await?;
+        read_leases(&copy.from)
+            .await
+            .context("read the leases of the old cluster")?;
+        if live.stop_writes {
+            may_raise_alarms(&copy.from).await?;
+        }
+        let Some(kv) = largest else { return Ok(()) };
+        let context = format!("the new cluster refuses {}", kv.key.escape_ascii());
+        self.claim.rehearse(copy, kv).await.map_err(text).context(context)
+    }
+}
+
+/// The number of keys with this prefix, and the header of the first response.
+async fn count(client: &Client, prefix: &[u8]) -> Result<(i64, ResponseHeader)> {
+    let (mut count, mut header) = (0, None);
+    for (key, end) in ranges_without_markers(prefix) {
+        let request = RangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            count_only: true,
+            ..Default::default()
+        };
+        let response = client.send(request).await.map_err(text)?;
+        count += response.count;
+        header = header.or(response.header);
+    }
+    Ok((count, header.unwrap_or_default()))
+}
+
+async fn read_marker(copy: &Copy, key: Bytes) -> Result<Option<KeyValue>> {
+    let context = format!("read {} in the new cluster", key.escape_ascii());
+    let response = copy
+        .to
+        .send(RangeRequest {
+            key,
+            ..Default::default()
+        })
+        .await;
+    Ok(response.map_err(text).context(context)?.kvs.pop())
+}
+
+async fn read_leases(client: &Client) -> Result<()> {
+    for LeaseStatus { id } in client.send(LeaseLeasesRequest {}).await.map_err(text)?.leases {
+        client
+            .send(LeaseTimeToLiveRequest { id, keys: true })
+            .await
+            .map_err(text)?;
+    }
+    Ok(())
+}
+
+/// Clears an alarm that can't exist, which needs the same permission as raising one.
+async fn may_raise_alarms(client: &Client) -> Result<()> {
+    let request = AlarmRequest {
+        action: AlarmAction::Deactivate as i32,
+        member_id: 0,
+        alarm: AlarmType::None as i32,
+    };
+    match client.send(request).await {
+        Err(status) if status.code() == Code::PermissionDenied => {
+            bail!("--stop-writes needs a --from-user with the role root")
+        }
+        response => response
+            .map(drop)
+            .map_err(text)
+            .context("ask the old cluster about alarms"),
+    }
+}
