@@ -1,5 +1,10 @@
 //! `quoratectl import` takes over the data directory of a stopped etcd member: its v3 keys, and those of the v2 API.
 
+mod directories;
+mod histories;
+mod requests;
+mod served;
+
 use std::path::Path;
 use std::process::Command;
 

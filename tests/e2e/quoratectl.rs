@@ -1,11 +1,12 @@
 //! What `quoratectl` does beside the commands of etcdctl, with real members on both sides.
 //!
 //! - [`offline`]: the data directory of a stopped member is checked, mended and made smaller;
-//! - [`moving`]: keys go from one running cluster to another;
+//! - [`moving`]: keys go from one running cluster to another; [`guards`]: that destroys nothing;
 //! - [`comfort`]: status, templates, measurements, completions;
 //! - [`turns`]: locks, elections, mirrors and snapshots.
 
 mod comfort;
+mod guards;
 mod moving;
 mod offline;
 mod turns;
@@ -29,13 +30,13 @@ fn said(ended: &Output) -> String {
     String::from_utf8(all).unwrap()
 }
 
-fn ok(arguments: &[&str]) -> String {
+pub fn ok(arguments: &[&str]) -> String {
     let (done, said) = call(arguments);
     assert!(done, "{arguments:?}: {said}");
     said
 }
 
-fn fails(arguments: &[&str]) -> String {
+pub fn fails(arguments: &[&str]) -> String {
     let (done, said) = call(arguments);
     assert!(!done, "{arguments:?}: {said}");
     said

@@ -10,7 +10,7 @@ use super::{fails, ok, program, said};
 use crate::support::{TestDir, binary};
 
 /// Both have the same peer URL, as two servers with default settings, and so the same ids.
-fn pair(dir: &TestDir) -> (Node, Node) {
+pub fn pair(dir: &TestDir) -> (Node, Node) {
     let mut new = Config::new(binary(), dir.path());
     new.name = "new".to_owned();
     let old = Config::new(Binary::oracle(), dir.path()).flag("--enable-v2");

@@ -1,0 +1,191 @@
+//! Particular states of etcd's directory, and the flags of `import --data-dir`.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+
+use quorate_kit::{Binary, Config, Node};
+use quorate_types::proto::etcdserverpb::*;
+
+use super::histories::newest;
+use super::served::{call, restart, served};
+use super::{ask, import};
+use crate::quoratectl::{fails, ok};
+use crate::support::{TestDir, binary};
+
+fn etcd(dir: &TestDir) -> Config {
+    Config::new(Binary::oracle(), dir.path())
+        .flag("--enable-v2")
+        .flag("--bcrypt-cost=4")
+}
+
+fn successor(dir: &TestDir) -> Config {
+    Config {
+        name: "new".to_owned(),
+        ..Config::new(binary(), dir.path())
+    }
+}
+
+fn imported(old: &Node, dir: &TestDir, flags: &[&str]) -> (Node, String) {
+    let config = successor(dir);
+    let (done, said) = import(&old.config.data_dir(), &config, flags);
+    assert!(done, "{said}");
+    (Node::start(config), said)
+}
+
+fn refusal(old: &Node, dir: &TestDir) -> String {
+    let config = successor(dir);
+    let [dry, (done, said)] = [&["--dry-run"][..], &[]].map(|flags| import(&old.config.data_dir(), &config, flags));
+    assert!(!done && !config.data_dir().exists(), "{said}");
+    assert_eq!(dry, (done, said.clone()));
+    said
+}
+
+fn raise(node: &Node, alarm: AlarmType) {
+    let request = AlarmRequest {
+        action: alarm_request::AlarmAction::Activate as i32,
+        member_id: 0,
+        alarm: alarm as i32,
+    };
+    call::<()>(&node.rpc(), "Maintenance/Alarm", &request).unwrap();
+}
+
+#[test]
+fn refused_requests_stay_refused_also_without_auth() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir));
+    let ctl = old.etcdctl();
+    for line in ["put /prod/1 x", "user add root:pw", "user add guest:pw", "auth enable"] {
+        ctl.ok(&line.split(' ').collect::<Vec<_>>());
+    }
+    ctl.fails(&["--user=guest:pw", "del", "/prod/", "--prefix"]);
+    ctl.fails(&["--user=guest:pw", "user", "add", "friend:pw"]);
+    old.terminate();
+    let (new, _) = imported(&old, &dir, &["--without-auth"]);
+    assert_eq!(new.etcdctl().ok(&["get", "/prod/1"]), "/prod/1\nx\n");
+    assert_eq!(new.etcdctl().ok(&["user", "list"]), "guest\nroot\n");
+}
+
+#[test]
+fn the_alarm_corrupt_stops_the_import_and_nospace_is_named() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir));
+    raise(&old, AlarmType::Corrupt);
+    old.terminate();
+    assert!(refusal(&old, &dir).contains("alarm disarm"));
+    restart(&mut old);
+    old.etcdctl().ok(&["put", "accepted", "1"]);
+    raise(&old, AlarmType::Nospace);
+    old.etcdctl().fails(&["put", "refused", "1"]);
+    old.terminate();
+    let (new, said) = imported(&old, &dir, &[]);
+    assert!(said.contains("NOSPACE"), "{said}");
+    assert_eq!(new.etcdctl().ok(&["get", "refused"]), "");
+}
+
+#[test]
+fn a_corrupt_log_is_refused_with_advice_that_works() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir));
+    (0..20).for_each(|number| drop(ask(&old, "PUT", &format!("{number}?value=value-{number}-"))));
+    old.etcdctl().ok(&["put", "a", "1"]);
+    old.terminate();
+    let path = newest(&old.config.data_dir().join("member/wal"), ".wal").unwrap();
+    let at = fs::read(&path)
+        .unwrap()
+        .windows(8)
+        .position(|bytes| bytes == b"value-5-")
+        .unwrap() as u64;
+    let log = fs::File::options().write(true).open(path).unwrap();
+    log.write_all_at(b"X", at).unwrap();
+    assert!(refusal(&old, &dir).contains("has a wrong checksum"));
+    log.set_len(at).unwrap();
+    let said = refusal(&old, &dir);
+    assert!(said.contains("writes may be lost"), "{said}");
+    let to = format!("--data-dir={}", dir.path().join("restored").display());
+    let advice = said.split('`').nth(1).unwrap().split(' ').skip(1);
+    assert!(ok(&advice.chain([&to[..]]).collect::<Vec<_>>()).contains("at revision 2"));
+}
+
+/// The state of a follower that crashed before it renamed the database that the leader had sent.
+#[test]
+fn a_database_older_than_the_raft_snapshot_needs_the_received_one() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir).flag("--snapshot-count=5"));
+    let folder = old.config.data_dir().join("member/snap");
+    old.terminate();
+    let early = fs::read(folder.join("db")).unwrap();
+    old.restart();
+    (0..12).for_each(|number| drop(old.etcdctl().ok(&["put", "a", &number.to_string()])));
+    old.terminate();
+    let late = fs::read(folder.join("db")).unwrap();
+    fs::write(folder.join("db"), early).unwrap();
+    assert!(refusal(&old, &dir).contains("before the raft snapshot"));
+    let snapshot = newest(&folder, ".snap").unwrap();
+    let (_, name) = snapshot.to_str().unwrap().rsplit_once('-').unwrap();
+    fs::write(folder.join(format!("{name}.db")), late).unwrap();
+    let (new, _) = imported(&old, &dir, &[]);
+    old.restart();
+    assert_eq!(served(&new, true), served(&old, true));
+}
+
+#[test]
+fn entries_that_may_be_uncommitted_are_imported_and_named() {
+    let dir = TestDir::new();
+    // The leader accepts writes for an election timeout after it has lost its quorum.
+    let mut old = Node::start(
+        etcd(&dir)
+            .flag("--heartbeat-interval=400")
+            .flag("--election-timeout=4000"),
+    );
+    let rpc = old.rpc();
+    let absent = MemberAddRequest {
+        peer_ur_ls: vec![successor(&dir).peer_url()],
+        is_learner: false,
+    };
+    call::<()>(&rpc, "Cluster/MemberAdd", &absent).unwrap();
+    old.etcdctl().fails(&["--command-timeout=1s", "put", "unknown", "1"]);
+    old.kill();
+    let (new, said) = imported(&old, &dir, &[]);
+    assert!(said.contains("did not know whether log entries"), "{said}");
+    assert_eq!(new.etcdctl().ok(&["get", "unknown"]), "unknown\n1\n");
+}
+
+#[test]
+fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
+    for program in [Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let mut old = Node::start(Config::new(program, dir.path()));
+        old.etcdctl().ok(&["put", "a", "1"]);
+        old.terminate();
+        let config = Config {
+            binary: binary(),
+            dir: dir.path().join("new"),
+            ..old.config.clone()
+        };
+        let from = format!("--data-dir={}", old.config.data_dir().display());
+        let to = format!("--to={}", config.data_dir().display());
+        for flag in [
+            "--prefix=/a",
+            "--dest-prefix=/b",
+            "--v2",
+            "--replace",
+            "--follow",
+            "--from-user=u",
+        ] {
+            assert!(
+                fails(&["import", &from, &to, flag]).contains("works only with --from"),
+                "{flag}"
+            );
+        }
+        let said = ok(&["import", &from, &to, "--dry-run", "--user=u"]);
+        assert!(
+            said.contains("at revision 2") && said.contains("--user has no effect"),
+            "{said}"
+        );
+        assert!(!config.dir.exists());
+        let url = config.peer_url();
+        assert!(ok(&["import", &from, &to]).contains(&url));
+        assert!(fails(&["import", &from, &to, "--dry-run"]).contains("not empty"));
+        assert!(Node::start(config).etcdctl().ok(&["member", "list"]).contains(&url));
+    }
+}

@@ -1,0 +1,292 @@
+//! An import between running clusters destroys nothing without proof, and commands name what they leave out.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Child;
+use std::time::Duration;
+
+use quorate_kit::wait::until;
+use quorate_kit::{Config, Node};
+
+use super::moving::pair;
+use super::{call, fails, ok, program};
+use crate::support::{TestDir, binary};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn command_line(node: &Node, line: &str) -> String {
+    format!("{line} --endpoints={}", node.config.client_url())
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+fn v3(node: &Node, line: &str) -> String {
+    ok(&words(&command_line(node, line)))
+}
+
+fn v2(node: &Node, line: &str) -> String {
+    ok(&words(&format!("{} {line}", command_line(node, "v2"))))
+}
+
+fn import(old: &Node, new: &Node, flags: &str) -> String {
+    command_line(new, &format!("import --from={} {flags}", old.config.client_url()))
+}
+
+#[track_caller]
+fn expect(line: &str, succeeds: bool, text: &str) {
+    let (done, said) = call(&words(line));
+    assert!(done == succeeds && said.contains(text), "{line}: {said}");
+}
+
+fn wait_for(node: &Node, key: &str, value: &str) {
+    until("a change to be copied", TIMEOUT, || {
+        (v3(node, &format!("get {key} --print-value-only")).trim() == value).then_some(())
+    });
+}
+
+/// An import with `--follow`. Dropping it kills it.
+struct Following(Child, PathBuf);
+
+impl Following {
+    fn start(dir: &TestDir, line: &str) -> Self {
+        let log = dir.path().join("import.log");
+        let child = program(&words(line))
+            .arg("--follow")
+            .stderr(File::create(&log).unwrap())
+            .spawn();
+        let following = Self(child.unwrap(), log);
+        until("the import to follow", TIMEOUT, || {
+            following.said().contains("following").then_some(())
+        });
+        following
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(&self.1).unwrap()
+    }
+
+    fn fails_with(mut self, text: &str) {
+        let status = until("the import to end", TIMEOUT, || self.0.try_wait().unwrap());
+        assert!(!status.success() && self.said().contains(text), "{}", self.said());
+    }
+}
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+#[test]
+fn a_repeated_import_deletes_only_what_the_interrupted_one_wrote() {
+    let dir = TestDir::new();
+    let (old, new) = pair(&dir);
+    v3(&old, "put gone 1");
+    let line = import(&old, &new, "");
+    let first = Following::start(&dir, &line);
+    v3(&new, "put during paid");
+    v3(&old, "put later 1");
+    wait_for(&new, "later", "1");
+    drop(first);
+    v3(&old, "del gone");
+    v3(&new, "put later 2");
+    for key in ["during", "later"] {
+        let before = v3(&new, "get --from-key a");
+        expect(&line, false, &format!("A client has written {key}"));
+        assert_eq!(v3(&new, "get --from-key a"), before);
+        v3(&new, &format!("del {key}"));
+    }
+    expect(
+        &import(&old, &new, "--prefix=other --dest-prefix="),
+        false,
+        "another source",
+    );
+    expect(&line, true, "1 keys are equal");
+    assert_eq!(v3(&new, "get --from-key a"), "later\n1\n");
+
+    // The marker of an earlier release proves nothing.
+    new.etcdctl().ok(&["put", "quoratectl/unfinished-import", ""]);
+    v3(&new, "put order paid");
+    expect(&line, false, "2 keys there already");
+}
+
+#[test]
+fn writes_beside_the_prefix_and_a_restart_do_not_stop_an_import() {
+    let dir = TestDir::new();
+    let (old, mut new) = pair(&dir);
+    let line = import(&old, &new, "--prefix=/app/");
+    let first = Following::start(&dir, &line);
+    // More runs of revisions than a marker lists.
+    for number in 0..140 {
+        v3(&new, "put /other 1");
+        v3(&old, &format!("put /app/{} {number}", number % 2));
+        if number == 5 {
+            new.kill();
+            new.restart();
+        }
+        wait_for(&new, &format!("/app/{}", number % 2), &number.to_string());
+    }
+    expect(&line, true, "2 keys are equal");
+    v3(&old, "put /app/0 late");
+    first.fails_with("another import");
+}
+
+#[test]
+fn a_following_import_changes_no_key_of_a_client() {
+    type Api = fn(&Node, &str) -> String;
+    let dir = TestDir::new();
+    let (old, new) = pair(&dir);
+    let modes: [(&str, Api, &str, &str, Api, &str); 3] = [
+        ("", v3, "put", "del --prefix", v3, "put"),
+        ("--v2", v2, "set", "rm -r", v2, "set"),
+        ("--v2-to-v3", v2, "set", "rm -r", v3, "put"),
+    ];
+    for (mode, source, write, delete, destination, client_write) in modes {
+        for deletes in [false, true] {
+            let prefix = format!("/{deletes}{mode}/");
+            source(&old, &format!("{write} {prefix}d/k old"));
+            let following = Following::start(&dir, &import(&old, &new, &format!("{mode} --prefix={prefix}")));
+            destination(&new, &format!("{client_write} {prefix}d/k mine"));
+            match deletes {
+                true => source(&old, &format!("{delete} {prefix}d")),
+                false => source(&old, &format!("{write} {prefix}d/k newer")),
+            };
+            following.fails_with(&format!("a client has written {prefix}d/k"));
+            assert!(destination(&new, &format!("get {prefix}d/k")).contains("mine"));
+        }
+    }
+}
+
+#[test]
+fn a_following_v2_import_changes_its_own_keys() {
+    let dir = TestDir::new();
+    let (old, new) = pair(&dir);
+    for mode in ["--v2", "--v2-to-v3"] {
+        let mut following = Following::start(&dir, &import(&old, &new, &format!("{mode} --prefix=p{mode}")));
+        for line in [
+            "set @/a 1",
+            "set @/a 2",
+            "set @/d/e/f 1",
+            "mkdir @/d/g",
+            "set @/d-1 1",
+            "rm -r @/d",
+            "set @/d 3",
+        ] {
+            v2(&old, &line.replace('@', &format!("/p{mode}")));
+        }
+        rustix::process::kill_process(
+            rustix::process::Pid::from_child(&following.0),
+            rustix::process::Signal::TERM,
+        )
+        .unwrap();
+        assert!(following.0.wait().unwrap().success(), "{}", following.said());
+    }
+    assert_eq!(v2(&new, "get /p--v2/a") + &v2(&new, "get /p--v2/d"), "2\n3\n");
+    assert_eq!(v3(&new, "get --prefix /p --print-value-only"), "2\n3\n1\n");
+}
+
+#[test]
+fn replace_deletes_nothing_before_all_checks_have_passed() {
+    let (dir, other) = (TestDir::new(), TestDir::new());
+    let old = Node::start(Config::new(binary(), dir.path()));
+    let new = Node::start(Config::new(binary(), other.path()).flag("--max-request-bytes=4000"));
+    v3(&new, "put /keep 1");
+    let large = "x".repeat(5000);
+    v3(&old, &format!("put /large {large}"));
+    v2(&old, &format!("set /large {large}"));
+    for flags in ["--replace", "--replace --v2-to-v3"] {
+        expect(&import(&old, &new, flags), false, "the new cluster refuses /large");
+    }
+    expect(
+        &import(&old, &new, "--replace --dry-run"),
+        true,
+        "would first delete 1 keys",
+    );
+    expect(
+        &import(&old, &new, "--replace --without-auth"),
+        false,
+        "works only with --data-dir",
+    );
+    for line in [
+        "put /large 1",
+        "user add root:pw",
+        "user add u:pw",
+        "role add r",
+        "role grant-permission r read / --prefix",
+        "user grant-role u r",
+        "auth enable",
+    ] {
+        v3(&old, line);
+    }
+    expect(
+        &import(&old, &new, "--replace --from-user=u:pw"),
+        false,
+        "permission denied",
+    );
+    expect(
+        &import(&old, &new, "--replace --from-user=u:pw --prefix=/ --stop-writes"),
+        false,
+        "role root",
+    );
+    assert_eq!(v3(&new, "get --from-key /"), "/keep\n1\n");
+    let said = ok(&words(&import(
+        &old,
+        &new,
+        "--replace --from-user=root:pw --stop-writes",
+    )));
+    assert!(
+        said.contains("v2 keys") && said.contains("authentication is off in the new one"),
+        "{said}"
+    );
+}
+
+#[test]
+fn v2_keys_are_not_imported_onto_themselves() {
+    let dir = TestDir::new();
+    let (etcd, quorate) = pair(&dir);
+    for node in [&etcd, &quorate] {
+        v2(node, "set /app/a 1");
+        v2(node, "set /app/_state 2");
+        for flags in [
+            "--prefix=/app --dest-prefix=/",
+            "--replace",
+            "--prefix=app --dest-prefix=//app/copy",
+        ] {
+            expect(&import(node, node, &format!("--v2 {flags}")), false, "the same cluster");
+        }
+        assert_eq!(v2(node, "get /app/_state"), "2\n");
+        expect(
+            &import(node, node, "--v2 --prefix=/app --dest-prefix=/app2"),
+            true,
+            "hidden keys",
+        );
+    }
+}
+
+#[test]
+fn snapshot_commands_name_v2_data_and_corruption() {
+    let dir = TestDir::new();
+    let (etcd, quorate) = pair(&dir);
+    let path = dir.path().join("backup.db");
+    let file = path.to_str().unwrap();
+    for node in [&etcd, &quorate] {
+        v3(node, "put k precious");
+        assert!(!v3(node, &format!("snapshot save {file}")).contains("v2 data"));
+        v2(node, "set /a 1");
+        assert!(v3(node, &format!("snapshot save {file}")).contains("v2 data"));
+    }
+    let status = ["snapshot", "status", file];
+    assert!(!ok(&status).contains("warning"));
+    let mut bytes = fs::read(file).unwrap();
+    fs::write(file, &bytes[..bytes.len() - 32]).unwrap();
+    assert!(ok(&status).contains("has no SHA-256"));
+    fs::write(file, &bytes[..bytes.len() - 1]).unwrap();
+    assert!(fails(&status).contains("does not match"));
+    let at = bytes.windows(8).position(|value| value == b"precious").unwrap();
+    bytes[at] = b'X';
+    fs::write(file, bytes).unwrap();
+    assert!(fails(&status).contains("does not match"));
+}
