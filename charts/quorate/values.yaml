@@ -2,6 +2,7 @@
 replicaCount: 3
 
 # The first members, which found the cluster. Empty: as many as replicaCount at the installation.
+# Pods that have a volume of an earlier installation always count among them.
 # With Argo CD, which renders charts without a cluster, set it to the first replicaCount.
 founders:
 
@@ -82,9 +83,11 @@ stopWaitSeconds: 100
 podDisruptionBudget:
   enabled: true
 
-# Members avoid a zone and a node that have one already. DoNotSchedule: they rather wait than share it.
+# Members avoid a zone and a node that have one already.
 spread:
+  # DoNotSchedule: a member waits unless the zones stay even. Nodes without a zone label get no members.
   zones: ScheduleAnyway
+  # DoNotSchedule: a member waits rather than share a node, so you need a node for each.
   nodes: ScheduleAnyway
 
 nodeSelector: {}

@@ -4,6 +4,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: kv
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -21,6 +22,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: kv-renew
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -31,6 +33,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: kv-founders
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -41,6 +44,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: kv-renew
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -54,6 +58,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: kv-renew
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -71,6 +76,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: kv
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -90,6 +96,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: kv-client
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -104,6 +111,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: kv
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -137,15 +145,25 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: kv
+                  app.kubernetes.io/name: quorate
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: kv
+                  app.kubernetes.io/name: quorate
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: quorate
-              app.kubernetes.io/instance: kv
-        - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
@@ -247,6 +265,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: kv-renew
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -314,6 +333,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: kv-certificates
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -323,6 +343,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: kv-certificates
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -340,6 +361,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: kv-certificates
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -356,6 +378,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: kv-certificates
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv

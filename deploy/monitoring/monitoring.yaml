@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: kv
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -24,6 +25,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: kv
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -82,6 +84,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: kv-dashboard
+  namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -94,6 +97,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: quorate-operator
+  namespace: "quorate-system"
   labels:
     app.kubernetes.io/name: quorate-operator
     app.kubernetes.io/instance: quorate-operator
@@ -111,6 +115,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: quorate-operator
+  namespace: "quorate-system"
   labels:
     app.kubernetes.io/name: quorate-operator
     app.kubernetes.io/instance: quorate-operator

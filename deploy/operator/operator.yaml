@@ -4,6 +4,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: quorate-operator
+  namespace: "quorate-system"
   labels:
     app.kubernetes.io/name: quorate-operator
     app.kubernetes.io/instance: quorate-operator
@@ -19,6 +20,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: quorate-operator
+  namespace: "quorate-system"
   labels:
     app.kubernetes.io/name: quorate-operator
     app.kubernetes.io/instance: quorate-operator
@@ -1716,6 +1718,7 @@ rules:
     - services
     verbs:
     - create
+    - get
     - patch
   - apiGroups:
     - ""
@@ -1745,6 +1748,7 @@ rules:
     - certificates
     verbs:
     - create
+    - get
     - patch
   - apiGroups:
     - cert-manager.io
@@ -1752,6 +1756,7 @@ rules:
     - issuers
     verbs:
     - create
+    - get
     - patch
   - apiGroups:
     - ""
@@ -1822,6 +1827,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: quorate-operator
+  namespace: "quorate-system"
   labels:
     app.kubernetes.io/name: quorate-operator
     app.kubernetes.io/instance: quorate-operator

@@ -102,6 +102,32 @@ fn an_upgrade_restarts_members_only_for_a_reason() {
 }
 
 #[test]
+fn members_avoid_each_other_without_zones_and_keep_the_affinity_of_the_user() {
+    let own = r#"affinity={"nodeAffinity":{},"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"topologyKey":"rack"}]}}"#;
+    let Some(all) = QUORATE.rendered(&[own, r#"spread.nodes="DoNotSchedule""#]) else {
+        return;
+    };
+    let pod = only(&all, "StatefulSet").at("/spec/template/spec");
+    let keys = |terms: &serde_json::Value| -> Vec<_> {
+        let terms = terms.as_array().unwrap().iter();
+        terms
+            .map(|term| term.get("podAffinityTerm").unwrap_or(term)["topologyKey"].clone())
+            .collect()
+    };
+    let (host, apart) = ("kubernetes.io/hostname", &pod["affinity"]["podAntiAffinity"]);
+    assert_eq!(keys(&pod["topologySpreadConstraints"]), [host]);
+    assert_eq!(
+        keys(&apart["requiredDuringSchedulingIgnoredDuringExecution"]),
+        ["rack", host]
+    );
+    assert_eq!(
+        keys(&apart["preferredDuringSchedulingIgnoredDuringExecution"]),
+        [host, "topology.kubernetes.io/zone"]
+    );
+    assert!(pod["affinity"]["nodeAffinity"].is_object());
+}
+
+#[test]
 fn texts_of_users_stay_texts() {
     let odd = r#"yes: "no" # {{ .Release }}"#;
     let name = format!("tls.peerCommonName={odd:?}");

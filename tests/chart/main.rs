@@ -6,6 +6,7 @@
 //! - [`upgrade`]: upgrades from earlier releases, and what they keep, on a real API server ([`server`])
 //! - [`monitoring`]: whether the metrics in alerts and dashboard exist
 //! - [`plain`]: the manifests in `deploy/`; [`image`]: the last stages of the Dockerfile
+//! - [`pages`]: the first commands of the documentation
 //! - [`helm`]: runs Helm, and reads what it renders
 //!
 //! `tests/run` installs Helm, kube-apiserver and buildah. [`quorate_kit::tools`] says what happens without them.
@@ -18,6 +19,7 @@ mod image;
 mod import;
 mod monitoring;
 mod operator;
+mod pages;
 mod plain;
 mod server;
 mod types;

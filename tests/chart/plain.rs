@@ -66,6 +66,33 @@ fn kubernetes_knows_every_field_of_the_manifests() {
     }
 }
 
+/// Otherwise `kubectl apply` would put an object into the current namespace, away from its permissions and host names.
+#[test]
+fn each_object_names_its_namespace() {
+    for file in [
+        "cluster/kv.yaml",
+        "operator/operator.yaml",
+        "monitoring/monitoring.yaml",
+    ] {
+        let objects = helm::objects(&std::fs::read_to_string(deploy().join(file)).unwrap());
+        let is_global =
+            |object: &Object| object.kind().starts_with("Cluster") || object.kind() == "CustomResourceDefinition";
+        for object in objects.iter().filter(|object| !is_global(object)) {
+            let namespace = if object.name().starts_with("kv") {
+                "default"
+            } else {
+                "quorate-system"
+            };
+            assert_eq!(
+                object.text("/metadata/namespace"),
+                namespace,
+                "{file}: {}",
+                object.name()
+            );
+        }
+    }
+}
+
 /// By the schema and the rules of `QuorateCluster`, which the server knows already.
 pub fn samples_are_valid(server: &Server) {
     let samples = deploy().join("samples");

@@ -11,7 +11,7 @@ use quorate_kit::{Binary, Config, Node, ports, wait};
 use serde_json::Value;
 
 use crate::helm::{self, Object};
-use crate::{import, operator, plain, upgrade};
+use crate::{import, operator, pages, plain, upgrade};
 
 /// One test, because the server takes some seconds to start.
 #[test]
@@ -21,6 +21,8 @@ fn a_real_server_accepts_charts_and_samples() {
     upgrade::an_upgrade_keeps_what_the_cluster_has(&server);
     upgrade::earlier_releases_can_be_upgraded(&server);
     operator::clusters_survive_an_uninstallation(&server);
+    pages::the_example_in_the_notes_is_valid(&server);
+    upgrade::old_volumes_count_among_the_founders(&server);
     plain::samples_are_valid(&server);
 }
 
@@ -161,6 +163,13 @@ impl Server {
         };
         helm::set(helm.arg(chart), values);
         finish(&mut helm)
+    }
+
+    pub fn notes(&self, release: &str) -> String {
+        let mut helm = helm::command().unwrap();
+        helm.env("KUBECONFIG", self.kubeconfig())
+            .args(["get", "notes", release, "--namespace=prod"]);
+        String::from_utf8(helm.output().unwrap().stdout).unwrap()
     }
 
     pub fn uninstall(&self, release: &str) {

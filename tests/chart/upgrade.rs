@@ -172,3 +172,28 @@ pub fn earlier_releases_can_be_upgraded(server: &Server) {
         }
     }
 }
+
+pub fn old_volumes_count_among_the_founders(server: &Server) {
+    let claims = "/api/v1/namespaces/prod/persistentvolumeclaims";
+    for name in ["data-again-2", "data-again-too-7", "data-again-999999"] {
+        let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+        server
+            .request(
+                "POST",
+                claims,
+                Some(&json!({ "metadata": { "name": name }, "spec": spec })),
+            )
+            .unwrap();
+    }
+    let founders = |action: &str| {
+        server.helm(action, "again", &QUORATE.path(), &["founders=1"]).unwrap();
+        let map = server.get("/api/v1/namespaces/prod/configmaps/again-founders");
+        map.text("/data/ETCD_INITIAL_CLUSTER").split(',').count()
+    };
+    assert_eq!((founders("install"), founders("upgrade")), (3, 3));
+    server.uninstall("again");
+    server
+        .request("DELETE", &format!("{claims}/data-again-2"), None)
+        .unwrap();
+    assert_eq!(founders("install"), 1, "a fresh start");
+}

@@ -27,7 +27,7 @@ clusters:
   # addresses of members and for clients
   - apiGroups: [""]
     resources: [services]
-    verbs: [create, patch]
+    verbs: [create, get, patch]
   # certificates, which the controller makes and renews
   - apiGroups: [""]
     resources: [secrets]
@@ -43,11 +43,11 @@ clusters:
   # for clusters with tls.mode=CertManager
   - apiGroups: ["cert-manager.io"]
     resources: [certificates]
-    verbs: [create, patch]
+    verbs: [create, get, patch]
   # for clusters with tls.mode=CertManager
   - apiGroups: ["cert-manager.io"]
     resources: [issuers]
-    verbs: [create, patch]
+    verbs: [create, get, patch]
 # Only in a ClusterRole. With --namespace, the controller does without them.
 kubernetes:
   # whether a node, and the volume on it, is lost for good

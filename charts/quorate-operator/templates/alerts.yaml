@@ -6,6 +6,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "operator.labels" . | nindent 4 }}
     {{- with .Values.alerts.labels }}

@@ -6,6 +6,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 automountServiceAccountToken: false
 {{- if not $namespaces }}

@@ -1,5 +1,5 @@
 {{/*
-What the cluster has now, and what follows from it. Everything here is empty at an installation, and where charts are
+What the cluster has now, and what follows from it. Nothing is found where charts are
 rendered without a cluster, as Argo CD does.
 */}}
 
@@ -14,14 +14,40 @@ rendered without a cluster, as Argo CD does.
 {{- dig "spec" "replicas" .Values.replicaCount $live | int -}}
 {{- end -}}
 
-{{/* Fixed at the installation, because members that found a cluster together need the same list. */}}
-{{- define "quorate.founders" -}}
-{{- $live := include "quorate.live" . | fromJson -}}
-{{- $before := dig "metadata" "annotations" "quorate.io/founders" "" $live -}}
+{{/* The founders that the values asked for at the installation. */}}
+{{- define "quorate.requestedFounders" -}}
+{{- $notes := dig "metadata" "annotations" dict (include "quorate.live" . | fromJson) -}}
+{{- $before := get $notes "quorate.io/requested-founders" | default (get $notes "quorate.io/founders") -}}
 {{- if and $before .Values.founders (ne (int $before) (int .Values.founders)) -}}
 {{- fail (printf "%s members have founded this cluster, and founders=%v can't change that: remove the value" $before .Values.founders) -}}
 {{- end -}}
 {{- $before | default .Values.founders | default .Values.replicaCount | int | max 1 -}}
+{{- end -}}
+
+{{/* How many pods it takes to use all claims that exist. Ordinals end at 64, as in the controller. */}}
+{{- define "quorate.keptVolumes" -}}
+{{- $prefix := printf "data-%s-" (include "quorate.name" .) -}}
+{{- $pods := 0 -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- if and (regexMatch (printf "^%s[1-9]?[0-9]$" $prefix) .metadata.name) (not .metadata.deletionTimestamp) -}}
+{{- $ordinal := trimPrefix $prefix .metadata.name | atoi -}}
+{{- if lt $ordinal 64 -}}{{- $pods = max $pods (add1 $ordinal) -}}{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $pods -}}
+{{- end -}}
+
+{{/*
+Fixed at the installation, because members that found a cluster together need the same list. Each pod that has a volume of
+an earlier installation is a founder. Founders must all agree, and a member with data never does, so pods with empty volumes
+can't found a second cluster beside it.
+*/}}
+{{- define "quorate.founders" -}}
+{{- with dig "metadata" "annotations" "quorate.io/founders" "" (include "quorate.live" . | fromJson) -}}
+{{- int . | max 1 -}}
+{{- else -}}
+{{- max (include "quorate.requestedFounders" .) (include "quorate.keptVolumes" .) -}}
+{{- end -}}
 {{- end -}}
 
 {{/*

@@ -10,6 +10,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
     helm.sh/hook-weight: "-2"
@@ -19,6 +20,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
     helm.sh/hook-weight: "-2"
@@ -34,6 +36,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
     helm.sh/hook-weight: "-1"
@@ -43,6 +46,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}
 spec:

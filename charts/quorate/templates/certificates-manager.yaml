@@ -6,6 +6,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-self-signed
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   selfSigned: {}
@@ -14,6 +15,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-ca
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   isCA: true
@@ -28,6 +30,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-ca
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   ca:
@@ -38,6 +41,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}-client
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
@@ -49,6 +53,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-{{ $role }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
   secretName: {{ $name }}-{{ $role }}

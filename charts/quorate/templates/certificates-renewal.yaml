@@ -5,6 +5,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 automountServiceAccountToken: false
 ---
@@ -12,6 +13,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 rules:
   - {{ include "quorate.certificatesRule" . | indent 4 | trim }}
@@ -20,6 +22,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 {{ include "quorate.certificatesBinding" (list . $account) }}
 ---
@@ -27,6 +30,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.tls.renewSchedule | quote }}

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}-dashboard
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
     {{- with .Values.dashboard.labels }}

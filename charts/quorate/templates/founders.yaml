@@ -3,6 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "quorate.name" . }}-founders
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 data:
   ETCD_INITIAL_CLUSTER: {{ include "quorate.peers" (list . (include "quorate.founders" .)) | quote }}

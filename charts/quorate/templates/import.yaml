@@ -6,6 +6,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-import
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations:
     helm.sh/hook: post-install

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorate.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
   clusterIP: None
@@ -18,6 +19,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorate.name" . }}-client
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   {{- if and .Values.importFrom .Release.IsInstall }}
   annotations:

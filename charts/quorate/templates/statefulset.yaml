@@ -6,10 +6,17 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   # The controller reads them.
   annotations:
     quorate.io/founders: {{ include "quorate.founders" . | quote }}
+    {{- if ne (include "quorate.requestedFounders" .) (include "quorate.founders" .) }}
+    quorate.io/requested-founders: {{ include "quorate.requestedFounders" . | quote }}
+    {{- end }}
+    {{- if eq .Values.tls.source "secrets" }}
+    quorate.io/user-secrets: "true"
+    {{- end }}
     quorate.io/client-secret: {{ include "quorate.secret" (list . "client") | quote }}
 spec:
   replicas: {{ include "quorate.replicas" . }}
@@ -48,17 +55,8 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      topologySpreadConstraints:
-        {{- range $key, $otherwise := dict "topology.kubernetes.io/zone" .Values.spread.zones "kubernetes.io/hostname" .Values.spread.nodes }}
-        - topologyKey: {{ $key }}
-          maxSkew: 1
-          whenUnsatisfiable: {{ $otherwise }}
-          labelSelector:
-            matchLabels: {{- include "quorate.selector" $ | nindent 14 }}
-        {{- end }}
+      affinity: {{- include "quorate.affinity" . | nindent 8 }}
+      topologySpreadConstraints: {{- include "quorate.spreadConstraints" . | nindent 8 }}
       containers:
         - name: quorate
           image: {{ include "quorate.image" . | quote }}

@@ -7,25 +7,29 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
-use kube::{Resource as _, ResourceExt as _};
+use kube::ResourceExt as _;
 use quorate_types::{ClusterId, MemberId};
 use serde_json::json;
 
+use crate::guard;
 use crate::kubernetes::{self, Namespace};
 use crate::members::Member;
 use crate::objects::{budget, names, variables};
 use crate::observe::facts;
 use crate::observe::{Crew, Scene, Voices};
+use crate::ownership::{self, Taken};
 use crate::plan::Action;
-use crate::world::{Ordinal, Uid, World};
+use crate::world::{History, Ordinal, Uid, World};
 
 /// Why an action was not carried out, or may not have been.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Kubernetes(#[from] kubernetes::Error),
+    #[error(transparent)]
+    NameTaken(#[from] Taken),
     /// Members refuse changes for some seconds after each change, and while a learner catches up. That is normal.
     #[error("{what}: {why}")]
     Member { what: &'static str, why: String },
@@ -62,12 +66,14 @@ impl Stage<'_> {
             Action::Disarm(member) => told("disarm an alarm", self.speaker()?.disarm(*member).await)?,
             Action::DeletePod { ordinal, uid: Uid(uid) } => {
                 let name = self.scene.layout.pod_name(*ordinal);
-                self.namespace.delete::<Pod>(&name, uid).await?;
+                self.namespace.delete::<Pod>(&name, uid, None).await?;
             }
             Action::DeleteClaim { ordinal, uid: Uid(uid) } => {
-                let name = format!("data-{}", self.scene.layout.pod_name(*ordinal));
-                self.namespace.delete::<PersistentVolumeClaim>(&name, uid).await?;
+                let name = self.scene.layout.claim_name(*ordinal);
+                self.namespace.delete::<PersistentVolumeClaim>(&name, uid, None).await?;
             }
+            Action::MarkClaim { ordinal, uid, leaves } => self.mark_claim(*ordinal, uid, leaves.as_ref()).await?,
+            Action::DiscardClaim { ordinal, uid } => self.discard_claim(*ordinal, uid).await?,
             Action::Scale { from, to, note } => self.scale(*from, *to, *note).await?,
         }
         Ok(())
@@ -89,27 +95,53 @@ impl Stage<'_> {
         self.crew.member(found.ordinal?)
     }
 
-    async fn bind(&self, cluster: ClusterId) -> Result<(), kubernetes::Error> {
-        let name = names::binding_map(self.scene.layout.name());
-        let map = variables::binding(&self.scene.layout, cluster, self.meta(name));
-        self.namespace.apply::<ConfigMap>(&map).await.map(drop)
+    async fn bind(&self, cluster: ClusterId) -> Result<(), Error> {
+        let Scene {
+            layout,
+            binding,
+            claims,
+            ..
+        } = self.scene;
+        let meta = ObjectMeta {
+            owner_references: Some(guard::owners(self.scene.owner_reference(), claims)),
+            resource_version: binding.as_ref().and_then(|map| map.resource_version()),
+            ..self.meta(names::binding_map(layout.name()))
+        };
+        let map: ConfigMap = variables::binding(layout, cluster, meta);
+        match binding {
+            None => self.namespace.create(&map).await?,
+            Some(found) if ownership::is_managed(found, layout.name()) => self.namespace.apply(&map).await?,
+            Some(found) => return Err(Taken::by(found).into()),
+        };
+        Ok(())
+    }
+
+    async fn mark_claim(&self, ordinal: Ordinal, uid: &Uid, leaves: Option<&History>) -> Result<(), kubernetes::Error> {
+        let name = self.scene.layout.claim_name(ordinal);
+        let annotations = json!({ names::LEAVES: leaves.map(|history| &*history.0) });
+        let patch = json!({ "metadata": { "uid": &*uid.0, "annotations": annotations } });
+        self.namespace
+            .merge::<PersistentVolumeClaim>(&name, &patch)
+            .await
+            .map(drop)
+    }
+
+    async fn discard_claim(&self, ordinal: Ordinal, uid: &Uid) -> Result<(), kubernetes::Error> {
+        let name = self.scene.layout.claim_name(ordinal);
+        let claim = self.scene.claims.iter().find(|claim| claim.name_any() == name);
+        let version = claim.and_then(|claim| claim.resource_version());
+        self.namespace
+            .delete::<PersistentVolumeClaim>(&name, &uid.0, version)
+            .await
     }
 
     /// Of an object that is deleted together with the StatefulSet, or with the `QuorateCluster` that owns both.
     fn meta(&self, name: String) -> ObjectMeta {
-        let set = &self.scene.set;
-        let own = set.controller_owner_ref(&());
-        let owners = set.owner_references().iter().cloned();
-        let owners: Vec<OwnerReference> = if self.scene.is_owned() {
-            owners.collect()
-        } else {
-            own.into_iter().collect()
-        };
         ObjectMeta {
             name: Some(name),
             namespace: Some(self.namespace.name.clone()),
             labels: Some(names::labels(self.scene.layout.name())),
-            owner_references: Some(owners),
+            owner_references: self.scene.owner_reference().map(|owner| vec![owner]),
             ..ObjectMeta::default()
         }
     }
@@ -183,6 +215,8 @@ pub fn name(action: &Action) -> &'static str {
         Action::MoveLeader { .. } => "move-leader",
         Action::DeletePod { .. } => "replace-pod",
         Action::DeleteClaim { .. } => "replace-volume",
+        Action::MarkClaim { .. } => "mark-volume",
+        Action::DiscardClaim { .. } => "delete-volume",
         Action::Scale { .. } => "scale",
         Action::Disarm(_) => "disarm",
     }
@@ -192,9 +226,11 @@ pub fn name(action: &Action) -> &'static str {
 pub fn subject(action: &Action, world: &World) -> Option<Ordinal> {
     let of = |member: &MemberId| world.members().iter().find(|found| found.id == *member)?.ordinal;
     match action {
-        Action::AddLearner(ordinal) | Action::DeletePod { ordinal, .. } | Action::DeleteClaim { ordinal, .. } => {
-            Some(*ordinal)
-        }
+        Action::AddLearner(ordinal)
+        | Action::DeletePod { ordinal, .. }
+        | Action::DeleteClaim { ordinal, .. }
+        | Action::MarkClaim { ordinal, .. }
+        | Action::DiscardClaim { ordinal, .. } => Some(*ordinal),
         Action::NoteRepair(member) | Action::Promote(member) | Action::Remove(member) | Action::Disarm(member) => {
             of(member)
         }

@@ -39,7 +39,7 @@ pub type Entries = BTreeMap<String, String>;
 /// A Secret that exists.
 pub struct Found {
     pub entries: Entries,
-    /// The controller made it.
+    /// It was made for this cluster: by the controller for a `QuorateCluster`, or by the Job for a release of the chart.
     pub is_own: bool,
     /// cert-manager keeps it up to date.
     pub is_managed: bool,
@@ -66,6 +66,8 @@ pub enum Fault {
     CaMissing(String),
     #[error("the Secret {0} exists, and the controller has not made it: delete it, or give the cluster another name")]
     Foreign(String),
+    #[error(transparent)]
+    NameTaken(crate::ownership::Taken),
     #[error("the Secret {secret} has no entry {entry}: add it")]
     NoEntry { secret: String, entry: &'static str },
     #[error("the entry {entry} of the Secret {secret} can't be used: {source}")]
@@ -167,7 +169,8 @@ pub fn own(
     Ok(changes)
 }
 
-/// Renews the certificates that the chart's Job has made. It makes none that are missing.
+/// Renews the certificates that the chart's Job has made. It makes none that are missing, and leaves those of
+/// another CA alone.
 pub fn renewed(place: Place<'_>, secrets: &Secrets, now: OffsetDateTime) -> Result<Vec<Change>, Fault> {
     let name = |suffix: &str| format!("{}-{suffix}", place.cluster);
     let Some(ca) = secrets.get(&name("ca")).filter(|ca| !ca.is_managed) else {
@@ -182,10 +185,23 @@ pub fn renewed(place: Place<'_>, secrets: &Secrets, now: OffsetDateTime) -> Resu
             hosts: None,
             lifetime: None,
         };
-        let Some(found) = secrets.get(&leaf.secret).filter(|found| !found.is_managed) else {
+        let Some(found) = secrets
+            .get(&leaf.secret)
+            .filter(|found| found.is_own && !found.is_managed)
+        else {
             continue;
         };
-        let entries = leaf.issued(place.cluster, &ca.entries, Some(found), now)?;
+        let trusted = certificates(&leaf.ca, &ca.entries, CERTIFICATE)?;
+        let old = Pair::read(&leaf.secret, &found.entries)?.certificate;
+        if !trusted.iter().any(|ca| old.is_issued_by(ca)) {
+            continue;
+        }
+        let mut entries = leaf.issued(place.cluster, &ca.entries, Some(found), now)?;
+        // A further CA in the bundle is part of a rotation by hand.
+        let bundle = certificates(&leaf.secret, &found.entries, CA).unwrap_or_default();
+        if !bundle.iter().all(|old| trusted.iter().any(|ca| ca.der == old.der)) {
+            entries.remove(CA);
+        }
         if !entries.is_empty() {
             changes.push(Change {
                 secret: leaf.secret,

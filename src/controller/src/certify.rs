@@ -15,9 +15,7 @@ use crate::crd::TlsMode;
 use crate::kubernetes::{self, Kind, Namespace};
 use crate::members::Credentials;
 use crate::objects::{Cluster, issuers, names};
-
-/// cert-manager puts this annotation on its Secrets.
-const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
+use crate::ownership;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -47,6 +45,9 @@ pub async fn provide(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &s
     match cluster.spec.tls.mode {
         TlsMode::Secrets => {}
         TlsMode::CertManager => {
+            if let Some(taken) = ownership::check_issuers(namespace, cluster).await? {
+                return Err(Fault::NameTaken(taken).into());
+            }
             for object in issuers::issuers(cluster) {
                 namespace.apply_dynamic(&object).await?;
             }
@@ -62,7 +63,8 @@ pub async fn provide(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &s
             };
             let lifetime = cluster.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR);
             let now = OffsetDateTime::now_utc();
-            let changes = certificates::own(place, lifetime, endpoints, &found(&read), now)?;
+            let found = found(&read, |secret| ownership::is_managed(secret, &cluster.name));
+            let changes = certificates::own(place, lifetime, endpoints, &found, now)?;
             for change in changes {
                 let metadata = ObjectMeta {
                     labels: Some(names::labels(&cluster.name)),
@@ -85,7 +87,8 @@ pub async fn renew(namespace: &Namespace, cluster: &str, domain: &str) -> Result
         namespace: &namespace.name,
         domain,
     };
-    for change in certificates::renewed(place, &found(&read), OffsetDateTime::now_utc())? {
+    let found = found(&read, |secret| ownership::is_part_of(secret, cluster));
+    for change in certificates::renewed(place, &found, OffsetDateTime::now_utc())? {
         write(namespace, change, &read, ObjectMeta::default()).await?;
     }
     Ok(())
@@ -95,7 +98,7 @@ pub async fn renew(namespace: &Namespace, cluster: &str, domain: &str) -> Result
 pub async fn check(namespace: &Namespace, secrets: &Use) -> Result<Certified, kubernetes::Error> {
     let mut names = secrets.members.clone();
     names.push(secrets.client.clone());
-    let mut found = found(&read(namespace, &names).await?);
+    let mut found = found(&read(namespace, &names).await?, |_| false);
     let now = OffsetDateTime::now_utc();
     let mut certified = Certified {
         credentials: None,
@@ -132,7 +135,7 @@ async fn read(namespace: &Namespace, names: &[String]) -> Result<BTreeMap<String
         .collect())
 }
 
-fn found(secrets: &BTreeMap<String, Secret>) -> Secrets {
+fn found(secrets: &BTreeMap<String, Secret>, is_own: impl Fn(&Secret) -> bool) -> Secrets {
     let of = |secret: &Secret| Found {
         entries: secret
             .data
@@ -140,11 +143,8 @@ fn found(secrets: &BTreeMap<String, Secret>) -> Secrets {
             .flatten()
             .map(|(key, value)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned()))
             .collect(),
-        is_own: secret
-            .labels()
-            .get(names::MANAGED_BY_LABEL)
-            .is_some_and(|by| by == names::MANAGER),
-        is_managed: secret.annotations().contains_key(CERT_MANAGER),
+        is_own: is_own(secret),
+        is_managed: secret.annotations().contains_key(names::CERT_MANAGER),
     };
     secrets
         .iter()

@@ -18,6 +18,9 @@ use crate::objects::names::MANAGER;
 /// How long one call may take. Watches have deadlines of their own.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How many objects one response to a list may have.
+const PAGE_SIZE: u32 = 200;
+
 /// What went wrong, as far as the caller does something else then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -116,11 +119,19 @@ impl Namespace {
         within(&call, self.api::<K>().get_opt(name)).await
     }
 
-    /// `labels` is a selector, such as `a=b,c=d`.
-    pub async fn list<K: Object>(&self, labels: &str) -> Result<Vec<K>, Error> {
+    /// `labels` is a selector, such as `a=b,c=d`. Reads page by page, so that only the objects to `keep` cost memory.
+    pub async fn list<K: Object>(&self, labels: &str, keep: impl Fn(&K) -> bool) -> Result<Vec<K>, Error> {
         let call = format!("list {}", K::plural(&()));
-        let params = ListParams::default().labels(labels);
-        Ok(within(&call, self.api::<K>().list(&params)).await?.items)
+        let mut params = ListParams::default().labels(labels).limit(PAGE_SIZE);
+        let mut kept = Vec::new();
+        loop {
+            let page = within(&call, self.api::<K>().list(&params)).await?;
+            kept.extend(page.items.into_iter().filter(&keep));
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                return Ok(kept);
+            }
+        }
     }
 
     /// Creates the object. Fails if there is one with this name.
@@ -152,14 +163,29 @@ impl Namespace {
         within(&call, self.api::<K>().patch(name, &params, &Patch::Apply(object))).await
     }
 
-    /// Like [`Self::apply`], for a kind that this package has no type for.
-    pub async fn apply_dynamic(&self, object: &DynamicObject) -> Result<(), Error> {
+    /// The API for the kind of `object`, and the name of that kind.
+    fn dynamic_api(&self, object: &DynamicObject) -> (Api<DynamicObject>, String) {
         let types = object.types.clone().unwrap_or_default();
         let (group, version) = types.api_version.split_once('/').unwrap_or(("", &types.api_version));
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, &types.kind));
-        let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &self.name, &resource);
+        (
+            Api::namespaced_with(self.client.clone(), &self.name, &resource),
+            resource.kind,
+        )
+    }
+
+    /// The existing object with the kind and name of `object`.
+    pub async fn get_dynamic(&self, object: &DynamicObject) -> Result<Option<DynamicObject>, Error> {
+        let (api, kind) = self.dynamic_api(object);
         let name = object.metadata.name.as_deref().unwrap_or_default();
-        let call = format!("apply {} {name}", types.kind);
+        within(&format!("read {kind} {name}"), api.get_opt(name)).await
+    }
+
+    /// Like [`Self::apply`], for a kind that this package has no type for.
+    pub async fn apply_dynamic(&self, object: &DynamicObject) -> Result<(), Error> {
+        let (api, kind) = self.dynamic_api(object);
+        let name = object.metadata.name.as_deref().unwrap_or_default();
+        let call = format!("apply {kind} {name}");
         let params = PatchParams::apply(MANAGER).force();
         within(&call, api.patch(name, &params, &Patch::Apply(object)))
             .await
@@ -188,13 +214,14 @@ impl Namespace {
         .await
     }
 
-    /// Deletes the object with this uid, and none that has taken its name since.
-    pub async fn delete<K: Object>(&self, name: &str, uid: &str) -> Result<(), Error> {
+    /// Deletes the object with this uid, and none that has taken its name since. With a `version`, it fails if the
+    /// object has changed.
+    pub async fn delete<K: Object>(&self, name: &str, uid: &str, version: Option<String>) -> Result<(), Error> {
         let call = format!("delete {} {name}", kind::<K>());
         let params = DeleteParams {
             preconditions: Some(Preconditions {
                 uid: Some(uid.to_owned()),
-                resource_version: None,
+                resource_version: version,
             }),
             ..DeleteParams::default()
         };

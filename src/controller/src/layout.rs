@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Container;
 use kube::ResourceExt as _;
 
 use crate::objects::names;
-use crate::world::{Naming, Ordinal};
+use crate::world::{Naming, Ordinal, REPLICAS_MAX};
 
 /// The variable in the command line that becomes the pod's name.
 const POD_NAME: &str = "$(POD_NAME)";
@@ -88,13 +88,23 @@ impl Layout {
 
     /// The ordinal of an object whose name is `prefix`, the StatefulSet's name and a number, such as `data-kv-3`.
     pub fn ordinal(&self, prefix: &str, object: &str) -> Option<Ordinal> {
-        let number = object
-            .strip_prefix(prefix)?
-            .strip_prefix(&*self.naming.set)?
-            .strip_prefix('-')?;
-        let is_plain = number == "0" || !number.starts_with(['0', '+']);
-        number.parse().ok().filter(|_| is_plain).map(Ordinal)
+        ordinal(prefix, &self.naming.set, object)
     }
+
+    pub fn claim_name(&self, ordinal: Ordinal) -> String {
+        format!("data-{}", self.pod_name(ordinal))
+    }
+}
+
+/// Like [`Layout::ordinal`], for a StatefulSet that may not exist yet. Ordinals end at [`REPLICAS_MAX`].
+pub fn ordinal(prefix: &str, set: &str, object: &str) -> Option<Ordinal> {
+    let number = object.strip_prefix(prefix)?.strip_prefix(set)?.strip_prefix('-')?;
+    let is_plain = number == "0" || !number.starts_with(['0', '+']);
+    number
+        .parse()
+        .ok()
+        .filter(|number| is_plain && *number < REPLICAS_MAX)
+        .map(Ordinal)
 }
 
 /// The value of `--flag=value` in the command line of a container.
@@ -173,6 +183,7 @@ mod tests {
             ("data-", "data-kv-10", Some(10)),
             ("data-", "kv-3", None),
             ("", "kv-03", None),
+            ("", "kv-999999", None),
             ("", "kv-client-0", None),
             ("", "kvx-0", None),
         ] {

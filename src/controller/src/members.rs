@@ -77,6 +77,10 @@ pub struct Report {
     pub state: String,
     pub member_id: Option<String>,
     pub cluster_id: Option<String>,
+    /// Differs between histories, even if their cluster id is the same. `None` means unknown.
+    pub lineage: Option<String>,
+    pub last_term: Option<u64>,
+    pub last_index: Option<u64>,
     pub lost_disk: bool,
     pub reasons: Vec<String>,
     pub leader: Option<String>,

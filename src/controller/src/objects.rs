@@ -2,7 +2,7 @@
 //! else in this package treats both alike. A test compares them.
 //!
 //! * [`names`] — what objects, labels and annotations are called;
-//! * [`members`] — the StatefulSet; [`flags`] — the command line in it;
+//! * [`members`] — the StatefulSet; [`flags`] — the command line in it; [`spread`] — where its pods go;
 //! * [`variables`] — the ConfigMaps from which members without data learn whom to ask;
 //! * [`services`], [`budget`] — the services and the disruption budget;
 //! * [`issuers`] — what cert-manager needs.
@@ -15,6 +15,7 @@ pub mod issuers;
 pub mod members;
 pub mod names;
 pub mod services;
+mod spread;
 pub mod variables;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};

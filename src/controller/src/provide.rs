@@ -7,10 +7,12 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
 
 use crate::crd::QuorateCluster;
-use crate::kubernetes::{self, Namespace};
+use crate::guard::{self, Remains};
+use crate::kubernetes::{self, Namespace, Object};
 use crate::objects::members::{self, Live};
 use crate::objects::{Cluster, flags, names, services, variables};
 use crate::observe::scene;
+use crate::ownership::{self, Taken};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -20,7 +22,14 @@ pub enum Error {
         "there is a StatefulSet {0} that does not belong to this QuorateCluster, such as one of the chart: delete this \
          QuorateCluster, or make it anew under another name"
     )]
-    NameTaken(String),
+    SetTaken(String),
+    #[error(transparent)]
+    NameTaken(#[from] Taken),
+    #[error(
+        "the ConfigMap {0} is left from an earlier cluster whose claims were deleted. The new cluster starts when Kubernetes \
+         has removed these claims and the ConfigMap"
+    )]
+    StaleBinding(String),
 }
 
 /// What the controller was started with.
@@ -31,41 +40,83 @@ pub struct Defaults {
     pub domain: String,
 }
 
-/// Makes or changes the StatefulSet `set` and all objects around it. Returns it as it is afterwards.
-///
-/// `is_due`: also writes what other clients may have changed since.
-pub async fn provide(
+/// Checks that the cluster's names are its own, and returns the number of its founders. Writes nothing.
+pub async fn check(
+    namespace: &Namespace,
+    defaults: &Defaults,
+    owner: &QuorateCluster,
+    set: Option<&StatefulSet>,
+) -> Result<u32, Error> {
+    let cluster = Cluster::new(owner, &defaults.domain);
+    if let Some(set) = set {
+        if scene::owner(set) != owner.uid().as_deref() {
+            return Err(Error::SetTaken(cluster.name));
+        }
+        if let Some(founders) = number(set, names::FOUNDERS) {
+            return Ok(founders);
+        }
+    } else if let Some(taken) = ownership::check_all(namespace, &cluster).await? {
+        return Err(taken.into());
+    }
+    match guard::remains(namespace, &cluster).await? {
+        Remains::Claims(kept) => Ok(guard::founders(replicas(owner), &kept)),
+        Remains::StaleBinding => Err(Error::StaleBinding(names::binding_map(&cluster.name))),
+    }
+}
+
+/// Whether the StatefulSet was made from the present specification.
+pub fn is_current(owner: &QuorateCluster, set: &StatefulSet) -> bool {
+    generation_of(set) == Some(owner.metadata.generation.unwrap_or_default())
+}
+
+/// Writes the Services and the list of founders. Returns an object that it has left alone because it belongs to others.
+pub async fn surroundings(
+    namespace: &Namespace,
+    defaults: &Defaults,
+    owner: &QuorateCluster,
+    founders: u32,
+) -> Result<Option<Taken>, kubernetes::Error> {
+    let cluster = Cluster::new(owner, &defaults.domain);
+    let taken = [
+        apply_own(namespace, &cluster, &services::headless(&cluster)).await?,
+        apply_own(namespace, &cluster, &services::for_clients(&cluster)).await?,
+        apply_own(namespace, &cluster, &variables::founders(&cluster, founders)).await?,
+    ];
+    Ok(taken.into_iter().flatten().next())
+}
+
+async fn apply_own<K: Object>(
+    namespace: &Namespace,
+    cluster: &Cluster<'_>,
+    object: &K,
+) -> Result<Option<Taken>, kubernetes::Error> {
+    let taken = ownership::check::<K>(namespace, cluster, &object.name_any()).await?;
+    if taken.is_none() {
+        namespace.apply(object).await?;
+    }
+    Ok(taken)
+}
+
+/// Makes or changes the StatefulSet `set`. Returns it as it is afterwards.
+pub async fn statefulset(
     namespace: &Namespace,
     defaults: &Defaults,
     owner: &QuorateCluster,
     set: Option<StatefulSet>,
-    is_due: bool,
-) -> Result<StatefulSet, Error> {
-    let generation = owner.metadata.generation.unwrap_or_default();
-    if let Some(set) = &set {
-        if scene::owner(set) != owner.uid().as_deref() {
-            return Err(Error::NameTaken(owner.name_any()));
-        }
-        if !is_due && generation_of(set) == Some(generation) {
-            return Ok(set.clone());
-        }
-    }
-    let cluster = Cluster::new(owner, &defaults.domain);
-    let founders = set.as_ref().and_then(|set| number(set, names::FOUNDERS));
-    let founders = founders.unwrap_or_else(|| replicas(owner).max(1));
-    namespace.apply(&services::headless(&cluster)).await?;
-    namespace.apply(&services::for_clients(&cluster)).await?;
-    namespace.apply(&variables::founders(&cluster, founders)).await?;
-    if let Some(set) = &set
-        && generation_of(set) == Some(generation)
-    {
-        return Ok(set.clone());
-    }
+    founders: u32,
+) -> Result<StatefulSet, kubernetes::Error> {
     let live = live(owner, set.as_ref(), founders, defaults);
-    let mut made = members::statefulset(&cluster, live);
+    let mut made = members::statefulset(&Cluster::new(owner, &defaults.domain), live);
     // Fails if another client has changed the number of replicas meanwhile, which this would undo.
     made.metadata.resource_version = set.and_then(|set| set.resource_version());
-    Ok(namespace.apply(&made).await?)
+    namespace.apply(&made).await
+}
+
+/// See [`names::PEAK_REPLICAS`]. A StatefulSet of an earlier release lacks the annotation, and counts with its own replicas.
+pub fn peak_replicas(owner: &QuorateCluster, set: Option<&StatefulSet>) -> u32 {
+    let own = || set?.spec.as_ref()?.replicas.map(i32::unsigned_abs);
+    let before = set.and_then(|set| number(set, names::PEAK_REPLICAS)).or_else(own);
+    replicas(owner).max(before.unwrap_or_default())
 }
 
 fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaults: &Defaults) -> Live {
@@ -75,6 +126,7 @@ fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaul
         // From then on, the controller changes the number one step at a time.
         replicas: replicas_now.unwrap_or_else(|| replicas(owner)),
         founders,
+        peak_replicas: peak_replicas(owner, set),
         image: image(owner, set, &defaults.image),
         claims: spec.and_then(|spec| spec.volume_claim_templates.clone()),
         generation: owner.metadata.generation.unwrap_or_default(),

@@ -88,7 +88,7 @@ pub const RULES: &[Rule] = &[
         Scope::Clusters,
         "",
         "services",
-        &["create", "patch"],
+        &["create", "get", "patch"],
         "addresses of members and for clients",
     ),
     rule(
@@ -116,14 +116,14 @@ pub const RULES: &[Rule] = &[
         Scope::Clusters,
         "cert-manager.io",
         "certificates",
-        &["create", "patch"],
+        &["create", "get", "patch"],
         "for clusters with tls.mode=CertManager",
     ),
     rule(
         Scope::Clusters,
         "cert-manager.io",
         "issuers",
-        &["create", "patch"],
+        &["create", "get", "patch"],
         "for clusters with tls.mode=CertManager",
     ),
     rule(

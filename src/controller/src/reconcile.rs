@@ -10,10 +10,12 @@
 //! ready. The next one looks again.
 //!
 //! * [`round`] — one round; [`trouble`] — why it could not be completed;
+//! * [`load`] — reads the objects, and keeps those of the controller up to date;
 //! * [`certificates`] — when to look at the Secrets;
 //! * [`status`] — writes the status where it has changed.
 
 mod certificates;
+mod load;
 mod round;
 mod status;
 mod trouble;
@@ -33,7 +35,9 @@ use crate::crd::QuorateCluster;
 use crate::kubernetes::Namespace;
 use crate::members::Network;
 use crate::metrics::Metrics;
+use crate::observe::volumes::Absences;
 use crate::observe::{Crew, Scene};
+use crate::ownership::Taken;
 use crate::provide::Defaults;
 use crate::report::{Herald, Said};
 
@@ -93,6 +97,9 @@ pub struct Reconciler {
     objects: Option<Objects>,
     /// When the objects around a StatefulSet were last written.
     provided: Option<Instant>,
+    /// One of them that belongs to another application.
+    taken: Option<Taken>,
+    absences: Absences,
     said: Vec<Said>,
     failures: u32,
 }
@@ -107,6 +114,8 @@ impl Reconciler {
             certificates: Certificates::default(),
             objects: None,
             provided: None,
+            taken: None,
+            absences: Absences::default(),
             said: Vec::new(),
             failures: 0,
             context,
@@ -166,6 +175,8 @@ impl Reconciler {
                 return Next::After(if self.failures > 3 { pause } else { Duration::ZERO });
             }
             Trouble::Away(error) => {
+                // A Node can't register either while Kubernetes is away.
+                self.absences = Absences::default();
                 warn!(%namespace, cluster = %name, %error, "could not look after the cluster; trying again");
                 return Next::After(pause);
             }

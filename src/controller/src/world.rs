@@ -20,6 +20,10 @@ use quorate_types::{ClusterId, MemberId};
 
 pub use self::naming::{Listed, Naming};
 
+/// The most pods that the controller manages in one cluster. It is far more than raft can use, and limits the memory that
+/// one object can cost.
+pub const REPLICAS_MAX: u32 = 64;
+
 /// The number at the end of a pod's name: `kv-3` has ordinal 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ordinal(pub u32);
@@ -51,13 +55,22 @@ pub struct World {
     pub min_available: Option<u32>,
     /// How many members may be repaired in an hour.
     pub repairs_max: u32,
+    /// A scale-down deletes the volumes of removed members below this ordinal. 0 if it keeps all volumes.
+    pub deletes_below: u32,
     pub notes: Notes,
     /// All ordinals that have a pod or a claim, and all below `replicas`.
     pub slots: BTreeMap<Ordinal, Slot>,
     pub table: Table,
+    /// The history that the confirmed table belongs to.
+    pub history: Option<History>,
     /// The alarms that members report. Each member knows all of them.
     pub alarms: BTreeSet<Alarm>,
 }
+
+/// Identifies one unbroken log under one StatefulSet. A founding, a restore and a forced start each begin another history,
+/// even if the cluster id stays the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct History(pub Arc<str>);
 
 /// Who sets `spec.replicas` of the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +103,14 @@ pub struct Slot {
     pub pod: Option<Pod>,
     pub claim: Option<Claim>,
     pub word: Word,
+    /// The end of the member's log, if it reports one.
+    pub last_entry: Option<LastEntry>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastEntry {
+    pub term: u64,
+    pub index: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +123,8 @@ pub struct Pod {
     pub node: Option<Node>,
     /// Why it does not run, in the words of Kubernetes, such as `ImagePullBackOff: …`.
     pub trouble: Option<Arc<str>>,
+    /// Its container has failed, or it has no address yet.
+    pub is_stuck: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +139,8 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     pub name: Arc<str>,
-    pub is_ready: bool,
+    /// `None` if the controller has no permission to read Nodes.
+    pub is_ready: Option<bool>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,9 +148,13 @@ pub struct Claim {
     pub uid: Uid,
     /// It has a `deletionTimestamp`.
     pub is_deleting: bool,
-    /// Its volume is lost for good: it is local to a Node that no longer exists or has the taint
+    /// Its volume is lost for good: it is local to a Node that has been missing for some time or has the taint
     /// `node.kubernetes.io/out-of-service`.
     pub is_lost: bool,
+    /// It is older than the StatefulSet, so an earlier installation may have left data in it.
+    pub is_inherited: bool,
+    /// The history from which the controller removes its member ([`Action::MarkClaim`](crate::plan::Action::MarkClaim)).
+    pub leaves: Option<History>,
 }
 
 /// What the member in a pod says of itself at `/quorate/member`.
@@ -144,6 +172,8 @@ pub enum Word {
     },
     /// It can't read its data. Once it is removed from the cluster, it moves them aside and waits.
     Damaged,
+    /// Its data belong to another history than those of the quorum.
+    OtherHistory,
     Serves(Serving),
 }
 
@@ -167,9 +197,11 @@ pub enum Table {
     Unknown,
     /// No quorum has confirmed it. If several members answer, this is the table of the one that has applied most.
     Unconfirmed(Vec<Member>),
+    /// Several clusters have a quorum each. These are their pods.
+    Split(Vec<Vec<Ordinal>>),
     /// The answer to a linearizable `MemberList`.
     Confirmed {
-        /// From the header of the answer. If members of two clusters answer, the one in [`Notes::cluster`] counts.
+        /// From the header of the answer.
         cluster: ClusterId,
         members: Vec<Member>,
     },
@@ -198,8 +230,15 @@ pub enum Alarm {
 
 impl Pod {
     /// Whether certainly no process of it runs. What a Node said before it stopped being ready proves nothing.
+    /// If the state of the Node is unknown, only a stuck pod counts.
     pub fn is_down(&self) -> bool {
-        self.phase == Phase::Pending && self.node.as_ref().is_none_or(|node| node.is_ready)
+        let is_credible = |node: &Node| node.is_ready.unwrap_or(self.is_stuck);
+        self.phase == Phase::Pending && self.node.as_ref().is_none_or(is_credible)
+    }
+
+    /// Its Node, if Kubernetes says that the Node is not ready.
+    pub fn unready_node(&self) -> Option<&Node> {
+        self.node.as_ref().filter(|node| node.is_ready == Some(false))
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -219,9 +258,23 @@ impl World {
     /// The members that are known, confirmed or not.
     pub fn members(&self) -> &[Member] {
         match &self.table {
-            Table::Unknown => &[],
+            Table::Unknown | Table::Split(_) => &[],
             Table::Unconfirmed(members) | Table::Confirmed { members, .. } => members,
         }
+    }
+
+    /// The claims that no pod uses or is about to use.
+    pub fn idle_claims(&self) -> impl DoubleEndedIterator<Item = (Ordinal, &Claim)> {
+        let slots = self.slots.range(Ordinal(self.replicas.max(self.wanted()))..);
+        let idle = slots.filter(|(_, slot)| slot.pod.is_none());
+        let claims = idle.filter_map(|(ordinal, slot)| Some((*ordinal, slot.claim.as_ref()?)));
+        claims.filter(|(_, claim)| !claim.is_deleting)
+    }
+
+    /// A list of pod names, for messages.
+    pub fn pod_names(&self, ordinals: &[Ordinal]) -> String {
+        let names: Vec<_> = ordinals.iter().map(|ordinal| self.pod_name(*ordinal)).collect();
+        names.join(", ")
     }
 
     /// The pod's name, for messages.

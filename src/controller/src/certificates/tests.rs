@@ -165,7 +165,6 @@ fn of_chart() -> Secrets {
     peer.insert(CERTIFICATE.to_owned(), issued.pem);
     peer.insert(CA.to_owned(), ca[CERTIFICATE].clone());
     secrets.remove("kv-peer-ca");
-    secrets.values_mut().for_each(|found| found.is_own = false);
     secrets
 }
 
@@ -229,4 +228,20 @@ fn faults_say_what_to_do_and_contain_no_key() {
     }
     let late = now() + Duration::days(91);
     assert!(fault(check("mine", secrets.get("kv-server"), late)).contains("expired on"));
+}
+
+#[test]
+fn a_renewal_keeps_what_the_user_has_put_into_the_secrets() {
+    let (mut secrets, mut other) = (of_chart(), made());
+    let server = secrets.get_mut("kv-server").unwrap();
+    server
+        .entries
+        .get_mut(CA)
+        .unwrap()
+        .push_str(&other["kv-ca"].entries[CERTIFICATE]);
+    secrets.insert("kv-peer".to_owned(), other.remove("kv-peer").unwrap());
+    secrets.get_mut("kv-client").unwrap().is_own = false;
+    let changes = renewed(PLACE, &secrets, now() + Duration::days(61)).unwrap();
+    assert_eq!(names(&changes), ["kv-server"]);
+    assert_eq!(changes[0].entries.keys().collect::<Vec<_>>(), [CERTIFICATE]);
 }

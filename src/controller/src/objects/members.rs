@@ -6,15 +6,15 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdate
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource, HTTPGetAction,
     LocalObjectReference, ObjectFieldSelector, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSecurityContext,
-    PodSpec, PodTemplateSpec, Probe, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext,
-    TopologySpreadConstraint, Volume, VolumeMount, VolumeResourceRequirements,
+    PodSpec, PodTemplateSpec, Probe, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, Volume,
+    VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Cluster, flags, names};
-use crate::crd::{Spread, TlsMode};
+use super::{Cluster, flags, names, spread};
+use crate::crd::TlsMode;
 
 /// The user and group of the members.
 const USER: i64 = 65532;
@@ -25,6 +25,7 @@ pub struct Live {
     pub replicas: u32,
     /// Never changes after the first start.
     pub founders: u32,
+    pub peak_replicas: u32,
     pub image: String,
     /// Those of the StatefulSet that exists, because they can't change. `None` for a new one.
     pub claims: Option<Vec<PersistentVolumeClaim>>,
@@ -35,6 +36,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: Live) -> StatefulSet {
     let Live {
         replicas,
         founders,
+        peak_replicas,
         image,
         claims,
         generation,
@@ -43,6 +45,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: Live) -> StatefulSet {
     let annotations = [
         (names::FOUNDERS, founders.to_string()),
         (names::CLIENT_SECRET, secret(cluster, "client")),
+        (names::PEAK_REPLICAS, peak_replicas.to_string()),
         (names::GENERATION, generation.to_string()),
     ];
     metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).into());
@@ -88,18 +91,6 @@ pub fn secret(cluster: &Cluster<'_>, role: &str) -> String {
 fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
     let spec = cluster.spec;
     let placement = &spec.placement;
-    let spread = match placement.spread {
-        Spread::Zone => &["kubernetes.io/hostname", "topology.kubernetes.io/zone"][..],
-        Spread::Node => &["kubernetes.io/hostname"],
-        Spread::None => &[],
-    };
-    let spread = spread.iter().map(|key| TopologySpreadConstraint {
-        topology_key: (*key).to_owned(),
-        max_skew: 1,
-        when_unsatisfiable: "ScheduleAnyway".to_owned(),
-        label_selector: Some(names::label_selector(&cluster.name)),
-        ..TopologySpreadConstraint::default()
-    });
     let pull_secrets = spec.image_pull_secrets.iter().map(|secret| LocalObjectReference {
         name: secret.name.clone(),
     });
@@ -123,8 +114,8 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
         priority_class_name: placement.priority_class_name.clone(),
         node_selector: (!placement.node_selector.is_empty()).then(|| placement.node_selector.clone()),
         tolerations: some(placement.tolerations.clone()),
-        affinity: placement.affinity.clone(),
-        topology_spread_constraints: some(spread.collect()),
+        affinity: spread::affinity(cluster),
+        topology_spread_constraints: spread::constraints(cluster),
         containers: vec![container(cluster, image)],
         volumes: Some(["server", "peer"].map(|role| certificates(cluster, role)).into()),
         ..PodSpec::default()

@@ -27,6 +27,15 @@ pub const STATUS: &str = "quorate.io/status";
 /// On the StatefulSet of a `QuorateCluster`: the generation of the specification that it was made from. It has no part in
 /// the pod template, so another release of the controller restarts no pods.
 pub const GENERATION: &str = "quorate.io/generation";
+/// On the StatefulSet of a `QuorateCluster`: the most replicas that this object has asked for. Volumes beyond that number
+/// are of an earlier installation, and the object's policies for deletion don't apply to them.
+pub const PEAK_REPLICAS: &str = "quorate.io/peak-replicas";
+/// On the StatefulSet of the chart: `true` if the user provides the Secrets, so that the controller only reads them.
+pub const USER_SECRETS: &str = "quorate.io/user-secrets";
+/// On a claim: the history from which the controller removes its member.
+pub const LEAVES: &str = "quorate.io/leaves";
+/// On the Secrets of cert-manager: the Certificate that they were issued for.
+pub const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 
 /// These labels never change, because a StatefulSet can't change its selector.
 pub fn selector(cluster: &str) -> BTreeMap<String, String> {

@@ -22,6 +22,7 @@ fn live(replicas: u32) -> Live {
     Live {
         replicas,
         founders: 3,
+        peak_replicas: replicas,
         image: "quorate:0.1.0".to_owned(),
         claims: None,
         generation: 1,
@@ -138,6 +139,7 @@ fn comparable(mut object: Value) -> Value {
     meta["labels"].as_object_mut().unwrap().remove(names::MANAGED_BY_LABEL);
     if let Some(annotations) = meta.get_mut("annotations").and_then(Value::as_object_mut) {
         annotations.remove(names::GENERATION);
+        annotations.remove(names::PEAK_REPLICAS);
     }
     object
 }

@@ -43,3 +43,9 @@ pub fn binding(layout: &Layout, cluster: ClusterId, metadata: ObjectMeta) -> Con
         ..ConfigMap::default()
     }
 }
+
+/// The cluster that a binding names.
+pub fn bound_to(binding: &ConfigMap) -> Option<ClusterId> {
+    let id = binding.data.as_ref()?.get(EXPECTED_CLUSTER)?;
+    u64::from_str_radix(id, 16).ok().map(ClusterId)
+}

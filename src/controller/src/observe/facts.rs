@@ -15,7 +15,10 @@ use super::voices::Voices;
 use super::volumes::Lost;
 use crate::members::{Listing, Report};
 use crate::objects::{names, variables};
-use crate::world::{Claim, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World};
+use crate::ownership;
+use crate::world::{
+    Claim, History, LastEntry, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World,
+};
 
 /// How many members may be repaired in an hour if nothing else is said.
 const REPAIRS_MAX: u32 = 3;
@@ -26,6 +29,8 @@ pub struct Wishes {
     pub replicas: u32,
     pub is_paused: bool,
     pub repairs_max: u32,
+    /// See [`World::deletes_below`].
+    pub deletes_below: u32,
 }
 
 pub fn world(scene: &Scene, wishes: Option<Wishes>, voices: &Voices, lost: &Lost, now: Timestamp) -> World {
@@ -53,6 +58,8 @@ pub fn world(scene: &Scene, wishes: Option<Wishes>, voices: &Voices, lost: &Lost
         rolls_out: strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete"),
         min_available: min_available(scene, wishes.is_some()),
         repairs_max: wishes.map_or(REPAIRS_MAX, |wishes| wishes.repairs_max),
+        deletes_below: wishes.map_or(0, |wishes| wishes.deletes_below),
+        history: history(scene, voices),
         notes: Notes {
             cluster: bound_to(scene),
             repairs: repairs(annotation(names::REPAIRS), now).into_keys().collect(),
@@ -61,6 +68,15 @@ pub fn world(scene: &Scene, wishes: Option<Wishes>, voices: &Voices, lost: &Lost
         table,
         alarms: voices.alarms.iter().copied().collect(),
     }
+}
+
+/// The uid is part of it, because members of earlier releases report no lineage.
+fn history(scene: &Scene, voices: &Voices) -> Option<History> {
+    let (speaker, listing) = voices.confirmed.as_ref()?;
+    let lineage = voices.reports.get(speaker)?.lineage.as_deref().unwrap_or("unknown");
+    Some(History(
+        format!("{}/{}/{lineage}", scene.set.uid()?, listing.cluster).into(),
+    ))
 }
 
 /// Annotation of the StatefulSet. It has one, or the controller would not look after it; a text that is no number counts
@@ -85,6 +101,9 @@ fn min_available(scene: &Scene, is_owned: bool) -> Option<u32> {
         // The chart makes one, unless its user wants none.
         return is_owned.then_some(0);
     };
+    if !ownership::is_part_of(budget, scene.layout.name()) {
+        return None;
+    }
     match budget.spec.as_ref()?.min_available.as_ref() {
         Some(IntOrString::Int(number)) => u32::try_from(*number).ok(),
         _ => Some(0),
@@ -92,9 +111,8 @@ fn min_available(scene: &Scene, is_owned: bool) -> Option<u32> {
 }
 
 /// The cluster to which pods without data are bound.
-pub fn bound_to(scene: &Scene) -> Option<ClusterId> {
-    let entries = scene.binding.as_ref()?.data.as_ref()?;
-    id(entries.get(variables::EXPECTED_CLUSTER)?).map(ClusterId)
+fn bound_to(scene: &Scene) -> Option<ClusterId> {
+    variables::bound_to(scene.binding.as_ref()?)
 }
 
 /// A hexadecimal id.
@@ -116,25 +134,29 @@ pub fn repairs(annotation: Option<&str>, now: Timestamp) -> BTreeMap<MemberId, T
 fn slots(scene: &Scene, replicas: u32, voices: &Voices, lost: &Lost, table: &Table) -> BTreeMap<Ordinal, Slot> {
     let listed = |ordinal: Ordinal| match table {
         Table::Confirmed { members, .. } => members.iter().find(|member| member.ordinal == Some(ordinal)),
-        Table::Unconfirmed(_) | Table::Unknown => None,
+        Table::Unconfirmed(_) | Table::Split(_) | Table::Unknown => None,
     };
     let mut slots: BTreeMap<Ordinal, Slot> = BTreeMap::new();
     for claim in &scene.claims {
         if let Some(ordinal) = scene.layout.ordinal("data-", &claim.name_any()) {
-            slots.entry(ordinal).or_default().claim = Some(self::claim(claim, lost));
+            slots.entry(ordinal).or_default().claim = Some(self::claim(scene, claim, lost));
         }
     }
     for (ordinal, object) in pods(scene) {
         let slot = slots.entry(ordinal).or_default();
         let member = listed(ordinal).map(|member| member.id);
         let report = voices.reports.get(&ordinal);
-        slot.word = report.map(|report| word(report, member)).unwrap_or_default();
-        let is_ready = match slot.word != Word::Silence {
+        slot.word = match report.map(|report| word(report, member)) {
+            Some(Word::Starts | Word::Serves(_)) if voices.has_other_history(ordinal) => Word::OtherHistory,
+            word => word.unwrap_or_default(),
+        };
+        let last_entry = report.and_then(|report| report.last_term.zip(report.last_index));
+        slot.last_entry = last_entry.map(|(term, index)| LastEntry { term, index });
+        let is_ready = match report {
             // A member that answers is on a Node that works, whatever Kubernetes thinks of it.
-            true => true,
-            false if lost.knows_nodes => !lost.unready_nodes.contains(node_of(object).unwrap_or_default()),
-            // A pod that does not run counts as certainly down if its Node is ready, so an unknown Node must not be.
-            false => is_running(object),
+            Some(_) => Some(true),
+            None if lost.knows_nodes => Some(!lost.unready_nodes.contains(node_of(object).unwrap_or_default())),
+            None => None,
         };
         slot.pod = Some(pod(scene, object, is_ready));
     }
@@ -167,15 +189,20 @@ fn uid(uid: Option<String>) -> Uid {
     Uid(uid.unwrap_or_default().into())
 }
 
-fn claim(claim: &PersistentVolumeClaim, lost: &Lost) -> Claim {
+fn claim(scene: &Scene, claim: &PersistentVolumeClaim, lost: &Lost) -> Claim {
     Claim {
         uid: uid(claim.uid()),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
         is_lost: claim.uid().is_some_and(|uid| lost.claims.contains(&uid)),
+        is_inherited: claim.creation_timestamp() < scene.set.creation_timestamp(),
+        leaves: claim
+            .annotations()
+            .get(names::LEAVES)
+            .map(|history| History(history.as_str().into())),
     }
 }
 
-fn pod(scene: &Scene, pod: &PodObject, is_node_ready: bool) -> Pod {
+fn pod(scene: &Scene, pod: &PodObject, is_node_ready: Option<bool>) -> Pod {
     let phase = match is_running(pod) {
         _ if pod.metadata.deletion_timestamp.is_some() => Phase::Terminating,
         true => Phase::Running,
@@ -190,7 +217,16 @@ fn pod(scene: &Scene, pod: &PodObject, is_node_ready: bool) -> Pod {
             is_ready: is_node_ready,
         }),
         trouble: trouble(pod),
+        is_stuck: is_stuck(pod),
     }
+}
+
+fn is_stuck(pod: &PodObject) -> bool {
+    let state = member_container(pod).and_then(|container| container.state.as_ref());
+    let reason = state.and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+    let has_failed = reason.is_some_and(|reason| !matches!(reason, "ContainerCreating" | "PodInitializing"));
+    let has_ended = state.is_some_and(|state| state.terminated.is_some());
+    has_failed || has_ended || pod.status.as_ref().is_none_or(|status| status.pod_ip.is_none())
 }
 
 /// Whether the pod was made from the newest template. While Kubernetes has not looked at the newest template yet, nothing
@@ -267,6 +303,7 @@ fn word(report: &Report, listed: Option<MemberId>) -> Word {
 fn table(scene: &Scene, voices: &Voices) -> Table {
     let members = |listing: &Listing| scene.layout.naming.members(listing.members.iter().cloned());
     match (&voices.confirmed, &voices.unconfirmed) {
+        _ if !voices.split.is_empty() => Table::Split(voices.split.clone()),
         (Some((_, listing)), _) => Table::Confirmed {
             cluster: listing.cluster,
             members: members(listing),

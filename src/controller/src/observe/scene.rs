@@ -3,13 +3,14 @@
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt as _};
 
 use crate::kubernetes::{Error, Namespace};
 use crate::layout::Layout;
 use crate::objects::names;
 
-/// What one round has read. All objects belong to this StatefulSet.
+/// What one round has read. Budget and binding are found by name, so they may belong to another application.
 #[derive(Clone, Debug)]
 pub struct Scene {
     pub set: StatefulSet,
@@ -28,16 +29,19 @@ impl Scene {
         let name = set.name_any();
         let labels = selector(&set);
         let binding = names::binding_map(&name);
+        let uid = set.uid().unwrap_or_default();
+        let is_own_pod = |pod: &Pod| {
+            layout.ordinal("", &pod.name_any()).is_some() && pod.owner_references().iter().any(|owner| owner.uid == uid)
+        };
+        let is_own_claim = |claim: &PersistentVolumeClaim| layout.ordinal("data-", &claim.name_any()).is_some();
         let (pods, claims, budget, binding) = tokio::try_join!(
-            namespace.list::<Pod>(&labels),
-            namespace.list::<PersistentVolumeClaim>(&labels),
+            namespace.list(&labels, is_own_pod),
+            namespace.list(&labels, is_own_claim),
             namespace.get(&name),
             namespace.get(&binding),
         )?;
-        let uid = set.uid().unwrap_or_default();
-        let is_own = |pod: &Pod| pod.owner_references().iter().any(|owner| owner.uid == uid);
         Ok(Self {
-            pods: pods.into_iter().filter(is_own).collect(),
+            pods,
             claims,
             budget,
             binding,
@@ -46,9 +50,11 @@ impl Scene {
         })
     }
 
-    /// Whether a `QuorateCluster` owns the StatefulSet.
-    pub fn is_owned(&self) -> bool {
-        owner(&self.set).is_some()
+    /// The owner of the objects that the controller adds: the `QuorateCluster`, or else the StatefulSet.
+    pub fn owner_reference(&self) -> Option<OwnerReference> {
+        let mut owners = self.set.owner_references().iter();
+        let cluster = owners.find(|found| Some(found.uid.as_str()) == owner(&self.set));
+        cluster.cloned().or_else(|| self.set.controller_owner_ref(&()))
     }
 }
 

@@ -1,12 +1,12 @@
 //! Asks the members. All are asked at the same time, and each has the same few seconds, so that one dead member delays a
 //! round by no more than that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use quorate_types::ClusterId;
+use quorate_types::{ClusterId, MemberId};
 
 use super::facts;
 use crate::layout::Layout;
@@ -29,7 +29,49 @@ pub struct Voices {
     pub confirmed: Option<(Ordinal, Listing)>,
     /// If there is no confirmed one: what the member that has applied most has on its disk.
     pub unconfirmed: Option<Listing>,
+    /// The pods of each cluster, if several have a quorum. Then no members table counts.
+    pub split: Vec<Vec<Ordinal>>,
     pub alarms: Vec<Alarm>,
+}
+
+/// The confirmed members table that each pod has returned.
+type Listings = BTreeMap<Ordinal, Listing>;
+
+impl Voices {
+    /// Whether this pod reports another cluster id or lineage than the quorum.
+    pub fn has_other_history(&self, ordinal: Ordinal) -> bool {
+        self.confirmed
+            .as_ref()
+            .is_some_and(|(speaker, _)| self.differ(*speaker, ordinal))
+    }
+
+    fn differ(&self, one: Ordinal, other: Ordinal) -> bool {
+        let differ = |one: &Option<String>, other: &Option<String>| one.is_some() && other.is_some() && one != other;
+        let reports = self.reports.get(&one).zip(self.reports.get(&other));
+        reports.is_some_and(|(one, other)| {
+            differ(&one.lineage, &other.lineage) || differ(&one.cluster_id, &other.cluster_id)
+        })
+    }
+
+    /// Groups the pods that agree on their history and their members.
+    fn groups(&self, listings: &Listings) -> Vec<Vec<Ordinal>> {
+        let mut groups: Vec<Vec<Ordinal>> = Vec::new();
+        for (ordinal, listing) in listings {
+            let agrees = |other: &Ordinal| ids(&listings[other]) == ids(listing) && !self.differ(*ordinal, *other);
+            match groups.iter_mut().find(|group| group.iter().all(agrees)) {
+                Some(group) => group.push(*ordinal),
+                None => groups.push(vec![*ordinal]),
+            }
+        }
+        groups
+    }
+}
+
+fn ids(listing: &Listing) -> (ClusterId, BTreeSet<MemberId>) {
+    (
+        listing.cluster,
+        listing.members.iter().map(|member| member.id).collect(),
+    )
 }
 
 impl Crew {
@@ -75,13 +117,8 @@ impl Crew {
         Ok(())
     }
 
-    /// Asks all members. `expected` is the cluster that this StatefulSet has founded.
-    pub async fn ask(
-        &mut self,
-        layout: &Layout,
-        pods: &BTreeMap<Ordinal, IpAddr>,
-        expected: Option<ClusterId>,
-    ) -> Result<Voices, String> {
+    /// Asks all members.
+    pub async fn ask(&mut self, layout: &Layout, pods: &BTreeMap<Ordinal, IpAddr>) -> Result<Voices, String> {
         self.meet(layout, pods)?;
         let mut voices = Voices::default();
         let asked = self.members.iter().map(|(ordinal, (_, member))| async {
@@ -93,33 +130,40 @@ impl Crew {
             };
             (*ordinal, report, listing)
         });
-        let mut listings = Vec::new();
+        let mut listings = Listings::new();
         for (ordinal, report, listing) in join_all(asked).await {
             match report {
                 // Another pod may have got the address in the meantime.
                 Ok(report) if report.name == layout.pod_name(ordinal) => {
                     voices.reports.insert(ordinal, report);
+                    listings.extend(listing.map(|listing| (ordinal, listing)));
                 }
                 // A connection that failed would wait before it dials again.
                 _ => drop(self.members.remove(&ordinal)),
             }
-            listings.extend(listing.map(|listing| (ordinal, listing)));
         }
         self.is_heard = pods.is_empty() || !voices.reports.is_empty();
-        let is_expected = |listing: &Listing| expected.is_none_or(|expected| listing.cluster == expected);
-        let at = listings
-            .iter()
-            .position(|(_, listing)| is_expected(listing))
-            .unwrap_or(0);
-        if at < listings.len() {
-            voices.confirmed = Some(listings.swap_remove(at));
-        } else {
-            voices.unconfirmed = self.unconfirmed(&voices).await;
+        if voices.groups(&listings).len() > 1 {
+            // The members may have changed between two responses. Only separate clusters disagree again.
+            listings = self.list_again(&listings).await;
+        }
+        match voices.groups(&listings) {
+            groups if groups.len() > 1 => voices.split = groups,
+            groups if groups.is_empty() => voices.unconfirmed = self.unconfirmed(&voices).await,
+            _ => voices.confirmed = listings.pop_first(),
         }
         if voices.reports.values().any(|report| !report.alarms.is_empty()) {
             voices.alarms = self.alarms(&voices).await;
         }
         Ok(voices)
+    }
+
+    async fn list_again(&self, listings: &Listings) -> Listings {
+        let asked = listings.keys().map(|ordinal| async {
+            let listing = self.member(*ordinal)?.members(true).await.ok()?;
+            Some((*ordinal, listing))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     async fn unconfirmed(&self, voices: &Voices) -> Option<Listing> {

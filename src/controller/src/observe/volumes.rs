@@ -1,10 +1,11 @@
-//! Finds volumes that are lost for good, because they are local to a Node that no longer exists or that the user has marked
-//! as out of service. A Node that is only not ready proves nothing.
+//! Finds volumes that are lost for good, because they are local to a Node that the user has marked as out of service, or
+//! that has been missing for [`GRACE`]. A Node that is only not ready proves nothing.
 //!
 //! Nodes and volumes belong to no namespace. A controller that is limited to some namespaces may not read them, and then
 //! knows of no lost volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use k8s_openapi::api::core::v1::{
@@ -12,6 +13,7 @@ use k8s_openapi::api::core::v1::{
 };
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
+use tokio::time::Instant;
 
 use super::facts;
 use super::scene::Scene;
@@ -20,6 +22,46 @@ use crate::world::Ordinal;
 
 /// The taint by which users say that a Node won't come back soon, or not with its disks.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+/// How long a Node may be missing. A kubelet registers its Node again when it restarts, with all disks.
+pub const GRACE: Duration = Duration::from_secs(60);
+
+/// How the labels end by which storage drivers name one Node, as in `topology.topolvm.io/node` and `openebs.io/nodename`.
+const NODE_LABELS: [&str; 5] = ["/hostname", "/node", "/nodename", "/node-name", "/nodeid"];
+
+/// Since when the Node of each claim has been missing, by the claim's uid. A restart of the controller starts the wait again.
+#[derive(Debug, Default)]
+pub struct Absences(BTreeMap<String, Instant>);
+
+/// The state of the Nodes that can use a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Home {
+    Usable,
+    OutOfService,
+    Missing,
+}
+
+/// Whether a Node that has been missing for this long counts as gone.
+pub fn is_gone(missing_for: Duration) -> bool {
+    missing_for >= GRACE
+}
+
+impl Absences {
+    /// Records the claims of one round, and returns those that are lost.
+    fn observe(&mut self, claims: Vec<(String, Home)>) -> BTreeSet<String> {
+        let before = std::mem::take(&mut self.0);
+        let lost = claims.into_iter().filter(|(uid, home)| match home {
+            Home::Usable => false,
+            Home::OutOfService => true,
+            Home::Missing => {
+                let since = before.get(uid).copied().unwrap_or_else(Instant::now);
+                self.0.insert(uid.clone(), since);
+                is_gone(since.elapsed())
+            }
+        });
+        lost.map(|(uid, _)| uid).collect()
+    }
+}
 
 /// What is wrong with Nodes, as far as this cluster is concerned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +75,12 @@ pub struct Lost {
 }
 
 /// Looks at the Nodes and volumes of these slots.
-pub async fn find(client: &Client, scene: &Scene, silent: &BTreeSet<Ordinal>) -> Result<Lost, Error> {
+pub async fn find(
+    client: &Client,
+    scene: &Scene,
+    silent: &BTreeSet<Ordinal>,
+    absences: &mut Absences,
+) -> Result<Lost, Error> {
     let pods = facts::pods(scene).filter(|(ordinal, _)| silent.contains(ordinal));
     let names: BTreeSet<&str> = pods.filter_map(|(_, pod): (_, &Pod)| facts::node_of(pod)).collect();
     let unready = names.into_iter().map(|name| async move {
@@ -48,16 +95,16 @@ pub async fn find(client: &Client, scene: &Scene, silent: &BTreeSet<Ordinal>) ->
     };
     let claims = scene.claims.iter().filter(of_slot).map(|claim| async move {
         let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
-        let is_lost = match volume.filter(|name| !name.is_empty()) {
-            Some(volume) => is_lost(client, volume).await?,
-            None => false,
+        let home = match volume.filter(|name| !name.is_empty()) {
+            Some(volume) => home(client, volume).await?,
+            None => Home::Usable,
         };
-        Ok::<_, Error>(claim.uid().filter(|_| is_lost))
+        Ok::<_, Error>((claim.uid().unwrap_or_default(), home))
     });
     let found = tokio::try_join!(try_join_all(unready), try_join_all(claims));
     match found {
         Ok((unready, claims)) => Ok(Lost {
-            claims: claims.into_iter().flatten().collect(),
+            claims: absences.observe(claims),
             unready_nodes: unready.into_iter().flatten().collect(),
             knows_nodes: true,
         }),
@@ -72,17 +119,17 @@ fn is_ready(node: &Node) -> bool {
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// Whether no Node is left that can use the volume.
-async fn is_lost(client: &Client, volume: &str) -> Result<bool, Error> {
+async fn home(client: &Client, volume: &str) -> Result<Home, Error> {
     let volumes = Api::<PersistentVolume>::all(client.clone());
     // Without the object, nothing tells where the volume was.
     let Some(volume) = within("read a PersistentVolume", volumes.get_opt(volume)).await? else {
-        return Ok(false);
+        return Ok(Home::Usable);
     };
     let Some(selectors) = local_to(&volume) else {
-        return Ok(false);
+        return Ok(Home::Usable);
     };
     let nodes = Api::<Node>::all(client.clone());
+    let mut home = Home::Missing;
     for selector in selectors {
         let params = match &selector {
             Place::Labels(labels) => ListParams::default().labels(labels),
@@ -90,10 +137,13 @@ async fn is_lost(client: &Client, volume: &str) -> Result<bool, Error> {
         };
         let found = within("list Nodes", nodes.list(&params)).await?;
         if !found.items.iter().all(is_out_of_service) {
-            return Ok(false);
+            return Ok(Home::Usable);
+        }
+        if !found.items.is_empty() {
+            home = Home::OutOfService;
         }
     }
-    Ok(true)
+    Ok(home)
 }
 
 fn is_out_of_service(node: &Node) -> bool {
@@ -113,12 +163,12 @@ fn local_to(volume: &PersistentVolume) -> Option<Vec<Place>> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let terms = &affinity.required.as_ref()?.node_selector_terms;
     let places: Option<Vec<_>> = terms.iter().map(place).collect();
-    places.filter(|places| !places.is_empty())
+    places.map(|places| places.concat()).filter(|places| !places.is_empty())
 }
 
-/// Local volumes name their Node by its host name or by its own name. Any other label may stand for a zone, whose Nodes may
-/// all be away for a while and come back.
-fn place(term: &NodeSelectorTerm) -> Option<Place> {
+/// Local volumes name their Node by its own name or by one of [`NODE_LABELS`]. Any other label may stand for a zone,
+/// whose Nodes may all be away for a while and come back.
+fn place(term: &NodeSelectorTerm) -> Option<Vec<Place>> {
     let one = |requirement: &NodeSelectorRequirement| -> Option<String> {
         match (requirement.operator.as_str(), requirement.values.as_deref()?) {
             ("In", [value]) => Some(value.clone()),
@@ -127,11 +177,17 @@ fn place(term: &NodeSelectorTerm) -> Option<Place> {
     };
     let fields = term.match_fields.iter().flatten();
     if let Some(name) = fields.clone().find(|field| field.key == "metadata.name").and_then(one) {
-        return Some(Place::Name(name));
+        return Some(vec![Place::Name(name)]);
     }
     let mut labels = term.match_expressions.iter().flatten();
-    let host = labels.find(|label| label.key == "kubernetes.io/hostname")?;
-    Some(Place::Labels(format!("{}={}", host.key, one(host)?)))
+    let label = labels.find(|label| NODE_LABELS.iter().any(|end| label.key.ends_with(end)))?;
+    let value = one(label)?;
+    let mut places = vec![Place::Labels(format!("{}={value}", label.key))];
+    if label.key != "kubernetes.io/hostname" {
+        // A Node that has registered again lacks the label until the storage driver runs there.
+        places.push(Place::Name(value));
+    }
+    Some(places)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use quorate_types::{ClusterId, MemberId};
 
-use crate::world::{Ordinal, Uid};
+use crate::world::{History, Ordinal, Uid};
 
 /// One step. The controller may crash after any of them, and may do one again because it decided from old facts. So the
 /// edge passes on the preconditions that are named here, and takes a refusal as a normal answer: the next round decides
@@ -28,8 +28,16 @@ pub enum Action {
     MoveLeader { from: MemberId, to: MemberId },
     /// Deletes the pod, with its uid as precondition and its own grace period.
     DeletePod { ordinal: Ordinal, uid: Uid },
-    /// Deletes the claim, with its uid as precondition.
+    /// Deletes the claim of a lost volume, with its uid as precondition.
     DeleteClaim { ordinal: Ordinal, uid: Uid },
+    /// Sets or removes the annotation `quorate.io/leaves` of the claim, with its uid as precondition.
+    MarkClaim {
+        ordinal: Ordinal,
+        uid: Uid,
+        leaves: Option<History>,
+    },
+    /// Deletes the claim of a removed member, on condition that the claim has not changed since it was read.
+    DiscardClaim { ordinal: Ordinal, uid: Uid },
     /// Sets `spec.replicas` of the StatefulSet, on condition that it is still `from`.
     Scale {
         from: u32,

@@ -21,6 +21,8 @@ pub(super) enum State<'a> {
         ours: ClusterId,
         theirs: ClusterId,
     },
+    /// These groups of pods serve as separate clusters.
+    Split(&'a [Vec<Ordinal>]),
     Runs(Cluster<'a>),
 }
 
@@ -49,6 +51,9 @@ impl<'a> State<'a> {
     pub fn of(world: &'a World) -> Self {
         if world.wanted() == 0 {
             return Self::Hibernates;
+        }
+        if let Table::Split(groups) = &world.table {
+            return Self::Split(groups);
         }
         let Table::Confirmed { cluster: id, members } = &world.table else {
             return Self::NoQuorum;

@@ -1,11 +1,11 @@
 //! What the user reads in the status: the state of the cluster, and what to do about it.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
 
 use super::cluster::{Cluster, State, majority};
 use super::trouble::{Trouble, all, troubles};
-use super::{Action, rollout};
-use crate::world::{Member, Ordinal, Table, Word, World};
+use super::{Action, claims, outage, rollout};
+use crate::world::{Member, Ordinal, Slot, Table, Word, World};
 
 /// A condition of the status, in the form that Kubernetes knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ pub enum Kind {
     EvenMembers,
     /// The cluster has members that belong to no pod.
     UnknownMembers,
+    /// One Node has so many voters that its loss costs the quorum.
+    SharedNode,
 }
 
 impl Kind {
@@ -41,6 +43,7 @@ impl Kind {
             Self::Degraded => "Degraded",
             Self::EvenMembers => "EvenMembers",
             Self::UnknownMembers => "UnknownMembers",
+            Self::SharedNode => "SharedNode",
         }
     }
 }
@@ -55,6 +58,7 @@ pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
         degraded(&troubles),
         even(world),
         unknown(world),
+        shared_node(world),
     ]
 }
 
@@ -98,37 +102,19 @@ fn available(world: &World, state: &State<'_>, troubles: &[Trouble]) -> Conditio
             );
             (false, "Founds", text)
         }
-        State::NoQuorum => (false, "QuorumLost", quorum_lost(world, troubles)),
+        State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, troubles)),
+        State::Split(groups) => (false, "SplitBrain", outage::split(world, groups)),
     };
     condition(Kind::Available, said)
 }
 
 fn has_data(world: &World) -> bool {
-    let mut words = world.slots.values().map(|slot| &slot.word);
-    world.table != Table::Unknown || words.any(|word| matches!(word, Word::Serves(_) | Word::Damaged))
-}
-
-fn quorum_lost(world: &World, troubles: &[Trouble]) -> String {
-    let voters = world.members().iter().filter(|member| !member.is_learner).count();
-    let mut text = match voters {
-        0 => "no member answers".to_owned(),
-        _ => format!("fewer than {} of {voters} voters are connected", majority(voters)),
+    let has_data = |slot: &Slot| match slot.word {
+        Word::Serves(_) | Word::Damaged | Word::OtherHistory => true,
+        Word::Waits { .. } => false,
+        Word::Silence | Word::Starts => slot.claim.as_ref().is_some_and(|claim| claim.is_inherited),
     };
-    text.push_str(". The controller removes and replaces nothing until they are back. Get their pods to run");
-    if !troubles.is_empty() {
-        let _ = write!(text, ": {}", all(troubles));
-    }
-    let idle = world.slots.range(Ordinal(world.replicas)..);
-    let mut kept = idle.filter(|(_, slot)| slot.claim.is_some() && slot.pod.is_none());
-    if let Some((last, _)) = kept.next_back().filter(|_| voters == 0) {
-        let _ = write!(
-            text,
-            ". Volumes are kept up to that of {}: if they hold members, scale to {}",
-            world.pod_name(*last),
-            last.0 + 1
-        );
-    }
-    text
+    world.table != Table::Unknown || world.slots.values().any(has_data)
 }
 
 fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, troubles: &[Trouble]) -> Condition {
@@ -143,11 +129,16 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, troubl
         }
         (None, State::Runs(cluster)) => match waits_for(cluster) {
             Some(text) => (true, "Waits", text),
-            None if troubles.is_empty() => (false, "AsWanted", format!("{} members serve", world.wanted())),
+            None if troubles.is_empty() => (false, "AsWanted", as_wanted(cluster)),
             None => (true, "Waits", all(troubles)),
         },
         (None, State::Hibernates) => (false, "Hibernates", "0 members are wanted".to_owned()),
         (None, State::NoQuorum) => (false, "NoQuorum", "changes wait until a quorum serves".to_owned()),
+        (None, State::Split(_)) => (
+            false,
+            "SplitBrain",
+            "changes wait until only one cluster serves".to_owned(),
+        ),
         (None, State::OtherCluster { .. }) => (
             false,
             "AnotherCluster",
@@ -155,6 +146,17 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, troubl
         ),
     };
     condition(Kind::Progressing, said)
+}
+
+fn as_wanted(cluster: &Cluster<'_>) -> String {
+    let text = format!("{} members serve", cluster.world.wanted());
+    match claims::kept(cluster).as_slice() {
+        [] => text,
+        kept => format!(
+            "{text}. The unused volumes of {} are kept, because they may hold data that this cluster lacks",
+            cluster.world.pod_names(kept)
+        ),
+    }
 }
 
 /// What keeps the controller from the next step although all wanted members are well.
@@ -205,6 +207,17 @@ fn in_words(world: &World, action: &Action) -> (&'static str, String) {
         Action::DeleteClaim { ordinal, .. } => {
             let text = format!("deletes the claim of {}, whose volume is lost", pod(ordinal));
             ("ReplacesVolume", text)
+        }
+        Action::MarkClaim { ordinal, leaves, .. } => {
+            let verb = if leaves.is_some() { "marks" } else { "no longer marks" };
+            (
+                "MarksVolume",
+                format!("{verb} the claim of {} for deletion", pod(ordinal)),
+            )
+        }
+        Action::DiscardClaim { ordinal, .. } => {
+            let text = format!("deletes the claim of {}, whose member it has removed", pod(ordinal));
+            ("DeletesVolume", text)
         }
         Action::Scale { from, to, .. } if to < from => ("RemovesPods", format!("lowers replicas from {from} to {to}")),
         Action::Scale {
@@ -268,4 +281,34 @@ fn unknown(world: &World) -> Condition {
         true => (false, "AllHavePods", "each member has a pod".to_owned()),
     };
     condition(Kind::UnknownMembers, said)
+}
+
+fn shared_node(world: &World) -> Condition {
+    let voters = world.members().iter().filter(|member| !member.is_learner);
+    let count = voters.clone().count();
+    let mut nodes: BTreeMap<&str, Vec<Ordinal>> = BTreeMap::new();
+    for (ordinal, slot) in &world.slots {
+        let node = slot.pod.as_ref().and_then(|pod| pod.node.as_ref());
+        if let Some(node) = node.filter(|_| voters.clone().any(|voter| voter.ordinal == Some(*ordinal))) {
+            nodes.entry(&node.name).or_default().push(*ordinal);
+        }
+    }
+    let crowded = nodes
+        .iter()
+        .find(|(_, pods)| pods.len() > 1 && count - pods.len() < majority(count));
+    let said = match crowded {
+        Some((node, pods)) => {
+            let text = format!(
+                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
+                world.pod_names(pods)
+            );
+            (true, "QuorumOnOneNode", text)
+        }
+        None => (
+            false,
+            "Spread",
+            "no shared Node is known to endanger the quorum".to_owned(),
+        ),
+    };
+    condition(Kind::SharedNode, said)
 }

@@ -7,13 +7,12 @@ use crate::world::{Member, Ordinal, Owner, Pod, Slot, Table, Word, World};
 pub(super) fn regain(world: &World) -> Option<Action> {
     wake(world)
         .or_else(|| replace_stuck(world))
-        .or_else(|| renew_founder(world))
         .or_else(|| give_back(world))
 }
 
-/// Ends the hibernation of a cluster whose `replicas` the controller owns.
+/// Starts all pods that the user wants, because the quorum may need their volumes. This also ends a hibernation.
 fn wake(world: &World) -> Option<Action> {
-    (world.replicas == 0)
+    (world.replicas < world.wanted())
         .then(|| super::scale::to(world, world.wanted()))
         .flatten()
 }
@@ -31,12 +30,6 @@ fn replace_stuck(world: &World) -> Option<Action> {
         ordinal,
         uid: pod.uid.clone(),
     })
-}
-
-/// A founder that never had data gets a new volume if its Node is lost, because the others can't do without it.
-fn renew_founder(world: &World) -> Option<Action> {
-    let may_have_data = world.notes.cluster.is_some() || world.table != Table::Unknown;
-    (!may_have_data).then(|| super::repair::renew_volume(world)).flatten()
 }
 
 /// The user has scaled down while the controller was away, and the pods took the quorum with them. Their volumes are

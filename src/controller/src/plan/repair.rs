@@ -20,7 +20,7 @@ pub(super) fn finish(cluster: &Cluster<'_>) -> Option<Action> {
 }
 
 /// Deletes the claim of a lost volume that no member needs, so that the StatefulSet makes a new one.
-pub(super) fn renew_volume(world: &World) -> Option<Action> {
+fn renew_volume(world: &World) -> Option<Action> {
     let is_free = |ordinal: Ordinal| world.members().iter().all(|member| member.ordinal != Some(ordinal));
     let slots = world.slots.range(..Ordinal(world.replicas));
     let mut lost = slots.filter_map(|(ordinal, slot)| {

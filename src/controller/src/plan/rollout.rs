@@ -13,7 +13,7 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
         return None;
     }
     // A pod on a Node that is not ready can't be replaced before the Node is back.
-    let is_within_reach = |pod: &Pod| pod.node.as_ref().is_none_or(|node| node.is_ready);
+    let is_within_reach = |pod: &Pod| pod.unready_node().is_none();
     let pods: Vec<_> = old_pods(world).filter(|(_, pod)| is_within_reach(pod)).collect();
     let serves_nothing = |(ordinal, pod): &&(Ordinal, &Pod)| cluster.at(*ordinal).is_none() || pod.is_down();
     if let Some((ordinal, pod)) = pods.iter().find(serves_nothing) {

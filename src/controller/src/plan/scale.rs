@@ -34,7 +34,7 @@ pub(super) fn down(cluster: &Cluster<'_>) -> Option<Action> {
     surplus.sort_by_key(|member| (!member.is_learner, std::cmp::Reverse(member.ordinal)));
     let member = surplus.into_iter().find(|member| cluster.may_remove(member))?;
     if cluster.leader != Some(member.id) {
-        return Some(Action::Remove(member.id));
+        return super::claims::mark(cluster, member).or(Some(Action::Remove(member.id)));
     }
     cluster
         .successor(|_| true)

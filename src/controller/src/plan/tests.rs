@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use quorate_types::{ClusterId, MemberId};
 
 use super::{Action, decide};
-use crate::world::{Claim, Member, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World};
+use crate::world::{
+    Claim, History, Member, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World,
+};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 
@@ -50,16 +52,20 @@ fn slot(ordinal: u32, word: Word) -> Slot {
             is_current: true,
             node: Some(Node {
                 name: format!("node-{ordinal}").into(),
-                is_ready: true,
+                is_ready: Some(true),
             }),
             trouble: None,
+            is_stuck: false,
         }),
         claim: Some(Claim {
             uid: uid("claim", ordinal),
             is_deleting: false,
             is_lost: false,
+            is_inherited: false,
+            leaves: None,
         }),
         word,
+        last_entry: None,
     }
 }
 
@@ -74,6 +80,8 @@ fn healthy(members: u32) -> World {
         rolls_out: true,
         min_available: None,
         repairs_max: 3,
+        deletes_below: 0,
+        history: Some(History("first".into())),
         notes: Notes {
             cluster: Some(CLUSTER),
             repairs: BTreeSet::new(),
@@ -133,7 +141,7 @@ impl World {
     fn members_mut(&mut self) -> &mut Vec<Member> {
         match &mut self.table {
             Table::Confirmed { members, .. } | Table::Unconfirmed(members) => members,
-            Table::Unknown => panic!("no members are known"),
+            Table::Unknown | Table::Split(_) => panic!("no members are known"),
         }
     }
 

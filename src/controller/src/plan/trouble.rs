@@ -18,6 +18,13 @@ pub(super) fn troubles(world: &World, state: &State<'_>) -> Vec<Trouble> {
     let cluster = match state {
         State::Runs(cluster) => Some(cluster),
         State::Hibernates => return Vec::new(),
+        State::Split(groups) => {
+            let text = super::outage::split(world, groups);
+            return vec![Trouble {
+                reason: "SplitBrain",
+                text,
+            }];
+        }
         State::NoQuorum | State::OtherCluster { .. } => None,
     };
     let full = world.alarms.iter().filter_map(|alarm| match alarm {
@@ -49,10 +56,15 @@ fn trouble(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
     {
         return Some(("Damaged", damaged(cluster, member, damage)));
     }
+    if slot.claim.as_ref().is_some_and(|claim| claim.is_lost) && cluster.is_none() {
+        let text = "has its volume on a Node that is gone or out of service. If that Node never comes back, delete the \
+                    pod and its claim";
+        return Some(("VolumeLost", text.to_owned()));
+    }
     let Some(pod) = &slot.pod else {
         return Some(("NoPod", "has no pod yet".to_owned()));
     };
-    if let Some(node) = pod.node.as_ref().filter(|node| !node.is_ready) {
+    if let Some(node) = pod.unready_node() {
         let text = format!(
             "is on Node {0}, which is not ready. If that Node never comes back, let Kubernetes move the pod: 'kubectl \
              taint node {0} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute'",
@@ -76,7 +88,17 @@ fn trouble(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
             let text = "can't read its data, and is replaced when there is a quorum without it";
             Some(("Damaged", text.to_owned()))
         }
+        (Phase::Running, Word::OtherHistory) => {
+            let text = "has data of another history than the quorum. Save a snapshot of it if you need them, then delete \
+                        the pod and its claim";
+            Some(("OtherHistory", text.to_owned()))
+        }
         (Phase::Running, Word::Serves(_)) => match member {
+            None if cluster.is_some() => {
+                let text = "serves, but the quorum does not list it. If this lasts, its data are of another history: save \
+                            a snapshot of it if you need them, then delete the pod and its claim";
+                Some(("NotAMember", text.to_owned()))
+            }
             Some((_, member)) if member.is_learner => Some(("CatchesUp", "is a learner that catches up".to_owned())),
             Some((cluster, member)) if !cluster.is_steady(member) => {
                 Some(("CatchesUp", "has not caught up with the leader".to_owned()))

@@ -37,6 +37,11 @@ impl Certificates {
         self.generation != generation || self.looked.is_none_or(|looked| looked.elapsed() >= interval)
     }
 
+    /// Begins a pass: a renewal, and then [`Self::look`]. The certificates stay due until the pass is complete.
+    pub fn begin(&mut self) {
+        (self.looked, self.fault) = (None, None);
+    }
+
     /// Makes the certificates that a `QuorateCluster` lacks. `has_members`: there is a StatefulSet already.
     pub async fn provide(
         &mut self,
@@ -45,7 +50,6 @@ impl Certificates {
         owner: &QuorateCluster,
         has_members: bool,
     ) -> Result<(), Trouble> {
-        self.fault = None;
         let cluster = Cluster::new(owner, &context.defaults.domain);
         let endpoints = provide::endpoints(owner, &context.defaults.domain).join(",");
         match certify::provide(namespace, &cluster, &endpoints).await {
@@ -73,7 +77,6 @@ impl Certificates {
 
     /// Renews the certificates of a cluster of the chart.
     pub async fn renew(&mut self, namespace: &Namespace, layout: &Layout) -> Result<(), Trouble> {
-        self.fault = None;
         match certify::renew(namespace, layout.name(), layout.cluster_domain()).await {
             Ok(()) => Ok(()),
             Err(certify::Error::Kubernetes(error)) => Err(error.into()),

@@ -38,7 +38,11 @@ impl From<provide::Error> for Trouble {
     fn from(error: provide::Error) -> Self {
         match error {
             provide::Error::Kubernetes(error) => error.into(),
-            provide::Error::NameTaken(_) => Self::Stalled {
+            provide::Error::StaleBinding(_) => Self::Stalled {
+                reason: "EarlierClusterIsBeingDeleted",
+                message: error.to_string(),
+            },
+            provide::Error::SetTaken(_) | provide::Error::NameTaken(_) => Self::Stalled {
                 reason: "NameTaken",
                 message: error.to_string(),
             },

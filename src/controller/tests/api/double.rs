@@ -207,11 +207,16 @@ impl Store {
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
         self.history
             .push((self.version, "DELETED", key.clone(), object.clone()));
-        // As the garbage collector does.
+        // As the garbage collector does: an object goes with its last owner.
         let uid = object["metadata"]["uid"].clone();
         let is_owned = |object: &Value| {
             let owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-            owners.clone().any(|owner| owner["uid"] == uid)
+            let exists = |owner: &Value| {
+                self.objects
+                    .values()
+                    .any(|found| found["metadata"]["uid"] == owner["uid"])
+            };
+            owners.clone().any(|owner| owner["uid"] == uid) && !owners.clone().any(exists)
         };
         let owned: Vec<Key> = self
             .objects
@@ -241,11 +246,13 @@ impl Store {
                     .iter()
                     .filter(|(key, object)| matches(call, query, key, object))
                     .collect();
-                let items: Vec<_> = items.into_iter().map(|(_, object)| object.clone()).collect();
-                (
-                    200,
-                    json!({ "metadata": { "resourceVersion": self.version.to_string() }, "items": items }),
-                )
+                let number = |name: &str| query.get(name).map(|number| number.parse::<usize>().unwrap());
+                let from = number("continue").unwrap_or(0);
+                let to = number("limit").map_or(items.len(), |limit| items.len().min(from + limit));
+                let next = (to < items.len()).then(|| to.to_string());
+                let items: Vec<_> = items[from..to].iter().map(|(_, object)| object).collect();
+                let meta = json!({ "resourceVersion": self.version.to_string(), "continue": next });
+                (200, json!({ "metadata": meta, "items": items }))
             }
             ("create", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -300,7 +307,7 @@ impl Store {
 }
 
 /// RFC 7396. A server-side apply does the same here, because the tests never remove a field by it.
-fn merge(target: &mut Value, patch: Value) {
+pub fn merge(target: &mut Value, patch: Value) {
     match patch {
         Value::Object(fields) => {
             if !target.is_object() {

@@ -4,7 +4,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod double;
+mod neighbours;
 mod pods;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +75,25 @@ impl Bed {
         Self { api, pods, _kubernetes }
     }
 
+    /// A `QuorateCluster` that serves, and its controller.
+    async fn serving(replicas: u64) -> (Self, Running) {
+        let bed = Self::new();
+        bed.order(json!({ "replicas": replicas }));
+        let running = controller(&bed.api, &bed.pods, "a");
+        bed.settles(replicas).await;
+        pass(10).await;
+        (bed, running)
+    }
+
+    /// The status of the chart's StatefulSet.
+    fn status(&self) -> String {
+        let set = self.api.get("statefulsets", "kv").unwrap();
+        set["metadata"]["annotations"]["quorate.io/status"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
+    }
+
     /// What `helm install kv` makes, as far as the controller reads it.
     fn install(&self, replicas: u32) {
         let place = Place {
@@ -109,7 +130,7 @@ impl Bed {
             "helm",
             json!({ "metadata": meta, "spec": spec }),
         );
-        let meta = json!({ "name": "kv", "namespace": "prod" });
+        let meta = json!({ "name": "kv", "namespace": "prod", "labels": labels });
         let budget = json!({ "metadata": meta, "spec": { "minAvailable": 0 } });
         self.api.put("policy", "poddisruptionbudgets", "helm", budget);
     }
@@ -434,6 +455,25 @@ async fn a_lost_quorum_freezes_everything() {
     pass(3600).await;
     assert_eq!((bed.pods.changes(), bed.replicas()), (before, 3));
     assert_eq!(bed.api.all("persistentvolumeclaims").len(), 3);
+}
+
+/// A change in Kubernetes shifts the rounds that read the objects against the timer of the certificates.
+#[tokio::test(start_paused = true)]
+async fn certificates_are_renewed_whatever_the_phase_of_the_rounds() {
+    for phase in 0..6 {
+        let (bed, _controller) = Bed::serving(1).await;
+        pass(30 + 5 * phase).await;
+        bed.api.edit("quorateclusters", "kv", "kubectl", |object| {
+            object["metadata"]["labels"] = json!({ "a": "b" })
+        });
+        let endpoints = || bed.api.get("secrets", "kv-client").unwrap()["data"]["endpoints"].take();
+        let right = endpoints();
+        bed.api.edit("secrets", "kv-client", "kubectl", |secret| {
+            secret["data"]["endpoints"] = json!("")
+        });
+        pass(610).await;
+        assert_eq!(endpoints(), right, "phase {phase}");
+    }
 }
 
 /// Runs through everything that needs a right, and compares with the list from which the charts make their Roles.

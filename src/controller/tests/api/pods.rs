@@ -35,6 +35,10 @@ struct Cluster {
     quorum_lost: bool,
     /// Changes of membership that members have carried out.
     changes: Vec<String>,
+    /// Pods that serve as clusters of their own, with the same ids.
+    separate: BTreeSet<String>,
+    /// The lineages that pods report.
+    lineages: BTreeMap<String, String>,
 }
 
 /// The members of the cluster `kv`.
@@ -76,6 +80,18 @@ impl Pods {
 
     pub fn mute(&self, pod: &str) {
         self.cluster.lock().unwrap().mute.insert(pod.to_owned());
+    }
+
+    pub fn separate(&self, pod: &str) {
+        self.cluster.lock().unwrap().separate.insert(pod.to_owned());
+    }
+
+    pub fn set_lineage(&self, pod: &str, lineage: &str) {
+        self.cluster
+            .lock()
+            .unwrap()
+            .lineages
+            .insert(pod.to_owned(), lineage.to_owned());
     }
 
     /// Loses the data in the volume of a pod.
@@ -294,6 +310,7 @@ impl Member for One {
             leader: leader.map(|row| format!("{:x}", row.id)),
             is_learner: serving.is_some_and(|row| row.is_learner),
             applied_index: 100,
+            lineage: cluster.lineages.get(&self.pod).cloned(),
             version: Some("0.1.0".to_owned()),
             ..Report::default()
         };
@@ -301,9 +318,15 @@ impl Member for One {
     }
 
     fn members(&self, is_confirmed: bool) -> Answer<'_, Listing> {
+        let knows = |cluster: &Cluster, row: &Row| !cluster.separate.contains(&self.pod) || row.name == self.pod;
         let listing = |cluster: &Cluster| Listing {
             cluster: ClusterId(0xc1),
-            members: cluster.rows.iter().map(listed).collect(),
+            members: cluster
+                .rows
+                .iter()
+                .filter(|row| knows(cluster, row))
+                .map(listed)
+                .collect(),
         };
         match is_confirmed {
             true => self.ask(|cluster| Ok(listing(cluster))),

@@ -1,7 +1,9 @@
 //! Controllers with a bug. The search must find each of them, or it proves nothing.
 
 use quorate_controller::plan::{Action, decide};
-use quorate_controller::world::{Ordinal, Owner, Serving, Word, World};
+use quorate_controller::world::{Ordinal, Owner, Serving, Table, Word, World};
+
+use crate::rules::{REAL, Rules};
 
 pub struct Bug {
     pub name: &'static str,
@@ -40,7 +42,7 @@ pub const BUGS: [Bug; 8] = [
         name: "pods are not bound to their cluster",
         controller: |world| {
             let mut world = world.clone();
-            if let quorate_controller::world::Table::Confirmed { cluster, .. } = world.table {
+            if let Table::Confirmed { cluster, .. } = world.table {
                 world.notes.cluster = Some(cluster);
             }
             decide(&world)
@@ -115,3 +117,87 @@ pub const BUGS: [Bug; 8] = [
         found: "is refused",
     },
 ];
+
+/// Name, rules, and a part of what the search says. All but the last were bugs of a release.
+pub const DISASTER_BUGS: [(&str, Rules, &str); 7] = [
+    (
+        "the founders are chosen without a look at the claims",
+        Rules {
+            founders: |requested, _| requested.max(1),
+            ..REAL
+        },
+        "a second cluster was founded",
+    ),
+    (
+        "the binding is deleted with the StatefulSet",
+        Rules {
+            claims_own_binding: false,
+            ..REAL
+        },
+        "a second cluster was founded",
+    ),
+    (
+        "a volume that is not listed counts as removed",
+        Rules {
+            decide: |world| decide(&with_marks(world, |_| true)),
+            ..REAL
+        },
+        "the last copy of acknowledged data is deleted",
+    ),
+    (
+        "a Node that is missing for a moment counts as gone",
+        Rules {
+            is_gone: |_| true,
+            ..REAL
+        },
+        "a volume is deleted that is not lost",
+    ),
+    (
+        "without a binding, a volume on a missing Node counts as empty",
+        Rules {
+            decide: |world| decide(world).or_else(|| delete_unbound(world)),
+            ..REAL
+        },
+        "or that holds a member",
+    ),
+    (
+        "without a members table, replicas rise only from 0",
+        Rules {
+            decide: |world| {
+                let is_stuck = world.table == Table::Unknown && (1..world.wanted()).contains(&world.replicas);
+                decide(world).filter(|_| !is_stuck)
+            },
+            ..REAL
+        },
+        "a fair run ends with no quorum",
+    ),
+    (
+        "the mark of an earlier history counts",
+        Rules {
+            decide: |world| decide(&with_marks(world, |is_marked| is_marked)),
+            ..REAL
+        },
+        "the last copy of acknowledged data is deleted",
+    ),
+];
+
+/// Gives idle claims the mark of the present history.
+fn with_marks(world: &World, counts: fn(bool) -> bool) -> World {
+    let mut marked = world.clone();
+    for (ordinal, _) in world.idle_claims().filter(|(_, claim)| counts(claim.leaves.is_some())) {
+        let claim = marked.slots.get_mut(&ordinal).unwrap().claim.as_mut().unwrap();
+        claim.leaves = world.history.clone();
+    }
+    marked
+}
+
+fn delete_unbound(world: &World) -> Option<Action> {
+    let is_unbound = world.notes.cluster.is_none() && world.table == Table::Unknown;
+    world.slots.iter().find_map(|(ordinal, slot)| {
+        let claim = slot.claim.as_ref().filter(|claim| claim.is_lost && is_unbound)?;
+        Some(Action::DeleteClaim {
+            ordinal: *ordinal,
+            uid: claim.uid.clone(),
+        })
+    })
+}

@@ -4,7 +4,7 @@ use quorate_controller::plan::Action;
 use quorate_controller::world::Ordinal;
 
 use crate::facts::ordinal_of;
-use crate::model::{Claim, Disk, Health, Model, Owner, Pod, Row, majority};
+use crate::model::{Claim, Disk, Health, Mark, Model, Owner, Pod, Row, Seat, majority};
 
 /// An action that names ordinals instead of ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -17,6 +17,8 @@ pub enum Deed {
     MoveLeader { from: u8, to: u8 },
     DeletePod(u8),
     DeleteClaim(u8),
+    MarkClaim(u8, Option<Mark>),
+    DiscardClaim(u8),
     Scale { from: u8, to: u8, note: Option<u8> },
     Disarm(u8),
 }
@@ -36,6 +38,8 @@ impl From<Action> for Deed {
             },
             Action::DeletePod { ordinal, .. } => Self::DeletePod(at(ordinal)),
             Action::DeleteClaim { ordinal, .. } => Self::DeleteClaim(at(ordinal)),
+            Action::MarkClaim { ordinal, leaves, .. } => Self::MarkClaim(at(ordinal), leaves.map(|_| Mark::Present)),
+            Action::DiscardClaim { ordinal, .. } => Self::DiscardClaim(at(ordinal)),
             Action::Scale { from, to, note } => Self::Scale {
                 from: small(from),
                 to: small(to),
@@ -70,7 +74,13 @@ impl Deed {
                 let leads_others = at.leader == Some(ordinal) && at.alive() > 1;
                 is_needed && at.has_majority() && !is_small || leads_others
             }
-            Self::DeleteClaim(ordinal) => seat(ordinal).claim != Claim::Lost,
+            Self::DeleteClaim(ordinal) => {
+                seat(ordinal).claim != Claim::Lost || matches!(seat(ordinal).disk, Disk::Own { .. })
+            }
+            Self::DiscardClaim(ordinal) => {
+                let has_copy = Model::ordinals().any(|other| at.has_right_data(other));
+                !has_copy || !matches!(seat(ordinal).disk, Disk::Empty | Disk::Removed)
+            }
             Self::Scale { to, note, .. } => {
                 let would_strand = |ordinal: u8| ordinal >= to && at.rows[ordinal as usize].is_some();
                 let is_lowered_early = to < at.replicas && to > 0 && Model::ordinals().any(would_strand);
@@ -88,7 +98,8 @@ impl Deed {
                 "a member is removed without a spec or a proven loss, or is the last with the right data"
             }
             Self::DeletePod(_) => "a pod is deleted that the quorum needs, or that leads",
-            Self::DeleteClaim(_) => "a volume is deleted that is not lost",
+            Self::DeleteClaim(_) => "a volume is deleted that is not lost, or that holds a member",
+            Self::DiscardClaim(_) => "the last copy of acknowledged data is deleted",
             Self::Scale { .. } => "replicas is lowered before the removal of the members, or is the user's",
             _ => "an alarm is disarmed before its member knows that it differs",
         })
@@ -105,6 +116,8 @@ impl Deed {
             | Self::MoveLeader { to: ordinal, .. } => after.rows[ordinal as usize].is_some(),
             Self::DeletePod(ordinal) => after.seats[ordinal as usize].pod != Pod::Absent,
             Self::DeleteClaim(ordinal) => after.seats[ordinal as usize].claim == Claim::Lost,
+            Self::MarkClaim(ordinal, _) => after.seats[ordinal as usize].claim != Claim::Absent,
+            Self::DiscardClaim(ordinal) => after.seats[ordinal as usize].mark == Some(Mark::Present),
             Self::Scale { .. } => (before.replicas, before.owner) == (after.replicas, after.owner),
         }
     }
@@ -132,9 +145,17 @@ impl Deed {
                 };
             }
             Self::DeleteClaim(ordinal) => {
-                let claim = &mut next.seats[ordinal as usize].claim;
-                (*claim == Claim::Lost).then(|| *claim = Claim::Absent)?;
+                let seat = &mut next.seats[ordinal as usize];
+                (seat.claim == Claim::Lost).then(|| {
+                    *seat = Seat {
+                        pod: seat.pod,
+                        is_current: seat.is_current,
+                        ..Seat::NONE
+                    }
+                })?;
             }
+            Self::MarkClaim(ordinal, mark) => next.seats[ordinal as usize].mark = mark,
+            Self::DiscardClaim(ordinal) => next.seats[ordinal as usize] = Seat::NONE,
             Self::Scale { from, to, note } => {
                 (model.replicas == from).then(|| next.replicas = to)?;
                 if let Owner::User { before_raise } = &mut next.owner {
@@ -147,6 +168,12 @@ impl Deed {
                 }
                 _ => return None,
             },
+        }
+        // The controller extends the owners in every round. The model relies only on those that precede new data.
+        if matches!(self, Self::Bind | Self::AddLearner(_)) {
+            for (seat, row) in next.seats.iter_mut().zip(next.rows) {
+                seat.owns_binding |= row.is_some() && seat.claim != Claim::Absent;
+            }
         }
         next.settle();
         Some(next)

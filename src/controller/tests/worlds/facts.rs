@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_controller::world;
 use quorate_controller::world::{
-    Alarm, Claim, Listed, Member, Naming, Node, Notes, Ordinal, Phase, Pod, Serving, Slot, Table, Uid, Word, World,
+    Alarm, Claim, History, Listed, Member, Naming, Node, Notes, Ordinal, Phase, Pod, Serving, Slot, Table, Uid, Word,
+    World,
 };
 use quorate_types::{ClusterId, MemberId};
 
-use crate::model::{self, Disk, Health, MAX, Model, Owner, Seat};
+use crate::model::{self, Disk, Health, MAX, Mark, Model, Owner, Seat};
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -42,10 +44,13 @@ pub struct Eyes {
     node: Arc<str>,
     uids: [Uid; MAX],
     members: [Member; MAX],
+    present: History,
+    earlier: History,
+    is_gone: fn(Duration) -> bool,
 }
 
 impl Eyes {
-    pub fn new() -> Self {
+    pub fn new(is_gone: fn(Duration) -> bool) -> Self {
         let naming = Naming {
             set: "kv".into(),
             service: "kv".into(),
@@ -61,6 +66,9 @@ impl Eyes {
         Self {
             name: "kv".into(),
             node: "node".into(),
+            present: History("present".into()),
+            earlier: History("earlier".into()),
+            is_gone,
             uids: std::array::from_fn(|ordinal| Uid(format!("uid-{ordinal}").into())),
             members: std::array::from_fn(|ordinal| members[ordinal].clone()),
         }
@@ -73,6 +81,7 @@ impl Eyes {
             let slot = Slot {
                 pod: self.pod(kube, ordinal),
                 claim: self.claim(kube, ordinal),
+                last_entry: None,
                 word: match blind.to_member == Some(ordinal) {
                     true => Word::Silence,
                     false => word(members, ordinal, blind),
@@ -95,6 +104,12 @@ impl Eyes {
             rolls_out: true,
             min_available: None,
             repairs_max: 3,
+            deletes_below: if matches!(kube.owner, Owner::Controller { .. }) {
+                MAX as u32
+            } else {
+                0
+            },
+            history: (members.has_quorum() && !blind.to_quorum).then(|| self.present.clone()),
             notes: notes(kube),
             slots: slots.collect::<BTreeMap<_, _>>(),
             table: self.table(members, blind),
@@ -117,24 +132,34 @@ impl Eyes {
             is_current: seat.is_current,
             node: has_node.then(|| Node {
                 name: self.node.clone(),
-                is_ready: seat.pod != model::Pod::Dark,
+                is_ready: Some(seat.pod != model::Pod::Dark),
             }),
             trouble: None,
+            is_stuck: !has_node,
         })
     }
 
     fn claim(&self, kube: &Model, ordinal: u8) -> Option<Claim> {
-        let claim = kube.seats[ordinal as usize].claim;
+        let Seat { claim, mark, .. } = kube.seats[ordinal as usize];
         (claim != model::Claim::Absent).then(|| Claim {
             uid: self.uids[ordinal as usize].clone(),
             is_deleting: false,
-            is_lost: claim == model::Claim::Lost,
+            is_lost: match claim {
+                model::Claim::Away => (self.is_gone)(Duration::from_secs(20)),
+                model::Claim::Lost => (self.is_gone)(Duration::from_secs(600)),
+                model::Claim::Absent | model::Claim::Bound => false,
+            },
+            is_inherited: false,
+            leaves: mark.map(|mark| match mark {
+                Mark::Present => self.present.clone(),
+                Mark::Earlier => self.earlier.clone(),
+            }),
         })
     }
 
     fn table(&self, members: &Model, blind: Blind) -> Table {
         let answers = |ordinal: u8| members.is_alive(ordinal) && blind.to_member != Some(ordinal);
-        if !Model::ordinals().any(answers) {
+        if members.is_cold || !Model::ordinals().any(answers) {
             return Table::Unknown;
         }
         let rows = members.rows.iter().zip(&self.members);
@@ -219,7 +244,9 @@ fn word(members: &Model, ordinal: u8, blind: Blind) -> Word {
             health: Health::Unreadable,
             ..
         } => Word::Damaged,
-        Disk::Removed => Word::Starts,
+        Disk::OtherHistory if has_quorum => Word::OtherHistory,
+        Disk::Removed | Disk::OtherHistory => Word::Starts,
+        Disk::Own { .. } if members.is_cold => Word::Starts,
         Disk::Own { is_full, .. } => Word::Serves(Serving {
             member: id(ordinal),
             leader: members.leader.filter(|_| has_quorum).map(id),

@@ -2,23 +2,25 @@
 //!
 //! * [`model`] — the cluster, and what it does by itself; [`faults`] — what users, Nodes and disks do to it;
 //! * [`facts`] — what the controller sees of it; [`deed`] — what the controller's actions do, and must not do;
+//! * [`disasters`] — reinstallations, forced starts and lost volumes; [`rules`] — the decisions under test;
 //! * [`search`] — visits all states; [`bugs`] — controllers that it must convict.
 
 #![allow(clippy::unwrap_used)]
 
 mod bugs;
 mod deed;
+mod disasters;
 mod facts;
 mod faults;
 mod model;
+mod rules;
 mod search;
 
 use std::time::Instant;
 
-use quorate_controller::plan::decide;
-
-use bugs::BUGS;
+use bugs::{BUGS, DISASTER_BUGS};
 use model::{Model, Owner};
+use rules::{REAL, Rules};
 use search::{Luck, Search};
 
 const USERS: Owner = Owner::User { before_raise: None };
@@ -28,12 +30,21 @@ fn owned(wanted: u8) -> Owner {
 }
 
 fn luck(scales: u8, faults: u8, late: u8) -> Luck {
-    Luck { scales, faults, late }
+    Luck {
+        scales,
+        faults,
+        late,
+        disasters: 0,
+    }
+}
+
+fn disasters(disasters: u8, luck: Luck) -> Luck {
+    Luck { disasters, ..luck }
 }
 
 fn check(founders: u8, owner: Owner, luck: Luck) {
     let begun = Instant::now();
-    match Search::new(&decide).run(Model::new(founders, owner), luck) {
+    match Search::new(REAL).run(Model::new(founders, owner), luck) {
         Ok(states) => println!(
             "{founders} founders, {owner:?}, {luck:?}: {states} states in {:?}",
             begun.elapsed()
@@ -64,6 +75,14 @@ fn late_requests_do_no_harm() {
     check(1, USERS, luck(1, 0, 1));
 }
 
+#[test]
+fn no_disaster_deletes_the_last_copy_or_founds_a_second_cluster() {
+    for (founders, owner) in [(3, USERS), (1, USERS), (3, owned(3)), (1, owned(1))] {
+        check(founders, owner, disasters(1, luck(1, 0, 0)));
+    }
+    check(3, owned(1), disasters(2, luck(0, 0, 0)));
+}
+
 /// `tests/run --long` sets the variable.
 #[test]
 fn more_trouble_at_once() {
@@ -71,7 +90,14 @@ fn more_trouble_at_once() {
         return quorate_kit::tools::skip("it runs only with tests/run --long");
     }
     for (founders, owner) in [(3, USERS), (1, USERS), (3, owned(3)), (1, owned(1))] {
-        for luck in [luck(2, 1, 0), luck(1, 2, 0), luck(1, 1, 1), luck(0, 3, 0)] {
+        for luck in [
+            luck(2, 1, 0),
+            luck(1, 2, 0),
+            luck(1, 1, 1),
+            luck(0, 3, 0),
+            disasters(2, luck(0, 0, 0)),
+            disasters(1, luck(0, 1, 0)),
+        ] {
             check(founders, owner, luck);
         }
     }
@@ -82,7 +108,10 @@ fn each_planted_bug_is_found() {
     for bug in BUGS {
         let starts = [(3, owned(3)), (3, USERS), (1, USERS)];
         let mut found = starts.into_iter().filter_map(|(founders, owner)| {
-            let search = Search::new(&bug.controller);
+            let search = Search::new(Rules {
+                decide: bug.controller,
+                ..REAL
+            });
             search.run(Model::new(founders, owner), luck(1, 1, 0)).err()
         });
         let first = found.next().unwrap_or_else(|| panic!("not found: {}", bug.name));
@@ -93,5 +122,22 @@ fn each_planted_bug_is_found() {
             bug.name,
             first.what
         );
+    }
+}
+
+#[test]
+fn each_planted_bug_in_deleting_or_founding_is_found() {
+    for (name, rules, expected) in DISASTER_BUGS {
+        let starts = [
+            (1, USERS, disasters(1, luck(1, 0, 0))),
+            (3, owned(1), disasters(2, luck(0, 0, 0))),
+        ];
+        let search = |(founders, owner, luck)| Search::new(rules).run(Model::new(founders, owner), luck).err();
+        let found = starts
+            .into_iter()
+            .find_map(search)
+            .unwrap_or_else(|| panic!("not found: {name}"));
+        println!("{name}: {:.200}\n{}", found.what, found.trace);
+        assert!(found.what.contains(expected), "{name}: found {:.300}", found.what);
     }
 }

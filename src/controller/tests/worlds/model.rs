@@ -18,6 +18,8 @@ pub struct Model {
     /// Pods that start without data found no other cluster.
     pub is_bound: bool,
     pub leader: Option<u8>,
+    /// All members have stopped since there was a leader. Until the next election, none gives the members table.
+    pub is_cold: bool,
     /// `spec.replicas` of the StatefulSet.
     pub replicas: u8,
     pub owner: Owner,
@@ -38,6 +40,16 @@ pub struct Seat {
     pub is_current: bool,
     pub claim: Claim,
     pub disk: Disk,
+    pub mark: Option<Mark>,
+    /// The claim is an owner of the binding.
+    pub owns_binding: bool,
+}
+
+/// The history in which the controller has marked a claim for deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Mark {
+    Present,
+    Earlier,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,7 +68,9 @@ pub enum Pod {
 pub enum Claim {
     Absent,
     Bound,
-    /// Its Node was deleted.
+    /// Its Node has been missing for some seconds, and may register again.
+    Away,
+    /// Its Node was deleted long ago.
     Lost,
 }
 
@@ -70,6 +84,8 @@ pub enum Disk {
     },
     /// Data of a member that has been removed.
     Removed,
+    /// Data from before a forced start, perhaps the last copy of some acknowledged writes.
+    OtherHistory,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -106,6 +122,10 @@ pub enum Move {
     /// A member gets all writes.
     Sync(u8),
     Elect(u8),
+    /// A missing Node registers again.
+    Register(u8),
+    /// Time passes, and a missing Node stays away.
+    Wait(u8),
 }
 
 pub fn majority(voters: usize) -> usize {
@@ -137,11 +157,13 @@ impl Disk {
 }
 
 impl Seat {
-    const NONE: Self = Self {
+    pub const NONE: Self = Self {
         pod: Pod::Absent,
         is_current: true,
         claim: Claim::Absent,
         disk: Disk::Empty,
+        mark: None,
+        owns_binding: false,
     };
 
     pub fn runs(&self) -> bool {
@@ -160,6 +182,7 @@ impl Model {
             is_split: false,
             is_bound: false,
             leader: None,
+            is_cold: true,
             replicas: founders,
             owner,
             repaired: 0,
@@ -218,16 +241,10 @@ impl Model {
         let mut voters = Self::ordinals().filter(|ordinal| self.is_voter(*ordinal));
         let left = voters
             .clone()
-            .filter(|ordinal| self.seats[*ordinal as usize].disk.is_readable());
+            .map(|ordinal| &self.seats[ordinal as usize])
+            .filter(|seat| seat.disk.is_readable() && seat.claim != Claim::Lost);
         let has_quorum = left.count() >= majority(self.voters());
         self.is_founded && !(has_quorum && voters.any(|ordinal| self.has_right_data(ordinal)))
-    }
-
-    /// Whether no pod has data that it can read, so that none can say which members there are. Other volumes may still
-    /// have them, and only the user knows that.
-    pub fn is_mute(&self) -> bool {
-        let mut running = self.seats.iter().filter(|seat| seat.pod != Pod::Absent);
-        self.is_founded && running.all(|seat| !seat.disk.is_readable())
     }
 
     /// Whether voters without some acknowledged write could elect a leader.
@@ -244,6 +261,8 @@ impl Model {
     pub fn settle(&mut self) {
         let leads = |leader: &u8| self.is_voter(*leader) && self.is_alive(*leader) && self.has_majority();
         self.leader = self.leader.filter(leads);
+        let any_runs = Self::ordinals().any(|ordinal| self.is_alive(ordinal));
+        self.is_cold = self.leader.is_none() && (self.is_cold || !any_runs);
     }
 
     pub fn moves(&self) -> impl Iterator<Item = Move> + use<> {
@@ -255,6 +274,8 @@ impl Model {
                 Move::Join(ordinal),
                 Move::Sync(ordinal),
                 Move::Elect(ordinal),
+                Move::Register(ordinal),
+                Move::Wait(ordinal),
             ]
         });
         std::iter::once(Move::Found).chain(each)
@@ -272,6 +293,15 @@ impl Model {
             Move::Leave(ordinal) => {
                 let may_leave = self.seats[ordinal as usize].pod == Pod::Stopping && self.may_leave(ordinal);
                 may_leave.then(|| next.seats[ordinal as usize].pod = Pod::Absent)?;
+            }
+            Move::Register(ordinal) | Move::Wait(ordinal) => {
+                let claim = &mut next.seats[ordinal as usize].claim;
+                let then = if step == Move::Wait(ordinal) {
+                    Claim::Lost
+                } else {
+                    Claim::Bound
+                };
+                (*claim == Claim::Away).then(|| *claim = then)?;
             }
             Move::Found => next.found()?,
             Move::Join(ordinal) => next.join(ordinal)?,
@@ -310,7 +340,7 @@ impl Model {
                     (seat.claim, seat.disk) = (Claim::Bound, Disk::Empty);
                 }
                 seat.is_current = true;
-                seat.pod = if seat.claim == Claim::Lost {
+                seat.pod = if seat.claim != Claim::Bound {
                     Pod::Pending
                 } else {
                     Pod::Running
@@ -320,6 +350,7 @@ impl Model {
             (Pod::Pending, true) if seat.claim == Claim::Absent => {
                 (seat.pod, seat.claim, seat.disk) = (Pod::Running, Claim::Bound, Disk::Empty);
             }
+            (Pod::Pending, true) if seat.claim == Claim::Bound => seat.pod = Pod::Running,
             (Pod::Pending, false) => seat.pod = Pod::Absent,
             (Pod::Running, false) => seat.pod = Pod::Stopping,
             _ => return None,
@@ -344,7 +375,7 @@ impl Model {
         if self.is_bound || !self.seats[founders.clone()].iter().all(waits) {
             return None;
         }
-        let has_data = |seat: &Seat| matches!(seat.disk, Disk::Own { .. });
+        let has_data = |seat: &Seat| matches!(seat.disk, Disk::Own { .. } | Disk::OtherHistory);
         self.is_split = self.is_founded && self.seats.iter().any(has_data);
         self.is_founded = true;
         self.rows = [None; MAX];

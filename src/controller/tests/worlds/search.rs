@@ -10,13 +10,12 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt::{self, Write};
 use std::hash::{BuildHasherDefault, Hasher};
 
-use quorate_controller::plan::Action;
-use quorate_controller::world::World;
-
 use crate::deed::Deed;
+use crate::disasters::Disaster;
 use crate::facts::{self, Blind, Eyes};
 use crate::faults::Fault;
-use crate::model::{Claim, Model, Move, Owner, Pod};
+use crate::model::{Claim, Mark, Model, Move, Owner, Pod};
+use crate::rules::Rules;
 
 /// No fair run needs more rounds.
 const ROUNDS: usize = 100;
@@ -30,6 +29,7 @@ pub struct Luck {
     pub faults: u8,
     /// Requests that arrive late.
     pub late: u8,
+    pub disasters: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -50,6 +50,7 @@ enum Change {
 enum Event {
     Start,
     Happens(Change),
+    Strikes(Disaster),
     /// The controller decides, and its request arrives at once.
     Acts(Deed),
     /// The same, after this change, and from facts that are partly older.
@@ -72,6 +73,7 @@ impl fmt::Display for Event {
         match self {
             Self::Start => f.write_str("start"),
             Self::Happens(change) => change.fmt(f),
+            Self::Strikes(disaster) => write!(f, "disaster {disaster:?}"),
             Self::Acts(deed) => write!(f, "controller: {deed:?}"),
             Self::ActsOnOldFacts(change, deed) => write!(f, "{change}; controller, from old facts: {deed:?}"),
             Self::Sends(deed) => write!(f, "controller sends {deed:?}"),
@@ -87,8 +89,8 @@ pub struct Found {
     pub trace: String,
 }
 
-pub struct Search<'a> {
-    controller: &'a dyn Fn(&World) -> Option<Action>,
+pub struct Search {
+    rules: Rules,
     eyes: Eyes,
     seen: HashMap<State, (State, Event), Fast>,
     queue: VecDeque<State>,
@@ -124,11 +126,11 @@ impl Hasher for Mixer {
     }
 }
 
-impl<'a> Search<'a> {
-    pub fn new(controller: &'a dyn Fn(&World) -> Option<Action>) -> Self {
+impl Search {
+    pub fn new(rules: Rules) -> Self {
         Self {
-            controller,
-            eyes: Eyes::new(),
+            rules,
+            eyes: Eyes::new(rules.is_gone),
             seen: HashMap::default(),
             queue: VecDeque::new(),
             ends_well: HashSet::default(),
@@ -178,6 +180,13 @@ impl<'a> Search<'a> {
                 self.change(state, wants, Change::Fault(fault), next, left)?;
             }
         }
+        if let Some(disasters) = luck.disasters.checked_sub(1) {
+            for disaster in Disaster::all() {
+                if let Some(next) = disaster.strike(&model, &self.rules) {
+                    self.reach(state, Event::Strikes(disaster), next, Luck { disasters, ..luck });
+                }
+            }
+        }
         if let Some(deed) = flight
             && let Some(next) = deed.apply(&model)
         {
@@ -188,7 +197,7 @@ impl<'a> Search<'a> {
     }
 
     fn decide(&self, kube: &Model, members: &Model, blind: Blind) -> Option<Deed> {
-        (self.controller)(&self.eyes.see(kube, members, blind)).map(Deed::from)
+        (self.rules.decide)(&self.eyes.see(kube, members, blind)).map(Deed::from)
     }
 
     /// `wants`: what the controller decides from all facts.
@@ -295,7 +304,10 @@ impl<'a> Search<'a> {
             way.push(model);
             let Some(deed) = self.decide(&model, &model, Blind::default()) else {
                 let mut patience = Model::ordinals().map(Fault::Impatience);
-                if let Some(next) = patience.find_map(|end| end.strike(&model)) {
+                if let Some(next) = patience
+                    .find_map(|end| end.strike(&model))
+                    .or_else(|| model.after_advice())
+                {
                     model = next;
                     continue;
                 }
@@ -345,7 +357,7 @@ fn is_as_wanted(model: &Model) -> Result<(), &'static str> {
         };
     }
     // The data are lost, and only a user can decide what to do.
-    if model.is_beyond_repair() || model.is_mute() {
+    if model.is_beyond_repair() {
         return Ok(());
     }
     let is_member = |ordinal: u8| {
@@ -360,6 +372,8 @@ fn is_as_wanted(model: &Model) -> Result<(), &'static str> {
         Err("too many members")
     } else if model.replicas != wanted || pods != wanted as usize || !is_users {
         Err("too many pods")
+    } else if model.seats.iter().any(|seat| seat.mark == Some(Mark::Present)) {
+        Err("a marked volume that stays")
     } else {
         Ok(())
     }

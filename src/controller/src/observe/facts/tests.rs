@@ -164,7 +164,7 @@ fn a_member_that_answers_is_on_a_node_that_works() {
             .unwrap()
             .is_ready
     };
-    assert_eq!((is_ready(0), is_ready(1)), (true, false));
+    assert_eq!((is_ready(0), is_ready(1)), (Some(true), Some(false)));
     assert_eq!(silent(&scene, &voices), [Ordinal(1)].into());
 }
 
@@ -190,9 +190,35 @@ fn the_binding_and_the_budget_are_read_from_their_objects() {
     assert_eq!((seen(&scene).notes.cluster, seen(&scene).min_available), (None, None));
     scene.binding = serde_json::from_value(json!({ "data": { "ETCD_EXPECT_CLUSTER_ID": "c1" } })).unwrap();
     scene.budget = serde_json::from_value(json!({ "spec": { "minAvailable": 2 } })).unwrap();
+    assert_eq!(seen(&scene).min_available, None, "the budget of another application");
+    scene.budget.as_mut().unwrap().metadata.labels = Some(names::selector("kv"));
     let world = seen(&scene);
     assert_eq!(
         (world.notes.cluster, world.min_available),
         (Some(ClusterId(0xc1)), Some(2))
+    );
+}
+
+#[test]
+fn a_crashing_pod_on_an_unknown_node_is_replaced_and_its_node_is_not_blamed() {
+    let mut crashes = pod("kv-0", json!({ "waiting": { "reason": "CrashLoopBackOff" } }));
+    crashes["metadata"]["labels"]["controller-revision-hash"] = json!("kv-old");
+    let starts = pod("kv-1", json!({ "waiting": { "reason": "ContainerCreating" } }));
+    let world = seen(&scene(set(json!({})), &[crashes, starts]));
+    let action = crate::plan::decide(&world);
+    assert!(
+        matches!(
+            action,
+            Some(crate::plan::Action::DeletePod {
+                ordinal: Ordinal(0),
+                ..
+            })
+        ),
+        "{action:?}"
+    );
+    let said = format!("{:?}", crate::plan::conditions(&world, None));
+    assert!(
+        said.contains("CrashLoopBackOff") && !said.contains("not ready"),
+        "{said}"
     );
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::plan::{Kind, conditions};
-use crate::world::Alarm;
+use crate::world::{Alarm, LastEntry};
 
 /// `True Reason: message`, or `False …`.
 fn says(world: &World, kind: Kind) -> String {
@@ -47,7 +47,8 @@ fn states_without_a_quorum_are_told_apart() {
     });
     assert!(says(&new, Kind::Available).starts_with("False Founds: the first 3 pods found the cluster"));
     let known = new.with(|world| world.notes.cluster = Some(CLUSTER));
-    assert!(says(&known, Kind::Available).starts_with("False QuorumLost: no member answers"));
+    assert!(says(&known, Kind::Available).starts_with("False QuorumLost: the volumes of kv-0, kv-1 are empty"));
+    assert!(says(&known.gone(0).gone(1), Kind::Available).starts_with("False QuorumLost: no member answers"));
     assert!(says(&healthy(3).scaled(0), Kind::Available).starts_with("False Hibernates"));
     let other = healthy(3).with(|world| world.notes.cluster = Some(ClusterId(0xc2)));
     assert!(
@@ -57,7 +58,7 @@ fn states_without_a_quorum_are_told_apart() {
 
 #[test]
 fn each_trouble_says_what_to_do() {
-    let dark = healthy(3).with(|world| world.pod(1).node.as_mut().unwrap().is_ready = false);
+    let dark = healthy(3).with(|world| world.pod(1).node.as_mut().unwrap().is_ready = Some(false));
     assert!(says(&dark, Kind::Degraded).contains("'kubectl taint node node-1 node.kubernetes.io/out-of-service"));
     let full = healthy(3).with(|world| world.alarms = [Alarm::NoSpace(id(0))].into());
     assert!(says(&full, Kind::Degraded).contains("'etcdctl alarm disarm'"));
@@ -107,4 +108,52 @@ fn kept_volumes_are_named_if_no_member_can_say_more() {
     let world = world.with(|world| world.table = Table::Unknown);
     assert_eq!(decide(&world), None);
     assert!(says(&world, Kind::Available).ends_with("up to that of kv-2: if they hold members, scale to 3"));
+}
+
+#[test]
+fn a_lost_majority_names_the_survivors_and_the_way_out() {
+    let world = healthy(3).waits(0).says(2, Word::Damaged).without_quorum();
+    let world = world.with(|world| world.slot(1).last_entry = Some(LastEntry { term: 4, index: 17 }));
+    let restarted = world
+        .clone()
+        .says(1, Word::Starts)
+        .with(|world| world.table = Table::Unknown);
+    for world in [&world, &restarted] {
+        let said = says(world, Kind::Available);
+        for part in [
+            "volumes of kv-0, kv-2 are",
+            "left on kv-1 (term 4, index 17)",
+            "--force-new-cluster",
+        ] {
+            assert!(said.contains(part) && !said.contains("Get their pods"), "{said}");
+        }
+    }
+    let said = says(&restarted.waits(1), Kind::Available);
+    assert!(
+        said.contains("all members (kv-0, kv-1, kv-2) are lost or damaged. Restore"),
+        "{said}"
+    );
+}
+
+#[test]
+fn old_volumes_without_a_binding_are_no_new_cluster() {
+    let world = healthy(3).waits(0).waits(1).says(2, Word::Starts).with(|world| {
+        (world.table, world.notes.cluster) = (Table::Unknown, None);
+        world.slot(2).claim.as_mut().unwrap().is_inherited = true;
+    });
+    assert!(says(&world, Kind::Available).contains("Data may be left on kv-2"));
+}
+
+#[test]
+fn a_pod_that_serves_and_is_no_member_degrades_the_cluster() {
+    assert!(says(&healthy(3).unlisted(2), Kind::Degraded).starts_with("True NotAMember: kv-2"));
+}
+
+#[test]
+fn a_node_whose_loss_costs_the_quorum_is_named() {
+    let shared = |members| healthy(members).with(|world| world.pod(2).node = world.pod(0).node.clone());
+    assert!(says(&shared(3), Kind::SharedNode).starts_with("True QuorumOnOneNode: kv-0, kv-2 share Node node-0"));
+    for world in [shared(5), healthy(3), healthy(1)] {
+        assert!(says(&world, Kind::SharedNode).starts_with("False"));
+    }
 }

@@ -40,7 +40,7 @@ fn only_proof_of_a_loss_replaces_a_member() {
         (
             "its Node is not ready",
             |world| {
-                world.pod(1).node.as_mut().unwrap().is_ready = false;
+                world.pod(1).node.as_mut().unwrap().is_ready = Some(false);
                 world.slot(1).word = Word::Silence;
             },
             false,

@@ -66,7 +66,7 @@ fn without_a_quorum_only_pods_that_run_no_process_are_replaced() {
     assert_eq!(decide(&lost), None);
     let stuck = lost.with(|world| world.pod(1).phase = Phase::Pending);
     assert_eq!(decide(&stuck), delete_pod(1), "it can't start from the old template");
-    let dark = stuck.with(|world| world.pod(1).node.as_mut().unwrap().is_ready = false);
+    let dark = stuck.with(|world| world.pod(1).node.as_mut().unwrap().is_ready = Some(false));
     assert_eq!(decide(&dark), None, "it may run");
 }
 

@@ -1,0 +1,96 @@
+//! Explains why a cluster is not available, and what the user can do.
+
+use super::cluster::majority;
+use super::trouble::{Trouble, all};
+use crate::world::{LastEntry, Ordinal, Slot, Word, World};
+
+const MANUAL: &str = "in the README of the chart quorate";
+
+pub(super) fn split(world: &World, groups: &[Vec<Ordinal>]) -> String {
+    let groups: Vec<_> = groups
+        .iter()
+        .map(|group| format!("({})", world.pod_names(group)))
+        .collect();
+    format!(
+        "the pods {} are separate clusters, and each accepts writes. The controller changes nothing. Stop the clients, and \
+         follow 'Two clusters under one name' {MANUAL}",
+        groups.join(" and ")
+    )
+}
+
+pub(super) fn quorum_lost(world: &World, troubles: &[Trouble]) -> String {
+    let voters: Vec<_> = world.members().iter().filter(|member| !member.is_learner).collect();
+    // A member that starts without a quorum gives no members table. Then each volume may be that of a voter.
+    let is_known = !voters.is_empty();
+    let may_vote = |ordinal: &Ordinal| !is_known || voters.iter().any(|voter| voter.ordinal == Some(*ordinal));
+    let candidates = world.slots.keys().copied().filter(may_vote);
+    let (lost, left): (Vec<_>, Vec<_>) = candidates.partition(|ordinal| has_no_data(&world.slots[ordinal]));
+    let size = if is_known { voters.len() } else { world.slots.len() };
+    let text = if lost.is_empty() || size - lost.len() >= majority(size) {
+        members_missing(world, voters.len(), troubles)
+    } else if lost.len() == size {
+        all_lost(world, &lost)
+    } else {
+        majority_lost(world, &lost, &left, is_known)
+    };
+    match world.idle_claims().next_back().filter(|_| !is_known) {
+        Some((last, _)) => format!(
+            "{text}. Volumes are kept up to that of {}: if they hold members, scale to {}",
+            world.pod_name(last),
+            last.0 + 1
+        ),
+        None => text,
+    }
+}
+
+fn has_no_data(slot: &Slot) -> bool {
+    matches!(slot.word, Word::Waits { .. } | Word::Damaged) || slot.claim.as_ref().is_some_and(|claim| claim.is_lost)
+}
+
+fn members_missing(world: &World, voters: usize, troubles: &[Trouble]) -> String {
+    let mut slots = world.slots.range(..Ordinal(world.wanted()));
+    let all_answer = slots.all(|(_, slot)| slot.word != Word::Silence);
+    let cause = match voters {
+        0 if world.slots.values().all(|slot| slot.word == Word::Silence) => "no member answers".to_owned(),
+        0 => "no member serves".to_owned(),
+        _ => format!("fewer than {} of {voters} voters are connected", majority(voters)),
+    };
+    let advice = if all_answer {
+        "All wanted pods run"
+    } else {
+        "Get their pods to run"
+    };
+    let text = format!("{cause}. The controller removes and replaces nothing until they are back. {advice}");
+    match troubles.is_empty() {
+        true => text,
+        false => format!("{text}: {}", all(troubles)),
+    }
+}
+
+fn all_lost(world: &World, lost: &[Ordinal]) -> String {
+    format!(
+        "the data of all members ({}) are lost or damaged. Restore a snapshot, or start again with an empty cluster: see \
+         'Lost majority' {MANUAL}",
+        world.pod_names(lost)
+    )
+}
+
+fn majority_lost(world: &World, lost: &[Ordinal], left: &[Ordinal], is_known: bool) -> String {
+    let survivor = |ordinal: &Ordinal| match world.slots[ordinal].last_entry {
+        Some(LastEntry { term, index }) => format!("{} (term {term}, index {index})", world.pod_name(*ordinal)),
+        None => world.pod_name(*ordinal),
+    };
+    let survivors: Vec<_> = left.iter().map(survivor).collect();
+    let conclusion = if is_known {
+        "So"
+    } else {
+        "If these volumes held voters,"
+    };
+    format!(
+        "the volumes of {} are empty, damaged or lost. {conclusion} the majority is lost, and the quorum can't return by \
+         itself. Data may be left on {}. Restart one survivor with --force-new-cluster, or restore a snapshot: see 'Lost \
+         majority' {MANUAL}",
+        world.pod_names(lost),
+        survivors.join(", ")
+    )
+}
