@@ -1,6 +1,7 @@
 //! What `quoratectl` does beside the commands of etcdctl, with real members on both sides.
 //!
 //! - [`offline`]: the data directory of a stopped member is checked, mended and made smaller;
+//! - [`repair`]: a lost log or identity; [`owner`]: the same commands, run by root;
 //! - [`moving`]: keys go from one running cluster to another; [`guards`]: that destroys nothing;
 //! - [`comfort`]: status, templates, measurements, completions;
 //! - [`turns`]: locks, elections, mirrors and snapshots.
@@ -9,6 +10,8 @@ mod comfort;
 mod guards;
 mod moving;
 mod offline;
+mod owner;
+mod repair;
 mod turns;
 
 use std::process::{Command, Output};

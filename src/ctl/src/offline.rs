@@ -11,8 +11,8 @@ use serde_json::json;
 use crate::snapshot::{Format, size, table};
 use crate::{Misuse, Output};
 
-/// How often `repair` looks for what a change has revealed.
-const ROUNDS: usize = 4;
+/// How often `repair` looks for what a change has revealed: once for each kind of change, and once more.
+const ROUNDS: usize = 8;
 
 #[derive(Debug, Args)]
 struct Where {
@@ -44,7 +44,7 @@ pub struct Check {
 
 /// Mend the data directory of a stopped member, as far as that is possible
 ///
-/// Without --accept-loss it makes only changes that lose no write.
+/// Without --accept-loss it makes only changes that lose no write. It keeps every file that it replaces.
 #[derive(Debug, Args)]
 pub struct Repair {
     #[command(flatten)]
@@ -124,22 +124,24 @@ fn tell(faults: &[Fault], output: &mut Output) {
 impl Repair {
     pub fn run(self, output: &mut Output) -> Result<()> {
         let place = self.place.place();
+        let repair = (!self.dry_run).then(|| offline::Repair::begin(&place)).transpose()?;
         for _ in 0..ROUNDS {
-            let found = offline::examine(&place)?;
+            let found = match &repair {
+                Some(repair) => repair.examine()?,
+                None => offline::examine(&place)?,
+            };
             if found.faults.is_empty() {
                 output.line("all data can be read, and fit together");
                 return Ok(());
             }
             tell(&found.faults, output);
-            if self.dry_run {
-                return Ok(());
-            }
+            let Some(repair) = &repair else { return Ok(()) };
             let possible = found.faults.iter().find_map(|fault| {
                 let mend = fault.mend.as_ref()?;
                 (self.accept_loss || !mend.loses_writes()).then_some(mend)
             });
             match possible {
-                Some(mend) => output.line(format_args!("done: {}", offline::mend(&place, mend)?)),
+                Some(mend) => output.line(format_args!("done: {}", repair.apply(mend)?)),
                 None => bail!("{} still has faults", self.place.data_dir.display()),
             }
         }

@@ -67,11 +67,13 @@ pub enum Error {
         path.display()
     )]
     Newer { path: PathBuf, found: u32, known: u32 },
+    #[error("a repair of the log in {} was interrupted: run `quoratectl repair` again", path.display())]
+    UnfinishedRepair { path: PathBuf },
     #[error("{} can't be read: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error(
         "{} is missing, but there is data beside it: without this file the identity of the member is unknown. Restore \
-         the file, or remove the member, wipe the directory and add it again",
+         the file, or remove the member, wipe the directory and add it again. For a sole member, run `quoratectl repair`",
         path.display()
     )]
     IdentityLost { path: PathBuf },
@@ -103,6 +105,7 @@ impl Error {
             | Self::Owner { .. }
             | Self::Foreign { .. }
             | Self::SharedWithEtcd { .. }
+            | Self::UnfinishedRepair { .. }
             | Self::Newer { .. } => false,
         }
     }
@@ -128,16 +131,19 @@ pub(crate) const UNCHECKED: &str = "unchecked";
 /// Exists while this member's data differ from the cluster's.
 pub(crate) const DOUBTED: &str = "doubted";
 
+/// Exists in the log's directory while a repair exchanges its files.
+pub(crate) const REPAIRING: &str = "repairing";
+
 /// The paths of a member's files. The directory may not exist yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
-    root: PathBuf,
-    member: PathBuf,
-    boot: PathBuf,
-    identity: PathBuf,
+    pub root: PathBuf,
+    pub member: PathBuf,
+    pub boot: PathBuf,
+    pub identity: PathBuf,
     promise: PathBuf,
-    store: PathBuf,
-    wal: PathBuf,
+    pub store: PathBuf,
+    pub wal: PathBuf,
 }
 
 impl Places {
@@ -228,17 +234,43 @@ impl Places {
     /// The identity file, or `None` if there is no data. Refuses a member whose log existed and is missing now, because
     /// the member has lost writes that it acknowledged.
     pub fn record(&self) -> Result<Option<Record>, Error> {
-        match identity::read(&self.identity)? {
-            Some(record) if record.log_made && !self.has_log()? => Err(Error::LogMissing {
+        self.refuse_unfinished_repair()?;
+        match self.identity() {
+            Ok(record) => self.require_log(&record).map(|()| Some(record)),
+            Err(Error::IdentityLost { .. }) if !self.holds_data()? => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub fn identity(&self) -> Result<Record, Error> {
+        identity::read(&self.identity)?.ok_or_else(|| Error::IdentityLost {
+            path: self.identity.clone(),
+        })
+    }
+
+    pub fn write_identity(&self, record: &Record) -> Result<(), Error> {
+        identity::write(&self.identity, record)
+    }
+
+    pub fn require_log(&self, record: &Record) -> Result<(), Error> {
+        if record.log_made && !self.has_log()? {
+            return Err(Error::LogMissing {
                 member: record.member,
                 path: self.wal.clone(),
-            }),
-            Some(record) => Ok(Some(record)),
-            None if self.holds_data()? => Err(Error::IdentityLost {
-                path: self.identity.clone(),
-            }),
-            None => Ok(None),
+            });
         }
+        Ok(())
+    }
+
+    pub fn refuse_unfinished_repair(&self) -> Result<(), Error> {
+        match self.wal.join(REPAIRING).exists() {
+            true => Err(Error::UnfinishedRepair { path: self.wal.clone() }),
+            false => Ok(()),
+        }
+    }
+
+    pub fn is_log_in_use(&self) -> bool {
+        lock::is_held(&self.wal.join(lock::WAL))
     }
 }
 
@@ -444,7 +476,7 @@ impl DataDir {
 
     /// Writes the identity file durably. A new member does this before it writes any data.
     pub fn write_record(&self, record: &Record) -> Result<(), Error> {
-        identity::write(&self.places.identity, record)
+        self.places.write_identity(record)
     }
 
     /// Counts this start durably, before the member sends anything to its peers.

@@ -6,6 +6,7 @@
 //! * [`open`] — opens store and log, and checks that they belong together;
 //! * [`offline`] — checks, repairs and defragments a stopped member;
 //! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
+//! * [`owner`] — gives the files that root creates to the member's user;
 //! * [`initial_cluster`] — the founders and their ids; [`addresses`] — compares their URLs.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -18,6 +19,7 @@ mod inspect;
 pub mod offline;
 pub mod open;
 mod overlay;
+pub mod owner;
 pub mod restore;
 mod scratch;
 

@@ -1,23 +1,33 @@
-//! Works on the data directory of a stopped member: says whether it is whole, mends what can be mended, and gives free
-//! space back to the disk.
+//! Works on the data directory of a stopped member: checks it, repairs it, and gives free space back to the disk.
 //!
-//! * [`examine`] changes nothing: the store is opened on an [`Overlay`], which keeps writes in memory;
-//! * [`mend`] changes only what a [`Fault`] names.
+//! * [`examine()`] makes the checks of a start and changes nothing: it opens the store on an [`Overlay`], which keeps
+//!   writes in memory;
+//! * `sole` proves that a member is the only one of its cluster. Only such a member gets a new log or identity;
+//! * [`Repair`] changes only what a [`Fault`] names, and keeps every file that it replaces;
+//! * `new_log` replaces the log in steps that survive an interruption.
 
-use std::fs;
+mod examine;
+mod new_log;
+mod repair;
+mod sole;
+
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
-use quorate_raft::log_store::begin_after;
+use anyhow::{Context, bail};
 use quorate_store::{Applier, HashKv, Store};
-use quorate_types::MemberId;
-use quorate_wal::check::{Report, check, cut};
-use quorate_wal::{LogPos, RealDisk, SegmentId, Wal};
 
+use crate::dir::{Places, REPAIRING, entries, is_log_file};
+use crate::overlay::Overlay;
+use crate::owner::Owner;
 use crate::{Contents, DataDir, Record, inspect};
 
-use crate::overlay::Overlay;
+pub use examine::examine;
+pub use new_log::NewLog;
+pub use repair::Repair;
+
+/// The names of replaced files begin with this.
+const KEPT: &str = "damaged";
 
 /// Where the files of a member are.
 #[derive(Clone, Debug)]
@@ -29,7 +39,7 @@ pub struct Place {
 /// What the data directory has, and what is wrong with it.
 #[derive(Debug, Default)]
 pub struct Examined {
-    /// What it is, and what it says.
+    /// Names and values.
     pub facts: Vec<(&'static str, String)>,
     pub faults: Vec<Fault>,
 }
@@ -37,271 +47,147 @@ pub struct Examined {
 #[derive(Debug)]
 pub struct Fault {
     pub what: String,
-    /// What [`mend`] would do, or what the operator can do.
+    /// What [`Repair::apply`] would do, or what the operator can do.
     pub remedy: String,
     pub mend: Option<Mend>,
 }
 
 /// A change that lets the member start again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Mend {
-    /// Make the file with the number of starts again. Loses nothing.
+    /// Give the files of root to the member's user.
+    Owner,
+    /// Write the file with the number of starts again.
     Boot,
-    /// Remove the note that a read has found damage. Loses nothing.
+    /// Write the identity of a sole member again.
+    Identity(Box<Record>),
+    /// Remove the marker that a read has found damage.
     Unchecked,
-    /// Put the store aside, because the log has everything. Loses nothing.
+    /// Put the store aside, because the log has everything.
     StoreFromLog,
-    /// End the log before the damage. Loses the writes after it.
-    CutLog { segment: SegmentId, offset: u64 },
-    /// Begin the log anew after what the store has. Loses the writes that only the log had.
-    NewLog { applied: LogPos, member: MemberId },
+    /// Replace the log of a sole member. Loses the writes that only its unreadable part had.
+    NewLog(NewLog),
+    /// Finish an interrupted [`Mend::NewLog`].
+    FinishNewLog,
 }
 
 impl Mend {
     /// Whether acknowledged writes may be lost.
     pub fn loses_writes(&self) -> bool {
-        matches!(self, Self::CutLog { .. } | Self::NewLog { .. })
+        matches!(self, Self::NewLog(_))
     }
 }
 
-const FROM_PEERS: &str =
-    "the other members have the data: remove this member, empty its data directory, and add it again";
-const FROM_BACKUP: &str = "restore a snapshot: `quoratectl snapshot restore`";
-
-fn refuse_running(place: &Place) -> anyhow::Result<()> {
-    let data_dir = place.data_dir.display();
-    match DataDir::is_in_use(&place.data_dir) {
-        true => bail!("a member is running with {data_dir}: stop it first"),
-        false => Ok(()),
-    }
-}
-
-/// What the check of the store has found.
-struct Checked {
-    applied: LogPos,
-    /// `None` if there is no store.
-    members: Option<usize>,
-}
-
-/// Reads all data of a member. An error means that it can't be judged; damage is a [`Fault`].
-pub fn examine(place: &Place) -> anyhow::Result<Examined> {
-    refuse_running(place)?;
-    let Place { data_dir, wal_dir } = place;
-    let (store, wal) = DataDir::files(data_dir, wal_dir.as_deref());
-    let mut found = Examined::default();
-    match inspect(data_dir, wal_dir.as_deref()) {
-        Ok(Contents::Empty) => bail!("{} has no data of a member", data_dir.display()),
-        Ok(_) => {}
-        Err(error) if error.is_damage() => {
-            let remedy = format!("{FROM_PEERS}. If there are none, {FROM_BACKUP}");
-            found.fault(error.to_string(), remedy, None);
+impl Place {
+    /// The paths of a stopped member whose files may be damaged.
+    fn stopped(&self) -> anyhow::Result<Places> {
+        let shown = self.data_dir.display();
+        if DataDir::is_in_use(&self.data_dir) {
+            bail!("a member is running with {shown}: stop it first");
         }
-        Err(error) => return Err(error.into()),
-    }
-    let record = DataDir::identity(data_dir);
-    if let Some(record) = &record {
-        found.facts.push(("member", record.member.to_string()));
-        found.facts.push(("cluster", record.cluster.to_string()));
-        if !DataDir::has_boot(data_dir) {
-            let what = "member/boot, the number of starts, is missing or damaged".to_owned();
-            found.fault(what, "make it again".to_owned(), Some(Mend::Boot));
-        }
-    }
-    let checked = check_store(&store, &mut found);
-    let founders = || record.as_ref().map(|record| record.origin.members().len());
-    let members = checked.as_ref().ok().and_then(|checked| checked.members);
-    let is_alone = members.or_else(founders) == Some(1);
-    let applied = checked.as_ref().ok().map(|checked| checked.applied);
-    let log = check(&RealDisk, &wal, None);
-    if let Err(why) = checked {
-        let is_whole = matches!(&log, Ok(Some(log)) if log.purged.is_none());
-        let (remedy, mend) = match (is_whole, is_alone) {
-            (true, _) => (
-                "the log has all writes since the beginning: put the store aside, and the next start makes it again",
-                Some(Mend::StoreFromLog),
-            ),
-            (false, true) => (FROM_BACKUP, None),
-            (false, false) => (FROM_PEERS, None),
-        };
-        found.fault(format!("{}: {why}", store.display()), remedy.to_owned(), mend);
-    }
-    match log {
-        Ok(Some(log)) => judge_log(&log, applied, record.as_ref(), is_alone, &mut found),
-        Ok(None) => {}
-        Err(quorate_wal::Error::Damage { segment, offset, what }) => {
-            let what = format!(
-                "{}: segment {segment} is damaged at offset {offset}: {what}",
-                wal.display()
+        let places = Places::new(&self.data_dir, self.wal_dir.as_deref());
+        places.check()?;
+        if places.is_log_in_use() {
+            bail!(
+                "a member is running with the log in {}: stop it first",
+                places.wal.display()
             );
-            let (remedy, mend) = match is_alone {
-                true => (
-                    "end the log there. The writes after that place are lost, if the store does not have them",
-                    Some(Mend::CutLog { segment, offset }),
-                ),
-                false => (FROM_PEERS, None),
-            };
-            found.fault(what, remedy.to_owned(), mend);
         }
-        Err(error) => return Err(anyhow::Error::from(error).context(format!("read the log in {}", wal.display()))),
+        if matches!(inspect(&self.data_dir, self.wal_dir.as_deref()), Ok(Contents::Empty)) {
+            bail!("{shown} has no data of a member");
+        }
+        Ok(places)
     }
-    if found.faults.is_empty() && DataDir::is_unchecked(data_dir) {
-        let what = "an earlier read has found damage, and this check finds none".to_owned();
-        found.fault(what, "forget it".to_owned(), Some(Mend::Unchecked));
-    }
-    Ok(found)
 }
 
-/// Reads the whole store, and returns why it can't be used.
-fn check_store(path: &Path, found: &mut Examined) -> Result<Checked, String> {
-    if !path.exists() {
-        // A member that ended before its first commit has none.
-        return Ok(Checked {
-            applied: LogPos { term: 0, index: 0 },
-            members: None,
-        });
-    }
-    let (store, applier) = open_over(path, true).map_err(|error| format!("{error:#}"))?;
-    let last = store.durable().last;
-    found.facts.push(("revision", store.revision().0.to_string()));
-    found.facts.push(("keys", store.live_keys().to_string()));
-    found
-        .facts
-        .push(("v2 index", store.v2(|tree| tree.index()).to_string()));
-    found.facts.push(("store bytes", store.sizes().total_bytes.to_string()));
-    found.facts.push(("last applied entry", last.index.to_string()));
-    let members = store.members();
-    let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-    found.facts.push(("members", names.join(", ")));
-    drop(applier);
-    Ok(Checked {
-        applied: LogPos {
-            term: last.term,
-            index: last.index,
-        },
-        members: Some(members.len().max(1)),
-    })
-}
-
-fn judge_log(log: &Report, applied: Option<LogPos>, record: Option<&Record>, is_alone: bool, found: &mut Examined) {
-    let last = log.last.map_or(0, |last| last.index);
-    let stop = if log.clean_stop {
-        "in order"
-    } else {
-        "without an end, by a crash or a kill"
+/// The files and directories that a member or these commands create. Its directories may hold others.
+fn own_files(places: &Places) -> anyhow::Result<Vec<PathBuf>> {
+    let prefixes = ["boot", "identity.json", "store.redb", KEPT, REPAIRING];
+    let is_own = |name: &String| {
+        is_log_file(name) || name == "wal.lock" || prefixes.iter().any(|prefix| name.starts_with(prefix))
     };
-    found.facts.push(("last entry of the log", last.to_string()));
-    found.facts.push(("last stop", stop.to_owned()));
-    if let Some(torn) = &log.torn {
-        let at = format!("at segment {}, offset {}", torn.segment, torn.offset);
-        found.facts.push(("unfinished write, which the next start removes", at));
+    let mut files = vec![places.root.join("lock"), places.member.join("wal")];
+    for dir in [&places.member, &places.wal] {
+        files.extend(entries(dir)?.into_iter().filter(is_own).map(|name| dir.join(name)));
     }
-    let Some(applied) = applied else { return };
-    let is_short = last < applied.index;
-    let has_gap = log.purged.is_some_and(|purged| purged.index > applied.index);
-    if !is_short && !has_gap {
-        return;
-    }
-    let what = match is_short {
-        true => format!(
-            "the log ends at entry {last}, and the store has already applied {}",
-            applied.index
-        ),
-        false => format!("the store ends at entry {}, and the log begins later", applied.index),
-    };
-    let (remedy, mend) = match (is_alone, record) {
-        // The rest of the log is of no use without the store that has its beginning.
-        (true, _) if applied.index == 0 => (FROM_BACKUP, None),
-        (true, Some(record)) => (
-            "begin the log anew after what the store has",
-            Some(Mend::NewLog {
-                applied,
-                member: record.member,
-            }),
-        ),
-        _ => (FROM_PEERS, None),
-    };
-    found.fault(what, remedy.to_owned(), mend);
+    Ok(files)
 }
 
-impl Examined {
-    fn fault(&mut self, what: String, remedy: String, mend: Option<Mend>) {
-        self.faults.push(Fault { what, remedy, mend });
-    }
+/// Runs `change`, and gives the files that it creates to the owner of `member/`, also if it fails. The data directory
+/// itself does not tell the user, because it may be a volume of root.
+fn keeping_owner<T>(places: &Places, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let Some(owner) = Owner::of(&places.member) else {
+        return change();
+    };
+    let new_wal_dir = crate::owner::first_missing(&places.wal);
+    let changed = change();
+    let given =
+        own_files(places).and_then(|files| files.iter().chain(&new_wal_dir).try_for_each(|path| owner.take(path)));
+    changed.and_then(|value| given.map(|()| value))
 }
 
-/// Makes one change. Returns what was done.
-pub fn mend(place: &Place, mend: &Mend) -> anyhow::Result<String> {
-    refuse_running(place)?;
-    let Place { data_dir, wal_dir } = place;
-    // A supervisor may start the member again at any moment. Then that waits.
-    let _lock = DataDir::lock(data_dir)?;
-    let (store, wal) = DataDir::files(data_dir, wal_dir.as_deref());
-    match mend {
-        Mend::Boot => {
-            DataDir::make_boot_again(data_dir)?;
-            Ok("made member/boot again".to_owned())
-        }
-        Mend::Unchecked => {
-            DataDir::mark_checked(data_dir)?;
-            Ok("the next start does not check again".to_owned())
-        }
-        Mend::StoreFromLog => {
-            let aside = store.with_file_name("damaged.redb");
-            fs::rename(&store, &aside).with_context(|| format!("rename {}", store.display()))?;
-            Ok(format!("moved the store to {}", aside.display()))
-        }
-        Mend::CutLog { segment, offset } => {
-            cut(&wal, *segment, *offset).with_context(|| format!("end the log in {}", wal.display()))?;
-            Ok(format!("ended the log at segment {segment}, offset {offset}"))
-        }
-        Mend::NewLog { applied, member } => {
-            let record = DataDir::identity(data_dir).context("read the identity")?;
-            let mut options = quorate_wal::Options::new(&wal);
-            options.owner = record.incarnation;
-            let (log, _) = Wal::open(options, Arc::new(RealDisk)).context("open the log")?;
-            begin_after(&log, member.0, *applied).context("begin the log anew")?;
-            log.close()?;
-            Ok(format!("the log begins after entry {}", applied.index))
-        }
+/// Moves `path` into `dir`, under the first free name of `damaged.KIND`, `damaged.2.KIND` and so on.
+fn keep(path: &Path, dir: &Path, kind: &str) -> anyhow::Result<PathBuf> {
+    let mut kept = dir.join(format!("{KEPT}.{kind}"));
+    let mut number = 1;
+    while kept.symlink_metadata().is_ok() {
+        number += 1;
+        kept = dir.join(format!("{KEPT}.{number}.{kind}"));
     }
+    rename(path, &kept)?;
+    Ok(kept)
+}
+
+/// Renames durably.
+fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+    fs::rename(from, to).with_context(|| format!("rename {} to {}", from.display(), to.display()))?;
+    [to, from].into_iter().filter_map(Path::parent).try_for_each(sync_dir)
+}
+
+fn sync_dir(dir: &Path) -> anyhow::Result<()> {
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .with_context(|| format!("sync {}", dir.display()))
 }
 
 /// Opens a store without changing its file.
-fn open_over(path: &Path, check_all: bool) -> anyhow::Result<(Store, Applier)> {
+fn open_over(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
     let mut options = quorate_store::Options {
         background_compaction: false,
         ..Default::default()
     };
     options.backend.check_all = check_all;
     options.backend.reserve_bytes = 0;
-    let place = Box::new(Overlay::open(path)?);
-    // The text of the error has its causes.
-    Store::open_in(place, options, Box::new(())).map_err(|error| anyhow!("{error}"))
+    Store::open_in(Box::new(file), options, Box::new(()))
 }
 
 /// The hash of all keys up to a revision, or of all there are, as the members compute it. Includes what the store has, but
 /// not the rest of the log.
 pub fn hash(place: &Place, revision: i64) -> anyhow::Result<HashKv> {
-    refuse_running(place)?;
+    if DataDir::is_in_use(&place.data_dir) {
+        bail!("a member is running with {}: stop it first", place.data_dir.display());
+    }
     let (path, _) = DataDir::files(&place.data_dir, place.wal_dir.as_deref());
-    let (store, _applier) = open_over(&path, false)?;
+    let (store, _applier) = open_over(Overlay::open(&path)?, false)?;
     Ok(store.hash_now(revision)?)
 }
 
 /// Gives the free space of the store back to the disk. Returns its size before and after.
 pub fn defragment(place: &Place) -> anyhow::Result<(u64, u64)> {
-    refuse_running(place)?;
-    let Place { data_dir, wal_dir } = place;
-    if inspect(data_dir, wal_dir.as_deref())? == Contents::Empty {
-        bail!("{} has no data of a member", data_dir.display());
-    }
-    let locked = DataDir::open(data_dir, wal_dir.as_deref())?;
-    let path = locked.store();
-    let (store, applier) = Store::open(&path, quorate_store::Options::default(), Box::new(()))
-        .with_context(|| format!("open {}", path.display()))?;
-    let before = store.sizes().total_bytes;
-    store.defragment()?;
-    let after = store.sizes().total_bytes;
-    applier.close()?;
-    Ok((before, after))
+    let places = place.stopped()?;
+    places.record()?;
+    // The lock is held until the new file has its owner, because a supervisor may start the member at any moment.
+    let locked = keeping_owner(&places, || {
+        Ok(DataDir::open(&place.data_dir, place.wal_dir.as_deref())?)
+    })?;
+    keeping_owner(&places, || {
+        let path = locked.store();
+        let (store, applier) = Store::open(&path, quorate_store::Options::default(), Box::new(()))
+            .with_context(|| format!("open {}", path.display()))?;
+        let before = store.sizes().total_bytes;
+        store.defragment()?;
+        let after = store.sizes().total_bytes;
+        applier.close()?;
+        Ok((before, after))
+    })
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_store::{Applier, EventSink, Store};
+use quorate_types::MemberId;
 use quorate_wal::{LogPos, RealDisk, Wal};
 use tracing::{info, warn};
 
@@ -47,6 +48,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
     // Only a crash leaves this folder, and it takes nothing but space.
     let _ = std::fs::remove_dir_all(dir.root().join("member").join(crate::export::SCRATCH));
     let path = dir.store();
+    check_store_exists(&path, record)?;
     let verifies = options.verify && dir.places().has_marker(UNCHECKED);
     if verifies {
         info!("checking the whole store, because a read has found damage in it");
@@ -68,7 +70,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
         let (segment, offset) = (torn.segment, torn.offset);
         warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
     }
-    check_gap(&store, &path, wal.state().0, dir.wal())?;
+    check_gap(store.durable().last.index, &path, wal.state().0, dir.wal())?;
     dir.mark_log_made()?;
     Ok(Files {
         store,
@@ -78,16 +80,39 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
     })
 }
 
+/// Refuses to create a store for a restored member, because its first data are in no log.
+pub(crate) fn check_store_exists(path: &Path, record: &Record) -> Result<(), Mismatch> {
+    // Earlier releases did not record a restore. But it leaves the store's reserve file, and no log.
+    let is_restored = record.history.is_restored() || !record.log_made && path.with_extension("redb.reserve").exists();
+    match is_restored && matches!(path.try_exists(), Ok(false)) {
+        true => Err(Mismatch::StoreLost { store: path.to_owned() }),
+        false => Ok(()),
+    }
+}
+
 /// Checks that the store belongs to this identity.
 pub(crate) fn check_store(store: &Store, path: &Path, record: &Record) -> Result<(), Mismatch> {
+    let (path, own, member) = (path.to_owned(), record.cluster, record.member);
+    let has_other_incarnation = store
+        .incarnation(member)
+        .is_some_and(|found| found != record.incarnation);
+    let has_other_id = sole_member(store).is_some_and(|(id, found)| id != member && found == Some(record.incarnation));
     match store.cluster_id() {
-        Some(found) if found != record.cluster => Err(Mismatch::OtherCluster {
-            store: path.to_owned(),
+        None if record.history.is_restored() => Err(Mismatch::StoreLost { store: path }),
+        Some(found) if found != own => Err(Mismatch::OtherCluster {
+            store: path,
             found,
-            own: record.cluster,
+            own,
         }),
+        _ if has_other_incarnation || has_other_id => Err(Mismatch::OtherIncarnation { store: path, member }),
         _ => Ok(()),
     }
+}
+
+/// The id and the incarnation of the member, if the store lists exactly one.
+pub(crate) fn sole_member(store: &Store) -> Option<(MemberId, Option<u64>)> {
+    let [only] = &store.members()[..] else { return None };
+    Some((MemberId(only.id), store.incarnation(MemberId(only.id))))
 }
 
 /// The entry that the log must reach. After a snapshot install the log may end before the last entry in the store.
@@ -100,8 +125,7 @@ pub(crate) fn required_entry(store: &Store) -> Option<LogPos> {
 }
 
 /// The log is purged only up to entries that are durable in the store.
-pub(crate) fn check_gap(store: &Store, path: &Path, purged: Option<LogPos>, wal: &Path) -> Result<(), Mismatch> {
-    let applied = store.durable().last.index;
+pub(crate) fn check_gap(applied: u64, path: &Path, purged: Option<LogPos>, wal: &Path) -> Result<(), Mismatch> {
     match purged {
         Some(purged) if purged.index > applied => Err(Mismatch::Gap {
             store: path.to_owned(),

@@ -1,13 +1,15 @@
 //! Applies the rest of a log to its store without running raft, for tools that read a stopped member.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use openraft::EntryPayload;
+use quorate_store::command::Command;
 use quorate_store::{Applied, Applier, Store};
-use quorate_wal::{LogPos, Wal};
+use quorate_wal::{Entry, LogPos, Wal};
 
 use crate::batch;
-use crate::state_machine::encode_stored;
+use crate::state_machine::{decode_stored, encode_stored};
 use crate::types::{StoredMembership, log_id};
 
 /// Log bytes that are read at a time.
@@ -26,7 +28,6 @@ pub fn last_entry(wal: &Wal, store: &Store) -> LogPos {
 /// on alone keeps them, too. The effects are those of [`StateMachine`](crate::state_machine::StateMachine).
 pub fn replay(wal: &Wal, applier: &mut Applier) -> io::Result<()> {
     let Some(last) = wal.state().1 else { return Ok(()) };
-    let mut outcomes = Vec::new();
     let mut next = applier.applied().map_or(1, |applied| applied.index + 1);
     while next <= last.index {
         let entries = wal.read(next..last.index + 1, READ_BYTES).map_err(io::Error::other)?;
@@ -34,32 +35,55 @@ pub fn replay(wal: &Wal, applier: &mut Applier) -> io::Result<()> {
             return Err(io::Error::other(format!("the log has no entry {next}")));
         }
         for entry in entries {
-            let at = Applied {
-                index: entry.pos.index,
-                term: entry.pos.term,
-            };
-            next = at.index + 1;
-            match batch::decode(entry.payload).map_err(io::Error::other)? {
-                EntryPayload::Normal(batch) => {
-                    let stamp = batch.stamp();
-                    if batch.needs_time() && stamp.is_none_or(|stamp| stamp.term != at.term) {
-                        applier.apply_empty(at, None).map_err(io::Error::other)?;
-                        continue;
-                    }
-                    let commands = batch.commands().map_err(io::Error::other)?;
-                    let time = stamp.map(|stamp| stamp.time);
-                    outcomes.clear();
-                    let applied = applier.apply_at(time, at, batch.origin(), false, commands, &mut outcomes);
-                    applied.map_err(io::Error::other)?;
-                }
-                EntryPayload::Membership(membership) => {
-                    let stored = StoredMembership::new(Some(log_id(at.term, at.index - 1)), membership);
-                    let stored = Some(encode_stored(&stored));
-                    applier.apply_empty(at, stored).map_err(io::Error::other)?;
-                }
-                EntryPayload::Blank => applier.apply_empty(at, None).map_err(io::Error::other)?,
-            }
+            next = entry.pos.index + 1;
+            apply_entry(entry, applier)?;
         }
     }
     Ok(())
+}
+
+/// Applies the entry that follows the last applied one.
+pub fn apply_entry(entry: Entry, applier: &mut Applier) -> io::Result<()> {
+    let at = Applied {
+        index: entry.pos.index,
+        term: entry.pos.term,
+    };
+    match batch::decode(entry.payload).map_err(io::Error::other)? {
+        EntryPayload::Normal(batch) => {
+            let stamp = batch.stamp();
+            if batch.needs_time() && stamp.is_none_or(|stamp| stamp.term != at.term) {
+                return applier.apply_empty(at, None).map_err(io::Error::other);
+            }
+            let commands = batch.commands().map_err(io::Error::other)?;
+            let time = stamp.map(|stamp| stamp.time);
+            let applied = applier.apply_at(time, at, batch.origin(), false, commands, &mut Vec::new());
+            applied.map_err(io::Error::other)?;
+        }
+        EntryPayload::Membership(membership) => {
+            let stored = StoredMembership::new(Some(log_id(at.term, at.index - 1)), membership);
+            let stored = Some(encode_stored(&stored));
+            applier.apply_empty(at, stored).map_err(io::Error::other)?;
+        }
+        EntryPayload::Blank => applier.apply_empty(at, None).map_err(io::Error::other)?,
+    }
+    Ok(())
+}
+
+/// The voters and learners of the last applied membership.
+pub fn raft_members(applier: &Applier) -> io::Result<BTreeSet<u64>> {
+    let stored = decode_stored(applier.raft_membership())?;
+    Ok(stored.membership().nodes().map(|(id, _)| *id).collect())
+}
+
+/// Whether an entry may come from another member than `own`, name one or add one.
+pub fn involves_others(entry: &Entry, own: u64) -> bool {
+    match batch::decode(entry.payload.clone()) {
+        Ok(EntryPayload::Blank) => false,
+        Ok(EntryPayload::Membership(membership)) => membership.nodes().any(|(id, _)| *id != own),
+        Ok(EntryPayload::Normal(batch)) => {
+            let adds = |command: &Command| matches!(command, Command::MemberAdd(_));
+            ![0, own].contains(&batch.origin().member) || batch.commands().map_or(true, |all| all.iter().any(adds))
+        }
+        Err(_) => true,
+    }
 }

@@ -371,7 +371,7 @@ pub(crate) fn encode_stored(stored: &StoredMembership) -> Bytes {
     out.freeze()
 }
 
-fn decode_stored(raw: Option<Bytes>) -> io::Result<StoredMembership> {
+pub(crate) fn decode_stored(raw: Option<Bytes>) -> io::Result<StoredMembership> {
     let Some(raw) = raw else {
         return Ok(StoredMembership::default());
     };

@@ -1,16 +1,14 @@
-//! Checks a log without opening it for writing, and ends one before damage.
+//! Checks a log without opening it for writing, and reads what is left of a damaged one.
 
-use std::fs::OpenOptions;
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use bytes::Bytes;
 
 use crate::disk::Disk;
-use crate::entry::LogPos;
+use crate::entry::{Entry, LogPos};
 use crate::options::Torn;
-use crate::segment::{self, Name, SegmentId};
+use crate::scan::{Scan, salvage};
 use crate::{Error, recover};
 
 /// Contents of a log that passed all checks.
@@ -31,7 +29,16 @@ pub struct Report {
 ///
 /// Changes nothing. No process may write to the log meanwhile.
 pub fn check(disk: &dyn Disk, dir: &Path, applied: Option<LogPos>) -> Result<Option<Report>, Error> {
-    Ok(recover::inspect(disk, dir, applied)?.map(|scan| Report {
+    Ok(recover::inspect(disk, dir, applied)?.map(report))
+}
+
+/// Like [`check`], but fails whenever [`Wal::open`](crate::Wal::open) would refuse the files for this owner.
+pub fn check_owned(disk: &dyn Disk, dir: &Path, owner: u64, applied: Option<LogPos>) -> Result<Option<Report>, Error> {
+    Ok(recover::dry_run(disk, dir, owner, applied)?.map(report))
+}
+
+fn report(scan: Scan) -> Report {
+    Report {
         segments: scan.live.len(),
         entries: scan.log.next() - scan.log.first(),
         vote: scan.vote,
@@ -40,31 +47,15 @@ pub fn check(disk: &dyn Disk, dir: &Path, applied: Option<LogPos>) -> Result<Opt
         last: scan.log.last(),
         clean_stop: scan.clean_stop,
         torn: scan.torn,
-    }))
+    }
 }
 
-/// Bytes that are overwritten at a time.
-const PIECE_BYTES: u64 = 1 << 20;
+/// The owners that the valid segment headers in `dir` name.
+pub fn owners(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<u64>, Error> {
+    salvage::owners(&recover::segments(disk, dir)?)
+}
 
-/// Ends the log at this place: what follows is lost, although it may have been acknowledged. No process may use the log
-/// meanwhile.
-pub fn cut(dir: &Path, segment: SegmentId, offset: u64) -> io::Result<()> {
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        if matches!(segment::parse(&name.to_string_lossy()), Name::Segment(id) if id > segment) {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    let file = OpenOptions::new().write(true).open(dir.join(segment.file_name()))?;
-    let len = file.metadata()?.len();
-    let zeros = vec![0; PIECE_BYTES as usize];
-    let mut at = offset;
-    while at < len {
-        let piece = PIECE_BYTES.min(len - at);
-        file.write_all_at(&zeros[..piece as usize], at)?;
-        at += piece;
-    }
-    file.sync_all()?;
-    std::fs::File::open(dir)?.sync_all()
+/// All entries of `owner` from index `from` on that can still be read, in order. Damage leaves gaps between them.
+pub fn salvage(disk: &dyn Disk, dir: &Path, owner: u64, from: u64) -> Result<Vec<Entry>, Error> {
+    salvage::entries(&recover::segments(disk, dir)?, owner, from)
 }

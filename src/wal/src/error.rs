@@ -13,9 +13,9 @@ pub enum Error {
     /// Bytes that were durable have changed or are missing. The log does not repair this: the lost entries may have
     /// been acknowledged, and only a peer or a backup still has them.
     #[error(
-        "log segment {segment} is damaged at offset {offset}: {what}. Acknowledged writes may be lost here, so the log \
-         cannot be repaired: restore this member from its peers (remove it, wipe its data directory, add it again) or \
-         from a backup"
+        "log segment {segment} is damaged at offset {offset}: {what}. Acknowledged writes may be lost here: \
+         restore this member from its peers (remove it, wipe its data directory, add it again). If it has none, run \
+         `quoratectl repair` or restore it from a backup"
     )]
     Damage {
         segment: SegmentId,

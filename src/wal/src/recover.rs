@@ -52,6 +52,37 @@ pub(crate) fn inspect(disk: &dyn Disk, dir: &Path, applied: Option<LogPos>) -> R
     scan::scan(files.segments, &mut Owner::new(dir, 0), applied)
 }
 
+/// Like [`list`], for reading. A missing directory has no files.
+fn list_existing(disk: &dyn Disk, dir: &Path) -> Result<Files, Error> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Files::default()),
+        _ => list(disk, dir, |disk, path| disk.open_read(path)),
+    }
+}
+
+pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Segment>, Error> {
+    Ok(list_existing(disk, dir)?.segments)
+}
+
+/// Makes the checks of [`recover`] without changing anything.
+pub(crate) fn dry_run(disk: &dyn Disk, dir: &Path, owner: u64, applied: Option<LogPos>) -> Result<Option<Scan>, Error> {
+    let files = list_existing(disk, dir)?;
+    let mut owner = Owner::new(dir, owner);
+    let Some(scan) = scan::scan(files.segments, &mut owner, applied)? else {
+        return check_new(applied).map(|()| None);
+    };
+    for id in files.spares {
+        spare_bytes(disk, &dir.join(segment::spare_name(id)), id, &mut owner)?;
+    }
+    Ok(Some(scan))
+}
+
+/// A log may be new only if no entry has been applied.
+fn check_new(applied: Option<LogPos>) -> Result<(), Error> {
+    scan::check_reaches(&Default::default(), applied, "applied")
+        .map_err(|what| Error::damage(SegmentId::FIRST, 0, what))
+}
+
 /// Recovers the log, or creates one if there is none. Afterwards its file names are durable, leftovers are removed, and
 /// `preparer` has the spares.
 ///
@@ -89,8 +120,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Prepar
         }
     }
     let Some(mut scan) = found else {
-        scan::check_reaches(&Default::default(), options.applied, "applied")
-            .map_err(|what| Error::damage(SegmentId::FIRST, 0, what))?;
+        check_new(options.applied)?;
         disk.sync_dir(dir)
             .map_err(|e| Error::io("sync log directory", dir, e))?;
         preparer.adopt(Vec::new(), None, owner.number());
@@ -128,7 +158,7 @@ fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 /// Length of a spare, or `None` if its header is not valid and so names no owner.
 fn spare_bytes(disk: &dyn Disk, path: &Path, id: SegmentId, owner: &mut Owner<'_>) -> Result<Option<u64>, Error> {
     let failed = |e| Error::io("read spare log segment", path, e);
-    let file = disk.open(path).map_err(failed)?;
+    let file = disk.open_read(path).map_err(failed)?;
     let bytes = file.len().map_err(failed)?;
     if bytes < HEADER as u64 {
         return Ok(None);

@@ -17,6 +17,7 @@ use crate::segment::{Location, SegmentId};
 use crate::{Error, Torn};
 
 mod replay;
+pub(crate) mod salvage;
 mod window;
 
 use replay::Replay;

@@ -8,9 +8,9 @@ use quorate_kit::{Config, Node};
 use super::{fails, ok};
 use crate::support::{TestDir, binary};
 
-const VALUE: &str = "a value that is easy to find";
+pub const VALUE: &str = "a value that is easy to find";
 
-fn filled(dir: &Path) -> Node {
+pub fn filled(dir: &Path) -> Node {
     let node = Node::start(Config::new(binary(), dir));
     let ctl = node.etcdctl();
     for number in 0..40 {
@@ -20,12 +20,12 @@ fn filled(dir: &Path) -> Node {
     node
 }
 
-fn keys(node: &Node) -> String {
+pub fn keys(node: &Node) -> String {
     node.etcdctl().ok(&["get", "--prefix", "key/"])
 }
 
 /// Changes a byte in the last place where `text` is in the file.
-fn damage(file: &Path, text: &str) {
+pub fn damage(file: &Path, text: &str) {
     let mut bytes = fs::read(file).unwrap();
     let at = bytes.windows(text.len()).rposition(|window| window == text.as_bytes());
     bytes[at.unwrap_or_else(|| panic!("{text} is not in {}", file.display()))] ^= 1;
@@ -96,7 +96,7 @@ fn a_member_starts_again_after_a_repair() {
 
 /// Only with leave to lose writes. The store has all but the last ones.
 #[test]
-fn a_damaged_log_is_ended_before_the_damage() {
+fn a_damaged_log_is_replaced_only_with_accept_loss() {
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let log = node.config.data_dir().join("member/wal/0000000000000001.wal");

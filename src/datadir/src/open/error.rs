@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_types::ClusterId;
+use quorate_types::{ClusterId, MemberId};
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -34,6 +34,18 @@ pub enum Cause {
 /// Files that are valid, and can't be of one member.
 #[derive(Debug, thiserror::Error)]
 pub enum Mismatch {
+    #[error(
+        "{} is missing or empty, and the data that this member was restored with are in no log: restore it again, or \
+         remove the member and add it again",
+        store.display()
+    )]
+    StoreLost { store: PathBuf },
+    #[error(
+        "{} knows member {member} with another data directory: the files in this one do not belong together. \
+         `quoratectl check` says what can be done",
+        store.display()
+    )]
+    OtherIncarnation { store: PathBuf, member: MemberId },
     #[error(
         "{} holds data of cluster {found}, and this member is of cluster {own}: the files in the data directory do not \
          belong together",

@@ -81,6 +81,7 @@ fn copy(data_dir: &Path, wal_dir: Option<&Path>, record: &Record, to: &Path) -> 
     copy.write_record(record)?;
     let (store, wal) = DataDir::files(data_dir, wal_dir);
     let copy_file = |from: &Path, to: &Path| fs::copy(from, to).with_context(|| format!("copy {}", from.display()));
+    open::check_store_exists(&store, record)?;
     // Without a store, the log may still have every write.
     if store.exists() {
         copy_file(&store, &copy.store())?;

@@ -31,12 +31,17 @@ pub fn make_alone(wal: &Wal, member: u64, applied: LogPos) -> io::Result<LogPos>
     Ok(last)
 }
 
-/// Begins the log anew after `applied`, the last entry in the store, for a member that is the only voter. Its vote is of
-/// that term, because no entry may have a lower term than the one before it. Blocks.
-pub fn begin_after(wal: &Wal, member: u64, applied: LogPos) -> io::Result<()> {
-    finish(|done| wal.reset(applied, done))?;
+/// Fills a new log for a member that is the only voter. `entries` follow `applied`, the last entry in the store. The vote
+/// has the last term, because no entry may have a lower term than the one before it. Blocks.
+pub fn begin_after(wal: &Wal, member: u64, applied: LogPos, entries: &[quorate_wal::Entry]) -> io::Result<()> {
+    if applied.index > 0 {
+        finish(|done| wal.reset(applied, done))?;
+    }
+    for some in entries.chunks(64) {
+        finish(|done| wal.append(some.to_vec(), done))?;
+    }
     let leader_id = LeaderId {
-        term: applied.term,
+        term: entries.last().map_or(applied.term, |last| last.pos.term),
         voted_for: member,
     };
     let vote = Vote {
