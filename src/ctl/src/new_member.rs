@@ -74,4 +74,7 @@ pub fn report(verb: &str, restored: &Restored, output: &mut Output) {
         restored.revision,
         restored.data_dir.display()
     ));
+    if let Some(owner) = restored.owner {
+        output.line(format_args!("owner of the new files: {owner}"));
+    }
 }

@@ -38,6 +38,7 @@ use quorate_types::{ClusterId, MemberId, url};
 
 use crate::addresses::system_resolve;
 use crate::initial_cluster::{self, InitialCluster};
+use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
 use crate::{DataDir, History, Origin, Record, export};
 
@@ -49,6 +50,7 @@ const FIRST: Applied = Applied { index: 1, term: 0 };
 
 /// Where the new member is made, in its data directory.
 const RESTORING: &str = "restoring";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// Where the data come from.
 #[derive(Clone, Debug)]
@@ -91,6 +93,8 @@ pub struct Restored {
     pub revision: i64,
     /// The index of the v2 keys, if there are any.
     pub v2_index: Option<u64>,
+    /// The user to whom root has given the files.
+    pub owner: Option<Owner>,
     /// Ids and peer URLs of all members of the new cluster.
     pub members: Vec<(MemberId, Vec<String>)>,
     /// What was left out, or is in doubt.
@@ -105,15 +109,22 @@ pub fn dry_run(settings: &Settings) -> anyhow::Result<Restored> {
         data_dir: Some(scratch.path().join("data")),
         ..settings.clone()
     })?;
-    Ok(Restored { data_dir, ..restored })
+    let owner = Destination::new(&settings.input, &data_dir).owner;
+    Ok(Restored {
+        data_dir,
+        owner,
+        ..restored
+    })
 }
 
 /// The new data directory, if nothing is in the way.
 fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
     let default = || PathBuf::from(format!("{}.etcd", settings.name));
     let data_dir = settings.data_dir.clone().unwrap_or_else(default);
-    // An interrupted restore has left only its own directory.
-    let is_ours = |name: std::io::Result<fs::DirEntry>| name.is_ok_and(|name| name.file_name() == RESTORING);
+    // An interrupted restore has left only its own directory. A new file system has `lost+found`.
+    let is_ours = |name: std::io::Result<fs::DirEntry>| {
+        name.is_ok_and(|name| name.file_name() == RESTORING || name.file_name() == LOST_AND_FOUND)
+    };
     let is_empty = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut names| names.all(is_ours));
     if data_dir.exists() && !is_empty(&data_dir) {
         bail!(
@@ -121,7 +132,12 @@ fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
             data_dir.display().to_string()
         );
     }
-    if let Some(wal_dir) = settings.wal_dir.as_ref().filter(|dir| dir.exists()) {
+    let is_new_volume = |dir: &Path| dir.join(LOST_AND_FOUND).exists() && is_empty(dir);
+    if let Some(wal_dir) = settings
+        .wal_dir
+        .as_ref()
+        .filter(|dir| dir.exists() && !is_new_volume(dir))
+    {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
     Ok(data_dir)
@@ -133,6 +149,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         founders(settings, "")?;
     }
     let data_dir = free_place(settings)?;
+    let destination = Destination::new(&settings.input, &data_dir);
     let mut source = Source::open(&settings.input, &data_dir)?;
     let mut warnings = source.rest.as_ref().map_or_else(Vec::new, |rest| rest.warnings.clone());
     let settings = &settings.inherit(&source.database.cluster, &mut warnings)?;
@@ -153,7 +170,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         None => source.rest.as_ref().map(Rest::keys).transpose()?.flatten(),
     };
     let v2_index = v2.as_ref().map(Tree::index);
-    let made = make(source, v2, &founders, &data_dir);
+    let made = make(source, v2, &founders, &destination);
     if made.is_err() {
         let _ = fs::remove_dir_all(if was_there { left } else { data_dir.clone() });
     }
@@ -163,6 +180,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         cluster: ClusterId(founders.cluster_id),
         member: founders.member_id(),
         v2_index,
+        owner: destination.owner,
         warnings,
         members: founders
             .membership()
@@ -201,6 +219,34 @@ fn founders(settings: &Settings, mark: &str) -> anyhow::Result<InitialCluster> {
         initial_advertise_peer_urls: &urls,
     };
     Ok(initial_cluster::found(&flags, &system_resolve, Duration::ZERO)?)
+}
+
+/// The new data directory, as it was before the restore.
+struct Destination {
+    data_dir: PathBuf,
+    /// The outermost directory that the restore creates.
+    created: Option<PathBuf>,
+    owner: Option<Owner>,
+}
+
+impl Destination {
+    fn new(input: &Input, data_dir: &Path) -> Self {
+        let owner = match input {
+            Input::Member { data_dir: source, .. } if !data_dir.exists() => {
+                Owner::of(source).or_else(|| Owner::of(&source.join("member")))
+            }
+            _ => Owner::of(data_dir),
+        };
+        Self {
+            data_dir: data_dir.to_owned(),
+            created: owner::first_missing(data_dir),
+            owner,
+        }
+    }
+
+    fn give(&self, path: &Path) -> anyhow::Result<()> {
+        self.owner.map_or(Ok(()), |owner| owner.take(path))
+    }
 }
 
 /// Checked data, not yet copied.
@@ -266,7 +312,7 @@ fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
 }
 
 /// Returns the revision of the new store.
-fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &Path) -> anyhow::Result<i64> {
+fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination: &Destination) -> anyhow::Result<i64> {
     let Source {
         path,
         mut database,
@@ -275,9 +321,12 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &
         scratch: _scratch,
         mark: _,
     } = source;
+    let data_dir = &destination.data_dir;
     let place = data_dir.join(RESTORING);
     let members = founders.membership().members;
     let made = DataDir::open(&place, None)?;
+    // Already now, because a repetition after an interruption takes the owner from the directory.
+    destination.give(destination.created.as_ref().unwrap_or(&place))?;
     let mut beside = std::mem::take(&mut database.beside);
     beside.v2 = v2;
     let cluster = ClusterInit {
@@ -333,6 +382,7 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, data_dir: &
         },
     })?;
     drop(made);
+    destination.give(&place)?;
     let renamed = fs::rename(place.join("member"), data_dir.join("member"));
     renamed.with_context(|| format!("rename {}", place.join("member").display()))?;
     fs::remove_dir_all(&place).with_context(|| format!("remove {}", place.display()))?;
