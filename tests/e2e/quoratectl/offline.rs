@@ -24,11 +24,13 @@ pub fn keys(node: &Node) -> String {
     node.etcdctl().ok(&["get", "--prefix", "key/"])
 }
 
-/// Changes a byte in the last place where `text` is in the file.
+/// Changes a byte in every place where `text` is in the file, because some of them are in free pages of a store.
 pub fn damage(file: &Path, text: &str) {
     let mut bytes = fs::read(file).unwrap();
-    let at = bytes.windows(text.len()).rposition(|window| window == text.as_bytes());
-    bytes[at.unwrap_or_else(|| panic!("{text} is not in {}", file.display()))] ^= 1;
+    let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes()));
+    let places: Vec<usize> = places.collect();
+    assert!(!places.is_empty(), "{text} is not in {}", file.display());
+    places.into_iter().for_each(|at| bytes[at] ^= 1);
     fs::write(file, bytes).unwrap();
 }
 
