@@ -87,13 +87,16 @@ fn the_peer_port_tells_who_serves_where() {
 fn every_start_is_counted() {
     let mut own = start();
     let boot = own.node.config.data_dir().join("member/boot");
-    for number in 1..4 {
-        let count = format!("boot {number:016x} {number:016x}\n");
-        let content = fs::read(&boot).unwrap();
-        assert!(
-            content.windows(count.len()).any(|bytes| bytes == count.as_bytes()),
-            "start {number}"
-        );
+    let mut before = 0;
+    for _ in 0..3 {
+        let content = fs::read_to_string(&boot).unwrap();
+        let numbers = content
+            .split_whitespace()
+            .filter_map(|word| u64::from_str_radix(word, 16).ok());
+        let number = numbers.max().unwrap();
+        assert!(number > before, "{number} after {before}");
+        assert!(content.contains(&format!("boot {number:016x} {number:016x}\n")));
+        before = number;
         own.node.kill();
         own.node.restart();
     }

@@ -209,3 +209,13 @@ fn import_refuses_a_directory_that_the_start_refuses() {
     let output = import(&data, &other);
     assert!(!output.status.success() && !other.exists(), "{output:?}");
 }
+
+#[test]
+fn an_interrupted_restore_does_not_start_as_an_empty_cluster() {
+    let place = TestDir::new();
+    let config = Config::new(binary(), place.path());
+    let left = config.data_dir().join("restoring");
+    fs::create_dir_all(left.join("member")).unwrap();
+    assert_names(&refusal(&mut Node::launch(config)), &[text(&left), "has not finished"]);
+    assert!(!left.with_file_name("member").exists());
+}

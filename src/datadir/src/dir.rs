@@ -86,6 +86,12 @@ pub enum Error {
         path.display()
     )]
     RolledBack { path: PathBuf },
+    #[error(
+        "{} is a restore or an import that has not finished: wait for it or repeat it. To start without its data, \
+         remove that folder",
+        path.display()
+    )]
+    RestoreUnfinished { path: PathBuf },
 }
 
 impl Error {
@@ -105,6 +111,7 @@ impl Error {
             | Self::Owner { .. }
             | Self::Foreign { .. }
             | Self::SharedWithEtcd { .. }
+            | Self::RestoreUnfinished { .. }
             | Self::UnfinishedRepair { .. }
             | Self::Newer { .. } => false,
         }
@@ -118,6 +125,9 @@ impl Error {
         }
     }
 }
+
+/// The folder in the data directory in which a restore or an import makes the new member.
+pub(crate) const RESTORING: &str = "restoring";
 
 /// Exists since the cluster has shown that this directory is an older copy.
 const ROLLED_BACK: &str = "rolled-back";

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::dir::{DOUBTED, Places, REMOVED, UNCHECKED};
+use crate::dir::{DOUBTED, Places, REMOVED, RESTORING, UNCHECKED};
 use crate::{Error, Record};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -18,23 +18,17 @@ pub enum Contents {
     Unverified(Record),
 }
 
-impl Contents {
-    /// The member's identity; `None` for an empty directory.
-    pub fn into_record(self) -> Option<Record> {
-        match self {
-            Self::Empty => None,
-            Self::Ready(record) | Self::Removed(record) | Self::Quarantined(record) | Self::Unverified(record) => {
-                Some(record)
-            }
-        }
-    }
-}
-
 /// Refuses a directory of another owner or program, and one that has lost its identity or its log. Writes nothing.
 pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, Error> {
     let places = Places::new(root, wal_dir);
     places.check()?;
     Ok(match places.record()? {
+        // A start would found an empty cluster in place of the restored one.
+        None if root.join(RESTORING).exists() => {
+            return Err(Error::RestoreUnfinished {
+                path: root.join(RESTORING),
+            });
+        }
         None => Contents::Empty,
         Some(record) if places.has_marker(DOUBTED) => Contents::Quarantined(record),
         Some(record) if places.has_marker(UNCHECKED) => Contents::Unverified(record),

@@ -37,6 +37,7 @@ use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
 
 use crate::addresses::system_resolve;
+use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
@@ -48,8 +49,6 @@ use self::member::Rest;
 /// The position of raft's first entry, which names the founders.
 const FIRST: Applied = Applied { index: 1, term: 0 };
 
-/// Where the new member is made, in its data directory.
-const RESTORING: &str = "restoring";
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Where the data come from.
@@ -354,13 +353,8 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination
         Some(rest) => {
             let (other, mut applier) = fill(&place.join("before.redb"))?;
             rest.apply(&other, &mut applier, FIRST)?;
-            other.flush()?;
             let (store, mut applier) = open(&made.store())?;
-            let mut incoming = store.receive()?;
-            for piece in other.image()?.read() {
-                incoming.push(piece?)?;
-            }
-            applier.install(incoming.finish()?)?;
+            export::copy_store(&other, &store, &mut applier)?;
             (store, applier)
         }
     };
