@@ -49,7 +49,9 @@ pub fn require<T: Tool>(tool: T) -> Option<T::Found> {
 pub fn skip(reason: &str) {
     let line = format!("{}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     // Not `eprintln!`, because the harness hides its output when the test passes.
-    write!(std::io::stderr(), "SKIPPED {line}").unwrap();
+    std::io::stderr()
+        .write_all(format!("SKIPPED {line}").as_bytes())
+        .unwrap();
     if let Some(path) = std::env::var_os(SKIPPED) {
         let mut list = File::options().create(true).append(true).open(path).unwrap();
         list.write_all(line.as_bytes()).unwrap();
