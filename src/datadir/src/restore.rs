@@ -151,7 +151,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     let destination = Destination::new(&settings.input, &data_dir);
     let mut source = Source::open(&settings.input, &data_dir)?;
     let mut warnings = source.rest.as_ref().map_or_else(Vec::new, |rest| rest.warnings.clone());
-    let settings = &settings.inherit(&source.database.cluster, &mut warnings)?;
+    let settings = &settings.inherit(&source.database.cluster, &mut warnings);
     if settings.without_auth {
         source.database.switch_auth_off();
     }

@@ -7,7 +7,7 @@ use quorate_kit::{Binary, Config, Node};
 use quorate_types::proto::etcdserverpb::*;
 
 use super::histories::newest;
-use super::served::{call, restart, served};
+use super::served::{call, log_in, restart, served};
 use super::{ask, import};
 use crate::quoratectl::{fails, ok};
 use crate::support::{TestDir, binary};
@@ -187,5 +187,67 @@ fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
         assert!(ok(&["import", &from, &to]).contains(&url));
         assert!(fails(&["import", &from, &to, "--dry-run"]).contains("not empty"));
         assert!(Node::start(config).etcdctl().ok(&["member", "list"]).contains(&url));
+    }
+}
+
+#[test]
+fn a_request_on_which_releases_disagree_is_left_to_etcd() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir).flag("--backend-batch-interval=1h"));
+    for line in ["user add root:one", "user add guest:one", "auth enable"] {
+        old.etcdctl().ok(&line.split(' ').collect::<Vec<_>>());
+    }
+    let txn = |request| TxnRequest {
+        success: vec![RequestOp { request: Some(request) }],
+        ..Default::default()
+    };
+    let put = request_op::Request::RequestPut(PutRequest {
+        key: "a".into(),
+        ..Default::default()
+    });
+    let nested = txn(request_op::Request::RequestTxn(txn(put)));
+    println!(
+        "{:?}",
+        call::<()>(&log_in(&old, "guest", "one").unwrap(), "KV/Txn", &nested)
+    );
+    old.kill();
+    assert!(refusal(&old, &dir).contains("--snapshot-count=1"));
+    old.config.extra.push("--snapshot-count=1".to_owned());
+    restart(&mut old);
+    old.terminate();
+    let (new, _) = imported(&old, &dir, &[]);
+    restart(&mut old);
+    assert_eq!(served(&new, true), served(&old, true));
+}
+
+#[test]
+fn directories_of_etcdctl_backup_are_imported() {
+    let dir = TestDir::new();
+    let mut old = Node::start(etcd(&dir));
+    ask(&old, "PUT", "a?value=kept");
+    old.etcdctl().ok(&["put", "b", "1"]);
+    old.terminate();
+    for (flag, v3_keys) in [("--with-v3=false", ""), ("--with-v3", "b\n1\n")] {
+        let dir = TestDir::new();
+        let (backup, config) = (dir.path().join("backup"), successor(&dir));
+        let mut etcdctl = std::process::Command::new(quorate_kit::etcdctl::program());
+        etcdctl
+            .env("ETCDCTL_API", "2")
+            .args(["backup", flag, "--data-dir"])
+            .arg(old.config.data_dir());
+        assert!(
+            etcdctl
+                .arg("--backup-dir")
+                .arg(&backup)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+        let (done, said) = import(&backup, &config, &[]);
+        assert!(done, "{said}");
+        let new = Node::start(config);
+        assert!(ask(&new, "GET", "a").text().contains("kept"));
+        assert_eq!(new.etcdctl().ok(&["get", "b"]), v3_keys);
     }
 }

@@ -184,7 +184,10 @@ fn corrupt(data_dir: &Path, requests: &mut Requests) {
     file.read_exact_at(&mut bytes, 0).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let first = requests.pick(&[0, used.saturating_sub(600)]);
-    let at = requests.random.random_range(first..used);
+    let at = match ending {
+        "db" => requests.pick(&places_in_database(&bytes)),
+        _ => requests.random.random_range(first..used),
+    };
     let (sector, kind) = (at / 512 * 512, requests.random.random_range(0..8));
     println!("corruption {kind} at byte {at} of {used} in {}", path.display());
     let done = match kind {
@@ -195,4 +198,13 @@ fn corrupt(data_dir: &Path, requests: &mut Requests) {
         _ => file.write_all_at(&[bytes[at] ^ 1 << requests.random.random_range(0..8)], at as u64),
     };
     done.unwrap();
+}
+
+/// The meta pages and the long values. A change elsewhere can hit root's password, and lock the test out of both servers.
+fn places_in_database(bytes: &[u8]) -> Vec<usize> {
+    let meta = (0..8192).filter(|at| bytes[*at] != 0);
+    let values = (0..bytes.len() - 64)
+        .step_by(64)
+        .filter(|at| bytes[*at..][..64].iter().all(u8::is_ascii_digit));
+    meta.chain(values).collect()
 }

@@ -128,8 +128,12 @@ impl Database {
             anyhow::bail!("the record {name} is corrupt");
         }
         let mut seen = self.file.seen();
-        let mut buckets = self.file.buckets(&mut seen)?.into_iter();
-        let keys = buckets.find(|bucket| bucket.name == schema::KEY.as_bytes());
+        let buckets = self.file.buckets(&mut seen)?;
+        // etcd's backup of v2 data has only this bucket.
+        if matches!(&buckets[..], [only] if only.name == b"meta") {
+            return Ok(());
+        }
+        let keys = buckets.into_iter().find(|bucket| bucket.name == schema::KEY.as_bytes());
         self.file.entries(
             &keys.context("it has no bucket of keys")?,
             &mut seen,

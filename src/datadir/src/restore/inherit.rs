@@ -1,11 +1,10 @@
 //! An imported member keeps the name and the peer URLs of the old one, unless flags give others.
 
-use anyhow::{Context, Result};
-
 use super::database::OldCluster;
 use super::{Input, Settings};
 
 const DEFAULT_NAME: &str = "default";
+const DEFAULT_URL: &str = "http://localhost:2380";
 
 impl Settings {
     /// Whether a part of the new membership comes from the old member.
@@ -15,10 +14,10 @@ impl Settings {
     }
 
     /// These settings without empty parts.
-    pub(super) fn inherit(&self, old: &OldCluster, warnings: &mut Vec<String>) -> Result<Self> {
+    pub(super) fn inherit(&self, old: &OldCluster, warnings: &mut Vec<String>) -> Self {
         let mut new = self.clone();
         if !self.inherits() {
-            return Ok(new);
+            return new;
         }
         let member = old.members.get(&old.member);
         if new.name.is_empty() {
@@ -33,8 +32,12 @@ impl Settings {
             let urls = Some(listed)
                 .filter(|urls| !urls.is_empty())
                 .or_else(|| member?.peer_urls.clone());
-            let missing = "the old member's peer URLs are not in its data: give --initial-advertise-peer-urls";
-            new.initial_advertise_peer_urls = urls.context(missing)?.join(",");
+            new.initial_advertise_peer_urls = urls.map(|urls| urls.join(",")).unwrap_or_else(|| {
+                warnings.push(format!(
+                    "the old member's peer URLs are not in its data, so the new one has {DEFAULT_URL}"
+                ));
+                DEFAULT_URL.to_owned()
+            });
         }
         if new.initial_cluster.is_empty() {
             let pairs = new
@@ -49,7 +52,7 @@ impl Settings {
                 ));
             }
         }
-        Ok(new)
+        new
     }
 
     /// The names and URLs in `--initial-cluster`.

@@ -55,9 +55,15 @@ impl Rest {
         let mut database = files.newest_database(database, &log)?;
         let keys = replay_v2(&files, &log, &database).map_err(|error| files.without_log(&error))?;
         let minor = keys.minor_version().unwrap_or(0).max(database.cluster.minor_version);
-        // The database of a member that crashed soon after its first start lists no members yet.
-        for member in keys.members() {
-            database.cluster.members.entry(member.id).or_insert(member);
+        // `etcdctl backup` removes the members from the database, and their entries from the log.
+        let is_backup = database.cluster.members.is_empty();
+        // Up to 3.5 the v2 store says who the members are. A restored database also lists those of its old cluster.
+        if minor <= 5 || is_backup {
+            let stored = std::mem::take(&mut database.cluster.members);
+            for mut member in keys.members() {
+                member.name = stored.get(&member.id).map_or(member.name, |stored| stored.name.clone());
+                database.cluster.members.insert(member.id, member);
+            }
         }
         let mut rest = Self {
             gate: Gate::new(&database, minor)?,
@@ -67,7 +73,7 @@ impl Rest {
             keys,
             warnings: Vec::new(),
         };
-        rest.check_end(&database)
+        rest.check_end(&database, is_backup)
             .map_err(|error| rest.files.without_log(&error))?;
         let gate = rest.replay_v3(|_, _, _| Ok(()))?;
         rest.check_alarms(&gate)?;
@@ -77,16 +83,19 @@ impl Rest {
         Ok((database, rest))
     }
 
-    fn check_end(&mut self, database: &Database) -> Result<()> {
+    fn check_end(&mut self, database: &Database, is_backup: bool) -> Result<()> {
         let (applied, (last, _)) = (self.applied, self.log.last());
         drop(self.log.entries(applied)?);
         if last < applied {
             let text = format!("the log ends at entry {last}, but the member had applied entry {applied}");
             // etcd's restart fills one index with an empty entry. With a larger gap it skips new requests as applied.
             let has_v2_data = self.keys()?.is_some() || !self.keys.users().is_empty();
-            ensure!(applied - last == 1 && !has_v2_data, "{text}, so writes may be lost");
+            ensure!(
+                is_backup || (applied - last == 1 && !has_v2_data),
+                "{text}, so writes may be lost"
+            );
             self.warnings
-                .push(format!("{text}: writes that are not in its database are lost"));
+                .push(format!("{text}: v3 writes that are not in its database are left out"));
         } else if self.log.is_torn {
             self.warnings.push(format!(
                 "an incomplete write after log entry {last} is left out, as in a restart of etcd"
