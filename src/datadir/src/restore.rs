@@ -139,6 +139,17 @@ fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
     {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
+    let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input;
+    for folder in [data_dir.join(RESTORING), own::scratch_path(&data_dir)] {
+        if let (Ok(source), Ok(folder)) = (source.canonicalize(), folder.canonicalize())
+            && source.starts_with(&folder)
+        {
+            bail!(
+                "the source is in {}, which this command uses for temporary files: move it",
+                folder.display()
+            );
+        }
+    }
     Ok(data_dir)
 }
 

@@ -251,3 +251,22 @@ fn directories_of_etcdctl_backup_are_imported() {
         assert_eq!(new.etcdctl().ok(&["get", "b"]), v3_keys);
     }
 }
+
+#[test]
+fn a_source_in_a_temporary_folder_of_the_import_is_not_deleted() {
+    let dir = TestDir::new();
+    let mut old = Node::start(Config::new(binary(), dir.path()));
+    old.terminate();
+    let config = successor(&dir);
+    fs::create_dir(config.data_dir()).unwrap();
+    for source in [
+        config.data_dir().join("restoring"),
+        config.data_dir().with_added_extension("importing"),
+    ] {
+        fs::rename(old.config.data_dir(), &source).unwrap();
+        let (done, said) = import(&source, &config, &[]);
+        assert!(!done && said.contains("temporary files"), "{said}");
+        fs::rename(&source, old.config.data_dir()).unwrap();
+    }
+    old.restart();
+}

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufWriter, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use quorate_raft::offline::replay;
@@ -29,9 +29,7 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Re
         ),
         Contents::Ready(record) | Contents::Removed(record) | Contents::Unverified(record) => record,
     };
-    let mut name = place.file_name().unwrap_or_default().to_owned();
-    name.push(".importing");
-    let scratch = Scratch::new(&place.with_file_name(name))?;
+    let scratch = Scratch::new(&scratch_path(place))?;
     let folder = scratch.path();
     let copy = copy(data_dir, wal_dir, &record, folder)?;
     let opened = open::open(&copy, &record, open::Options::new(&copy));
@@ -73,6 +71,13 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Re
         scratch: Some(scratch),
         mark: format!("/{}/{}", last.term, last.index),
     })
+}
+
+/// Where the copy is made for a new data directory at `place`.
+pub fn scratch_path(place: &Path) -> PathBuf {
+    let mut name = place.file_name().unwrap_or_default().to_owned();
+    name.push(".importing");
+    place.with_file_name(name)
 }
 
 /// Copies identity, store and log into a new data directory.
