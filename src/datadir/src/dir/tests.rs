@@ -226,6 +226,7 @@ fn the_first_format_told_of_a_founder_alone() {
     let wanted = Record {
         origin: Origin::Founded(Vec::new()),
         founded_with: BTreeMap::new(),
+        history: History::default(),
         ..new_record()
     };
     assert_eq!(dir.record().unwrap(), Some(wanted));
