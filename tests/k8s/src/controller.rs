@@ -19,26 +19,64 @@ const PROGRAM: &str = "quorate-controller";
 /// Installs the controller, unless it is there.
 pub fn install(settings: &Settings) {
     if get(&["--namespace", NAMESPACE, "deployment", NAME]).is_err() {
-        let chart = settings.charts.join(NAME);
-        let mut args = vec![
-            "install",
-            NAME,
-            chart.to_str().unwrap(),
-            "--namespace",
-            NAMESPACE,
-            "--create-namespace",
-        ];
-        for value in [
-            "image.repository=localhost/quorate-controller",
-            "image.tag=test",
-            "memberImage.repository=localhost/quorate",
-            "memberImage.tag=test",
-        ] {
-            args.extend(["--set", value]);
-        }
-        helm(&args);
+        deploy(settings, &[]);
     }
     set_replicas(2);
+}
+
+/// Installs or upgrades the controller with these values.
+pub fn deploy(settings: &Settings, values: &[&str]) {
+    let chart = settings.charts.join(NAME);
+    let mut args = vec!["upgrade", "--install", NAME, chart.to_str().unwrap()];
+    args.extend(["--namespace", NAMESPACE, "--create-namespace"]);
+    let images = [
+        "image.repository=localhost/quorate-controller",
+        "image.tag=test",
+        "memberImage.repository=localhost/quorate",
+        "memberImage.tag=test",
+    ];
+    args.extend(images.iter().chain(values).flat_map(|value| ["--set", value]));
+    helm(&args);
+    kubectl(&[
+        "--namespace",
+        NAMESPACE,
+        "rollout",
+        "status",
+        "deployment",
+        NAME,
+        "--timeout=90s",
+    ]);
+}
+
+/// Makes room for a step's own installation of the controller, and removes that when it is dropped.
+pub struct Replaced(());
+
+impl Replaced {
+    pub fn begin() -> Self {
+        uninstall().unwrap();
+        Self(())
+    }
+}
+
+impl Drop for Replaced {
+    fn drop(&mut self) {
+        if let Err(error) = uninstall() {
+            assert!(std::thread::panicking(), "{error}");
+        }
+    }
+}
+
+fn uninstall() -> Result<String, String> {
+    let run = |program, args: &[&str]| {
+        attempt(
+            program,
+            &[args, &["--namespace", NAMESPACE, "--ignore-not-found"]].concat(),
+            "",
+        )
+    };
+    // The pods end first, because they need their permissions to give back the lease.
+    run("kubectl", &["delete", "deployment", NAME, "--cascade=foreground"])?;
+    run("helm", &["uninstall", NAME])
 }
 
 /// Stops the controller in an orderly way.

@@ -27,7 +27,7 @@ pub struct Release {
     pub namespace: String,
     /// The kind of the object with the number of members.
     kind: &'static str,
-    settings: Settings,
+    pub settings: Settings,
     /// For files of the clients, such as the certificates of the Secret.
     pub dir: PathBuf,
 }
@@ -47,7 +47,8 @@ impl Release {
         release
     }
 
-    fn nothing_yet(settings: &Settings, namespace: &str, kind: &'static str) -> Self {
+    /// Creates only the namespace.
+    pub fn nothing_yet(settings: &Settings, namespace: &str, kind: &'static str) -> Self {
         // The one of an earlier run may not be gone yet.
         let create = || attempt("kubectl", &["create", "namespace", namespace], "");
         wait_for("the namespace", LIMIT, create);
@@ -76,14 +77,14 @@ impl Release {
         attempt("kubectl", &["apply", "-f", "-"], &object.to_string())
     }
 
-    /// Installs or upgrades the chart, and waits until all pods are ready.
-    pub fn helm(&self, action: &str, values: &[&str]) {
+    /// Installs, upgrades or renders the chart. Returns what Helm has printed.
+    pub fn helm(&self, action: &str, values: &[&str]) -> String {
         let chart = self.settings.charts.join("quorate");
         let chart = chart.to_str().unwrap();
         let mut args = vec![action, NAME, chart, "--namespace", &self.namespace];
         let image = ["image.repository=localhost/quorate", "image.tag=test"];
         args.extend(image.iter().chain(values).flat_map(|value| ["--set", value]));
-        helm(&args);
+        helm(&args)
     }
 
     pub fn uninstall(&self) {
@@ -149,6 +150,27 @@ impl Release {
             return Err(format!("the members are {members:?}"));
         }
         Ok(())
+    }
+
+    /// Waits until exactly `count` pods exist.
+    pub fn wait_pods(&self, count: usize) {
+        wait_for(&format!("{count} pods"), 2 * LIMIT, || match self.pods()?.len() {
+            found if found == count => Ok(()),
+            found => Err(format!("there are {found}")),
+        });
+    }
+
+    /// Waits until the controller's status contains `text`, and returns the status.
+    pub fn wait_status(&self, text: &str) -> String {
+        let check = || {
+            let object = self.get(&[self.kind, NAME])?;
+            let status = match self.kind {
+                "statefulset" => object["metadata"]["annotations"]["quorate.io/status"].to_string(),
+                _ => object["status"]["conditions"].to_string(),
+            };
+            if status.contains(text) { Ok(status) } else { Err(status) }
+        };
+        wait_for(&format!("the status {text:?}"), LIMIT, check).0
     }
 
     /// The pods of the members.

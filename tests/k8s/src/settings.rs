@@ -9,6 +9,9 @@ pub struct Settings {
     pub dir: PathBuf,
     /// The folder of the charts.
     pub charts: PathBuf,
+    /// The folder of the charts of the previous release.
+    pub previous_charts: PathBuf,
+    pub quoratectl: PathBuf,
     /// The folder of the scripts that control the test cluster.
     pub scripts: PathBuf,
 }
@@ -18,7 +21,17 @@ impl Settings {
         Self {
             dir: variable("QUORATE_BED_DIR"),
             charts: variable("QUORATE_CHARTS"),
+            previous_charts: variable("QUORATE_PREVIOUS_CHARTS"),
+            quoratectl: variable("QUORATE_BED_CTL"),
             scripts: variable("QUORATE_BED_SCRIPTS"),
+        }
+    }
+
+    /// The same settings with the charts of the previous release.
+    pub fn previous(&self) -> Self {
+        Self {
+            charts: self.previous_charts.clone(),
+            ..self.clone()
         }
     }
 

@@ -7,6 +7,9 @@ mod life;
 mod loss;
 mod nodes;
 mod object;
+mod pages;
+mod recovery;
+mod remains;
 mod size;
 
 use std::panic::catch_unwind;
@@ -52,6 +55,16 @@ const STEPS: &[Step] = &[
     step("object", "a QuorateCluster is created, changed and deleted", true, object::object),
     step("alone", "members and images change without the controller", false, alone::alone),
     step("apiserver", "a second kube-apiserver starts from the chart's Secret", true, apiserver::apiserver),
+    step("recreate", "a QuorateCluster is created again, smaller and without its first volume", true, remains::recreate),
+    step("refound", "a release is installed again without the volume of its only founder", false, remains::refound),
+    step("wake", "a QuorateCluster goes 3 → 0 → 1 → 3", false, object::wake),
+    step("spread", "members spread over unevenly loaded nodes without zones", false, nodes::spread),
+    step("majority", "two of three volumes are lost, and the survivor is forced", false, recovery::majority),
+    step("restore", "all volumes are lost, and a snapshot is restored", false, recovery::restore),
+    step("limited", "a controller that can't see nodes replaces a crashing pod", false, object::limited),
+    step("previous", "controller and chart of the previous release are upgraded in place", false, life::previous),
+    step("readme", "the first commands of the charts' pages and notes, as written", false, pages::readme),
+    step("plain", "the plain manifests, as their page says", false, pages::plain),
 ];
 
 pub fn list() {

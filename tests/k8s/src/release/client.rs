@@ -15,7 +15,7 @@ use quorate_types::proto::etcdserverpb::{
 };
 
 use super::{LIMIT, NAME, Release};
-use crate::kubectl::wait_for;
+use crate::kubectl::{attempt, wait_for};
 
 /// The member that leads, and since which term.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +117,37 @@ impl Release {
         };
         let kv = wait_for("a read", LIMIT, read).0.kvs.pop()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
+    }
+
+    /// Runs `quoratectl` against one pod, with the certificates of the Secret.
+    pub fn ctl(&self, ordinal: usize, args: &[&str]) -> String {
+        let run = || {
+            let tls = self.endpoints()?.remove(0).tls.unwrap();
+            let flags = [
+                format!(
+                    "--endpoints=https://{NAME}-{ordinal}.{NAME}.{}.svc.cluster.local:2379",
+                    self.namespace
+                ),
+                format!("--cacert={}", tls.ca.display()),
+                format!("--cert={}", tls.client.cert.display()),
+                format!("--key={}", tls.client.key.display()),
+            ];
+            let all: Vec<_> = flags.iter().map(String::as_str).chain(args.iter().copied()).collect();
+            attempt(self.settings.quoratectl.to_str().unwrap(), &all, "")
+        };
+        wait_for("quoratectl", LIMIT, run).0
+    }
+
+    /// Waits for `count` members, and checks that each of their pods has the key.
+    pub fn assert_all_have(&self, count: usize, key: &str, value: &str) {
+        self.wait_members(count, 2 * LIMIT);
+        for ordinal in 0..count {
+            assert_eq!(
+                self.ctl(ordinal, &["get", key, "--print-value-only"]).trim(),
+                value,
+                "{NAME}-{ordinal}"
+            );
+        }
     }
 
     /// The leader in whose name all members agree.

@@ -6,6 +6,7 @@ use quorate_kit::load::Endpoint;
 use quorate_kit::tls::{ClientFiles, Material};
 use quorate_kit::{Client, background};
 
+use crate::controller::{self, Replaced};
 use crate::release::{LIMIT, NAME, Release, finish};
 use crate::settings::Settings;
 
@@ -90,4 +91,40 @@ pub fn upgrade(settings: &Settings) -> String {
         time.as_secs_f32(),
         finish(load)
     )
+}
+
+pub fn previous(settings: &Settings) -> String {
+    let _replaced = Replaced::begin();
+    controller::deploy(
+        &settings.previous(),
+        &["image.tag=previous", "memberImage.tag=previous"],
+    );
+    let object = Release::of_object(settings, "previous-object", &serde_json::json!({"replicas": 1}));
+    let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
+    release.wait_members(3, LIMIT);
+    let pods = |release: &Release| release.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata.uid}"]);
+    for cluster in [&object, &release] {
+        cluster.put("kept", "yes");
+    }
+    let (members, object_pods) = (release.ids(), pods(&object));
+    let load = release.load();
+    load.wait_acknowledged(100);
+
+    controller::deploy(settings, &[]);
+    release.settings = settings.clone();
+    release.helm("upgrade", &["founders=1"]);
+    let time = release.wait_image("test");
+    load.wait_acknowledged(100);
+    let load = finish(load);
+    release.assert_all_have(3, "kept", "yes");
+    assert_eq!(release.ids(), members, "the members must be the same");
+    object.wait_status("SharedNode"); // which only the new controller reports
+    assert_eq!(pods(&object), object_pods, "a new controller must restart no member");
+    object.assert_all_have(1, "kept", "yes");
+
+    // The binding of the previous release must now outlive the StatefulSet.
+    release.uninstall();
+    release.wait_pods(0);
+    release.get(&["configmap", "kv-cluster"]).unwrap();
+    format!("rolled out in {:.1} s; {load}", time.as_secs_f32())
 }

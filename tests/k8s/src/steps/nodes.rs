@@ -1,6 +1,9 @@
 //! Kubernetes nodes that are drained or fail.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+use serde_json::json;
 
 use crate::kubectl::{attempt, get, kubectl, wait_for};
 use crate::release::{LIMIT, Release, finish, is_ready};
@@ -61,7 +64,7 @@ pub fn plug(settings: &Settings) -> String {
     )
 }
 
-/// Kubernetes first waits for 40 seconds whether a deleted node comes back, before it deletes the pods there.
+/// The controller first waits for a minute whether a deleted node comes back.
 const LOSS_LIMIT: Duration = Duration::from_secs(120);
 
 pub fn lost(settings: &Settings) -> String {
@@ -90,4 +93,38 @@ pub fn lost(settings: &Settings) -> String {
         replaced.as_secs_f32(),
         finish(load)
     )
+}
+
+pub fn spread(settings: &Settings) -> String {
+    let ballast = Release::nothing_yet(settings, "ballast", "pod");
+    for node in ["node1", "node2"] {
+        // The scheduler prefers the third node for its room.
+        let room = get(&["node", node]).unwrap()["status"]["capacity"].take();
+        let number = |name: &str| {
+            room[name]
+                .as_str()
+                .unwrap()
+                .trim_end_matches("Ki")
+                .parse::<u64>()
+                .unwrap()
+        };
+        let requests =
+            json!({"cpu": format!("{}m", number("cpu") * 400), "memory": format!("{}Ki", number("memory") * 2 / 5)});
+        let container = json!({"name": "pause", "image": "localhost/pause:test", "resources": {"requests": requests}});
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": node, "namespace": ballast.namespace},
+            "spec": {"nodeName": node, "containers": [container]},
+        });
+        wait_for("the ballast", LIMIT, || {
+            attempt("kubectl", &["apply", "-f", "-"], &pod.to_string())
+        });
+    }
+    let check = |release: Release| {
+        release.wait_members(3, LIMIT);
+        let nodes = BTreeSet::from(["kv-0", "kv-1", "kv-2"].map(|pod| release.node_of(pod)));
+        assert_eq!(nodes.len(), 3, "{}: {nodes:?}", release.namespace);
+    };
+    check(Release::install(settings, "spread", &[]));
+    check(Release::of_object(settings, "spread-object", &json!({})));
+    "a release and a QuorateCluster each use 3 nodes".to_owned()
 }

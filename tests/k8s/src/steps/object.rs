@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::controller::{self, Replaced};
 use crate::kubectl::wait_for;
 use crate::release::{LIMIT, NAME, Release, finish};
 use crate::settings::Settings;
@@ -39,4 +40,32 @@ pub fn object(settings: &Settings) -> String {
         times.join(", "),
         deleted.as_secs_f32()
     )
+}
+
+pub fn wake(settings: &Settings) -> String {
+    let release = Release::of_object(settings, "wake", &json!({"replicas": 3}));
+    release.wait_status("AsWanted");
+    release.put("kept", "yes");
+    release.ask_for(0);
+    release.wait_pods(0);
+    release.ask_for(1);
+    let status = release.wait_status("kv-0 is starting");
+    assert!(status.contains("scale to 3"), "{status}");
+    release.ask_for(3);
+    release.assert_all_have(3, "kept", "yes");
+    "3 members with their data".to_owned()
+}
+
+pub fn limited(settings: &Settings) -> String {
+    let _replaced = Replaced::begin();
+    let release = Release::of_object(settings, "limited", &json!({}));
+    controller::deploy(settings, &["watchNamespaces={limited}"]);
+    release.wait_status("AsWanted");
+    release.apply(&json!({"server": {"extraFlags": ["--quota-backend-byte=1"]}}));
+    release.wait_status("does not run: CrashLoopBackOff");
+    release.apply(&json!({}));
+    let back = release.wait_members(3, LIMIT);
+    let events = release.kubectl(&["get", "events"]);
+    assert!(!events.contains("which is not ready"), "{events}");
+    format!("back {:.1} s after the flag was corrected", back.as_secs_f32())
 }
