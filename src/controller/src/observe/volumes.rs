@@ -23,8 +23,9 @@ use crate::world::Ordinal;
 /// The taint by which users say that a Node won't come back soon, or not with its disks.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// How long a Node may be missing. A kubelet registers its Node again when it restarts, with all disks.
-pub const GRACE: Duration = Duration::from_secs(60);
+/// How long a Node may be missing. A kubelet registers its Node again when it restarts, with all disks. Kubernetes
+/// waits at least 40 seconds before it deletes the pods of a missing Node, so this delays a replacement little.
+pub const GRACE: Duration = Duration::from_secs(45);
 
 /// How the labels end by which storage drivers name one Node, as in `topology.topolvm.io/node` and `openebs.io/nodename`.
 const NODE_LABELS: [&str; 5] = ["/hostname", "/node", "/nodename", "/node-name", "/nodeid"];

@@ -150,7 +150,7 @@ async fn a_local_volume_is_lost_only_when_its_node_stays_away() {
         let claim = bed.api.get(CLAIMS, "data-kv-2");
         bed.pods.mute("kv-2");
         for _ in 0..2 {
-            pass(45).await;
+            pass(40).await;
             // Without the label of the storage driver, as after a new registration.
             let meta = json!({ "name": "node-2", "labels": { "kubernetes.io/hostname": "node-2" } });
             bed.api.put("", "nodes", "kube", json!({ "metadata": meta }));

@@ -64,7 +64,7 @@ pub fn plug(settings: &Settings) -> String {
     )
 }
 
-/// The controller first waits for a minute whether a deleted node comes back.
+/// Kubernetes and the controller first wait for up to a minute whether a deleted node comes back.
 const LOSS_LIMIT: Duration = Duration::from_secs(120);
 
 pub fn lost(settings: &Settings) -> String {
