@@ -475,6 +475,14 @@ async fn mass_expiry_does_not_stall_puts() {
     own.node.resume();
 
     let woke = Instant::now();
+    // The member refuses requests on the connections that were opened before it noticed the pause.
+    let rpc = loop {
+        let rpc = own.node.rpc();
+        match crate::support::get(&rpc, "keep").await {
+            Ok(_) => break rpc,
+            Err(status) => assert!(woke.elapsed() < GONE_MAX, "{status}"),
+        }
+    };
     let mut took = Vec::new();
     let gone = loop {
         let asked = Instant::now();

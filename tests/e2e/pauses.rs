@@ -24,19 +24,6 @@ fn start() -> TestNode {
     start_with(|config| config.flag("--heartbeat-interval=20").flag("--election-timeout=100"))
 }
 
-/// Returns when all threads have stopped, because the signal takes a moment to reach them.
-fn pause(node: &Node) {
-    node.pause();
-    let threads = format!("/proc/{}/task", node.pid().as_raw_nonzero());
-    wait::until("all threads have stopped", LIMIT, || {
-        let mut threads = std::fs::read_dir(&threads).unwrap();
-        let stat = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("stat"));
-        threads
-            .all(|thread| stat(thread.unwrap()).is_ok_and(|stat| stat.contains(") T ")))
-            .then_some(())
-    });
-}
-
 /// Sends the rest of a request.
 type Begun = Box<dyn FnOnce() -> Sent>;
 /// Reads the response, and returns its text.
@@ -168,7 +155,7 @@ fn responses_after_pause(node: &Node, idle: Duration, paused: Duration) -> Vec<S
     let mut begun = begin_requests(node.address(), Early::Nothing);
     begun.extend(begin_requests(node.address(), Early::AllButOneByte));
     sleep(idle);
-    pause(node);
+    node.pause();
     begun.extend(begin_requests(node.address(), Early::Nothing));
     let sent: Vec<Sent> = begun.into_iter().map(|send| send()).collect();
     sleep(paused);
@@ -215,7 +202,7 @@ fn an_idle_connection_is_closed_so_that_its_next_request_does_not_fail() {
         wait_for(async move { crate::support::put_at(&rpc, "k", "v").await })
     };
     put();
-    pause(&test.node);
+    test.node.pause();
     sleep(LONG);
     test.node.resume();
     assert_eq!(idle.line(), None);
@@ -234,8 +221,12 @@ fn a_request_that_was_in_progress_is_not_proposed_after_a_long_pause() {
     let mut add = Exchange::post(test.node.address(), "/v3/auth/user/add");
     add.send(r#"{"name":"late","password":"secret"}"#);
     add.finish();
-    sleep(Duration::from_millis(100));
-    pause(&test.node);
+    let started =
+        r#"grpc_server_started_total{grpc_method="UserAdd",grpc_service="etcdserverpb.Auth",grpc_type="unary"}"#;
+    wait::until("the call to start", LIMIT, || {
+        (metric(&test.node, started) > 0.0).then_some(())
+    });
+    test.node.pause();
     sleep(LONG);
     test.node.resume();
     add.wait_up_to(Duration::from_secs(300));

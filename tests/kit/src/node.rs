@@ -417,10 +417,18 @@ impl Node {
         kill_process(self.pid(), signal).unwrap();
     }
 
-    /// SIGSTOP.
+    /// SIGSTOP. Returns when all threads have stopped, because the signal takes a moment to reach them.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
         self.paused.store(true, Ordering::Relaxed);
+        let threads = format!("/proc/{}/task", self.pid().as_raw_nonzero());
+        let runs = |thread: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(thread.path().join("stat"));
+            stat.is_ok_and(|stat| [") R ", ") S ", ") D "].iter().any(|state| stat.contains(state)))
+        };
+        until("all threads to stop", START_LIMIT, || {
+            (!std::fs::read_dir(&threads).into_iter().flatten().flatten().any(runs)).then_some(())
+        });
     }
 
     /// SIGCONT.
