@@ -1,4 +1,4 @@
-//! Checks a log without opening it for writing, and reads what is left of a damaged one.
+//! Checks a log without opening it for writing, and reads the intact entries of a corrupt one.
 
 use std::collections::BTreeSet;
 use std::path::Path;
