@@ -417,3 +417,16 @@ fn the_flags_of_kubeadm_for_etcd_3_5_start_the_node() {
     });
     assert!(test.node.log().contains("--feature-gates=InitialCorruptCheck=true"));
 }
+
+#[test]
+fn tracing_flags_and_all_feature_gates_start_the_node() {
+    let test = start_with(|config| {
+        let config = config.flag("--experimental-enable-distributed-tracing");
+        config.flag("--feature-gates=AllAlpha=true,AllBeta=false")
+    });
+    let log = test.node.log();
+    assert!(
+        log.contains("sends no traces") && log.contains("PriorityRequest=true"),
+        "{log}"
+    );
+}

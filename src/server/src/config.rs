@@ -1,14 +1,14 @@
 //! The settings of a member. They are read once and validated together, and then passed on as plain values.
 //!
 //! ```text
-//!  command line ─┐                                      ┌─ not yet supported? ─ validate ─ listeners ─► Config
+//!  command line ─┐                                      ┌─ validate ─ listeners ─► Config
 //!  environment ──┼─► Settings (one slot per table row) ─┤
 //!  file ─────────┘   (a file replaces the other two)    └─► notices, to be logged once logging is up
 //! ```
 //!
 //! The rules are etcd 3.7.1's, including exit codes and texts. A setting that is given both as a flag and as a variable
 //! is an error. A configuration file replaces all flags and variables. An unknown flag exits with code 2 and prints the
-//! usage. A setting that etcd has and this release does not support yet is refused, unless it has its default value.
+//! usage. A setting of etcd that has no effect here is accepted with a warning.
 //! `table` lists all settings.
 //!
 //! Nothing here writes to disk or opens a socket, so a refused start leaves nothing behind.

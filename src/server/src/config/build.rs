@@ -37,12 +37,6 @@ pub(super) enum Mode {
 }
 
 pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>) -> Result<Config, Exit> {
-    if let Some(name) = settings.first_not_yet() {
-        return Err(Exit::refused(format_args!(
-            "{name} is not yet supported by Quorate {}; leave it out or at its default",
-            super::QUORATE_VERSION
-        )));
-    }
     if settings.text("discovery-fallback") == "proxy" {
         let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"";
         return Err(Exit::refused(text));
@@ -151,6 +145,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
     if let Err(compaction::Error::Mode(reason)) = &auto_compaction {
         return Err(logged(Exit::refused(reason)));
     }
+    check_tracing(settings).map_err(logged)?;
     if let Err(reason) = config.gates.check() {
         return Err(logged(Exit::refused(reason)));
     }
@@ -181,6 +176,19 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         notices.push(Record::new(Level::Warn, text).field("name", DEFAULT_NAME));
     }
     Ok(config)
+}
+
+/// The texts are etcd's, with its spelling.
+fn check_tracing(settings: &Settings) -> Result<(), Exit> {
+    let rule = match settings.int("distributed-tracing-sampling-rate") {
+        _ if !settings.bool("enable-distributed-tracing") => return Ok(()),
+        0..=1_000_000 => return Ok(()),
+        ..0 => "positive",
+        _ => "less than 1000000",
+    };
+    Err(Exit::refused(format_args!(
+        "distributed tracing configurition is not valid: (tracing sampling rate must be {rule})"
+    )))
 }
 
 fn client_tls(settings: &Settings) -> TlsFiles {

@@ -1,8 +1,8 @@
-//! The features of `--feature-gates`: those of etcd 3.7, and which of them can be switched in Quorate.
+//! The features of `--feature-gates`: those of etcd 3.6 and 3.7.
 
 use std::collections::BTreeMap;
 
-use super::usage::QUORATE_VERSION;
+use quorate_runtime::telemetry::{Level, Record};
 use quorate_types::go;
 
 pub const COMPACT_HASH_CHECK: &str = "CompactHashCheck";
@@ -12,18 +12,21 @@ pub const SET_MEMBER_LOCAL_ADDR: &str = "SetMemberLocalAddr";
 /// The remaining time of leases is always replicated durably, so this gate has no effect.
 pub(super) const LEASE_CHECKPOINT: &str = "LeaseCheckpoint";
 pub(super) const LEASE_CHECKPOINT_PERSIST: &str = "LeaseCheckpointPersist";
-
-/// A lease renewal waits for committed entries wherever that matters, so this gate has no effect.
+pub(super) const TXN_SHARED_BUFFER: &str = "TxnModeWriteWithSharedBuffer";
 const FAST_LEASE_KEEP_ALIVE: &str = "FastLeaseKeepAlive";
+const PRIORITY_REQUEST: &str = "PriorityRequest";
 
-const SWITCHABLE: [&str; 7] = [
-    COMPACT_HASH_CHECK,
-    FAST_LEASE_KEEP_ALIVE,
-    INITIAL_CORRUPT_CHECK,
-    SET_MEMBER_LOCAL_ADDR,
-    STOP_GRPC_SERVICE_ON_DEFRAG,
-    LEASE_CHECKPOINT,
-    LEASE_CHECKPOINT_PERSIST,
+/// Gates that change nothing here, with the reason.
+const WITHOUT_EFFECT: [(&str, &str); 3] = [
+    (
+        FAST_LEASE_KEEP_ALIVE,
+        "a lease renewal waits for committed entries only where that matters",
+    ),
+    (
+        PRIORITY_REQUEST,
+        "the limits for waiting requests are based on memory and have no such switch",
+    ),
+    (TXN_SHARED_BUFFER, "transactions have no read buffer to copy or share"),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,10 +51,10 @@ const GATES: [Gate; 11] = [
     gate(INITIAL_CORRUPT_CHECK, "ALPHA", false),
     gate(LEASE_CHECKPOINT, "ALPHA", false),
     gate(LEASE_CHECKPOINT_PERSIST, "ALPHA", false),
-    gate("PriorityRequest", "ALPHA", false),
+    gate(PRIORITY_REQUEST, "ALPHA", false),
     gate(SET_MEMBER_LOCAL_ADDR, "ALPHA", false),
     gate(STOP_GRPC_SERVICE_ON_DEFRAG, "ALPHA", false),
-    gate("TxnModeWriteWithSharedBuffer", "BETA", true),
+    gate(TXN_SHARED_BUFFER, "BETA", true),
 ];
 
 /// The gates that were set explicitly.
@@ -77,15 +80,26 @@ impl Gates {
         Ok(Self(said))
     }
 
-    /// Refuses settings that this release does not support.
+    pub(super) fn extend(&mut self, later: Self) {
+        self.0.extend(later.0);
+    }
+
+    /// One warning for each gate that was switched and has no effect.
+    pub(super) fn without_effect(&self) -> impl Iterator<Item = Record> {
+        let switched = self.all().filter(|(gate, on)| *on != gate.default);
+        switched.filter_map(|(gate, on)| {
+            let (name, reason) = WITHOUT_EFFECT.into_iter().find(|(name, _)| *name == gate.name)?;
+            let record = Record::new(Level::Warn, "feature gate has no effect and is ignored");
+            Some(
+                record
+                    .field("feature-gate", format!("{name}={on}"))
+                    .field("reason", reason),
+            )
+        })
+    }
+
+    /// Refuses gates that contradict each other.
     pub(super) fn check(&self) -> Result<(), String> {
-        let asked_for = |gate: &&Gate| !SWITCHABLE.contains(&gate.name) && self.state(gate) != gate.default;
-        if let Some(Gate { name, default, .. }) = GATES.iter().find(asked_for) {
-            return Err(format!(
-                "feature gate {name}={} is not yet supported by Quorate {QUORATE_VERSION}; leave it out or at its default",
-                !default
-            ));
-        }
         if self.is_on(LEASE_CHECKPOINT_PERSIST) && !self.is_on(LEASE_CHECKPOINT) {
             return Err(format!(
                 "enabling feature gate {LEASE_CHECKPOINT_PERSIST} requires enabling feature gate {LEASE_CHECKPOINT}"
@@ -111,7 +125,13 @@ impl Gates {
     }
 
     fn state(&self, gate: &Gate) -> bool {
-        self.0.get(gate.name).copied().unwrap_or(gate.default)
+        let of_stage = match (gate.name, gate.stage) {
+            // `AllAlpha=false` only repeats etcd's default, so it must not end the detection of corrupt data.
+            (COMPACT_HASH_CHECK, _) => None,
+            (_, "ALPHA") => self.0.get("AllAlpha"),
+            _ => self.0.get("AllBeta"),
+        };
+        self.0.get(gate.name).or(of_stage).copied().unwrap_or(gate.default)
     }
 }
 
@@ -157,26 +177,19 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_switched_is_refused_unless_it_is_left() {
+    fn a_stage_sets_the_gates_that_are_not_named() {
+        let gates = Gates::parse("InitialCorruptCheck=false,AllAlpha=true,AllBeta=false").unwrap();
+        assert!(gates.is_on(STOP_GRPC_SERVICE_ON_DEFRAG));
+        assert!(!gates.is_on(INITIAL_CORRUPT_CHECK) && !gates.is_on(TXN_SHARED_BUFFER));
+        assert_eq!(gates.without_effect().count(), 3);
+        assert!(Gates::parse("AllAlpha=false").unwrap().is_on(COMPACT_HASH_CHECK));
+    }
+
+    #[test]
+    fn every_gate_can_be_switched() {
         let checked = |text: &str| Gates::parse(text).unwrap().check();
-        checked("PriorityRequest=false,TxnModeWriteWithSharedBuffer=true").unwrap();
-        for (gate, on) in GATES.iter().map(|gate| (gate.name, !gate.default)) {
-            let with = if gate == LEASE_CHECKPOINT_PERSIST {
-                ",LeaseCheckpoint=true"
-            } else {
-                ""
-            };
-            let checked = checked(&format!("{gate}={on}{with}"));
-            if SWITCHABLE.contains(&gate) {
-                checked.unwrap();
-            } else {
-                assert_eq!(
-                    checked.unwrap_err(),
-                    format!(
-                        "feature gate {gate}={on} is not yet supported by Quorate 0.1.0; leave it out or at its default"
-                    )
-                );
-            }
+        for gate in GATES {
+            checked(&format!("{}={},LeaseCheckpoint=true", gate.name, !gate.default)).unwrap();
         }
         assert_eq!(
             checked("LeaseCheckpointPersist=true").unwrap_err(),

@@ -38,12 +38,14 @@ impl Settings {
         }
     }
 
-    /// A later value replaces an earlier one.
+    /// A later value replaces an earlier one. Feature gates add up, as in etcd.
     pub fn set(&mut self, index: usize, origin: Origin, value: Option<Value>) {
         let slot = &mut self.slots[index];
         slot.origin = Some(origin);
-        if value.is_some() {
-            slot.value = value;
+        match (&mut slot.value, value) {
+            (_, None) => {}
+            (Some(Value::Gates(earlier)), Some(Value::Gates(later))) => earlier.extend(later),
+            (earlier, later) => *earlier = later,
         }
     }
 
@@ -58,10 +60,6 @@ impl Settings {
     /// The given value, or else the default.
     fn value(&self, name: &str) -> Option<Value> {
         let index = find(name)?;
-        debug_assert!(
-            TABLE[index].support != Support::NotYet,
-            "{name} is used, but marked as not supported"
-        );
         self.slots[index].value.clone().or_else(|| default_of(index))
     }
 
@@ -121,28 +119,6 @@ impl Settings {
         }
     }
 
-    /// The first setting that this release does not support, named as the user wrote it.
-    pub fn first_not_yet(&self) -> Option<String> {
-        TABLE
-            .iter()
-            .enumerate()
-            .zip(&self.slots)
-            .find_map(|((index, flag), slot)| {
-                let (Some(origin), Support::NotYet) = (slot.origin, flag.support) else {
-                    return None;
-                };
-                let value = slot.value.as_ref()?;
-                if Some(value) == default_of(index).as_ref() {
-                    return None;
-                }
-                Some(match origin {
-                    Origin::CommandLine => format!("--{}", flag.name),
-                    Origin::Environment => flag.env_name(),
-                    Origin::File => super::file::key_path(flag),
-                })
-            })
-    }
-
     /// One warning for each given setting that has no effect.
     pub fn without_effect(&self) -> Vec<Record> {
         use quorate_runtime::telemetry::Level::Warn;
@@ -166,9 +142,10 @@ impl Settings {
                 // A switch with its default value needs no warning.
                 Support::Idle(_) if flag.kind == Kind::Bool && slot.value == default_of(index) => {}
                 Support::Idle(reason) => records.push(record.field("reason", reason)),
-                Support::Full | Support::NotYet => {}
+                Support::Full => {}
             }
         }
+        records.extend(self.gates("feature-gates").without_effect());
         records
     }
 }

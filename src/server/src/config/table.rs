@@ -1,12 +1,11 @@
-//! The table of all flags. The command line, the environment, the configuration file and `--help` use it, and so does
-//! the refusal of settings that this release does not support yet.
+//! The table of all flags. The command line, the environment, the configuration file and `--help` use it.
 //!
 //! Names and defaults are etcd 3.7.1's.
 
 use super::value::Kind;
 use FileKey::{At, Nowhere, Same};
 use Section::{Auth, Clustering, Limits, Logging, Member, Monitoring, Process, Security, Unsafe, Upkeep};
-use Support::{Dropped, Full, Idle, NotYet};
+use Support::{Dropped, Full, Idle};
 
 /// One setting.
 #[derive(Debug)]
@@ -36,8 +35,6 @@ pub(super) enum FileKey {
 pub(super) enum Support {
     /// The flag takes effect.
     Full,
-    /// The flag is known, but only its default is accepted.
-    NotYet,
     /// The flag has no effect, as in etcd. Using it logs a warning.
     Dropped,
     /// The flag has no effect in Quorate, for this reason. Using it logs a warning.
@@ -119,6 +116,8 @@ const fn dropped(name: &'static str) -> Flag {
     flag(Process, Dropped, name, Kind::Anything, "", Nowhere, "")
 }
 
+const NO_TRACING: Support = Idle("Quorate sends no traces");
+
 const LOG_ROTATION: &str = r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 
 macro_rules! at {
@@ -148,7 +147,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Member, Idle("the timeouts of peer connections follow --election-timeout"), "raft-read-timeout", Kind::Duration, "5s", Nowhere, "Timeout for reads on peer connections."),
     flag(Member, Idle("the timeouts of peer connections follow --election-timeout"), "raft-write-timeout", Kind::Duration, "5s", Nowhere, "Timeout for writes on peer connections."),
     flag(Member, Full, "feature-gates", Kind::Gates, "", Same,
-        "Features to switch on or off, as A=true,B=false. InitialCorruptCheck: a restarted member compares its data with the other members' and refuses to serve if it differs. CompactHashCheck (on by default): the leader compares the members' compaction hashes. StopGRPCServiceOnDefrag: the gRPC health service reports NOT_SERVING while the member is being defragmented. SetMemberLocalAddr: connections to other members come from the IP address in --initial-advertise-peer-urls. LeaseCheckpoint, LeaseCheckpointPersist: always active. FastLeaseKeepAlive: no effect, because lease renewals are always fast and safe."),
+        "Features to switch on or off, as A=true,B=false. InitialCorruptCheck: a restarted member compares its data with the other members' and refuses to serve if it differs. CompactHashCheck (on by default): the leader compares the members' compaction hashes. StopGRPCServiceOnDefrag: the gRPC health service reports NOT_SERVING while the member is being defragmented. SetMemberLocalAddr: connections to other members come from the IP address in --initial-advertise-peer-urls. LeaseCheckpoint, LeaseCheckpointPersist: always active. FastLeaseKeepAlive, PriorityRequest, TxnModeWriteWithSharedBuffer: no effect. AllAlpha, AllBeta: the default of all gates of that stage, except CompactHashCheck."),
     flag(Member, Full, "listen-peer-urls", Kind::Urls, "http://localhost:2380", Same, "Comma-separated URLs on which this member serves other members."),
     flag(Member, Full, "listen-client-urls", Kind::Urls, "http://localhost:2379", Same, "Comma-separated URLs on which this member serves clients. If it is set, --advertise-client-urls must be set, too."),
     flag(Member, Full, "listen-client-http-urls", Kind::Urls, "", Same, "Comma-separated URLs for HTTP requests only. If it is set, the client URLs serve only gRPC."),
@@ -236,11 +235,11 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Monitoring, Full, "metrics", Kind::Text, "basic", Same, "basic, or extensive to measure the duration of every gRPC method, too."),
     flag(Monitoring, Full, "listen-metrics-urls", Kind::Urls, "", Same, "Comma-separated URLs that serve only metrics and health checks. https URLs use the certificate of the client ports."),
     flag(Monitoring, Idle("pprof shows profiles of the Go runtime; use perf to profile this process"), "enable-pprof", Kind::Bool, "false", Same, "Serve profiles."),
-    flag(Monitoring, NotYet, "enable-distributed-tracing", Kind::Bool, "false", Same, "Send traces."),
-    flag(Monitoring, NotYet, "distributed-tracing-address", Kind::Text, "localhost:4317", Same, "Address of the trace collector."),
-    flag(Monitoring, NotYet, "distributed-tracing-service-name", Kind::Text, "etcd", Same, "Service name in traces."),
-    flag(Monitoring, NotYet, "distributed-tracing-instance-id", Kind::Text, "", Same, "Instance id in traces."),
-    flag(Monitoring, NotYet, "distributed-tracing-sampling-rate", Kind::Int, "0", Same, "Number of traces per million requests."),
+    flag(Monitoring, NO_TRACING, "enable-distributed-tracing", Kind::Bool, "false", Same, "Send traces."),
+    flag(Monitoring, NO_TRACING, "distributed-tracing-address", Kind::Text, "localhost:4317", Same, "Address of the trace collector."),
+    flag(Monitoring, NO_TRACING, "distributed-tracing-service-name", Kind::Text, "etcd", Same, "Service name in traces."),
+    flag(Monitoring, NO_TRACING, "distributed-tracing-instance-id", Kind::Text, "", Same, "Instance id in traces."),
+    flag(Monitoring, NO_TRACING, "distributed-tracing-sampling-rate", Kind::Int, "0", Same, "Number of traces per million requests."),
 
     flag(Logging, Full, "logger", Kind::Text, "zap", Same, "Type of the logger. Only zap is accepted."),
     flag(Logging, Full, "log-outputs", Kind::List, "default", Same, "Comma-separated outputs: default (stderr), stderr, stdout, systemd/journal or file paths."),

@@ -35,7 +35,6 @@ Usage:
 pub(super) fn meaning(flag: &Flag) -> String {
     let note = match flag.support {
         Support::Full => String::new(),
-        Support::NotYet => " Not yet supported: only the default is accepted.".to_owned(),
         Support::Dropped => " No effect.".to_owned(),
         Support::Idle(reason) => format!(" No effect: {reason}."),
     };

@@ -1,56 +1,8 @@
 //! Settings that are valid one by one and still refused.
 
-use super::super::table::{FileKey, Support, TABLE};
+use super::super::table::{Support, TABLE};
 use super::*;
 use crate::config::value::Kind;
-
-#[test]
-fn what_is_not_yet_supported_is_refused_by_name() {
-    for flag in TABLE.iter().filter(|flag| flag.support == Support::NotYet) {
-        let other = match flag.kind {
-            Kind::Bool => (flag.default == "false").to_string(),
-            Kind::Int | Kind::Uint | Kind::Uint32 => "7".to_owned(),
-            Kind::Duration => "7s".to_owned(),
-            Kind::Urls | Kind::Cors => "http://127.0.0.1:7".to_owned(),
-            Kind::DiscoveryFallback => "proxy".to_owned(),
-            _ => "other".to_owned(),
-        };
-        let message =
-            |name: &str| format!("{name} is not yet supported by Quorate 0.1.0; leave it out or at its default");
-        let arg = format!("--{}={other}", flag.name);
-        assert_refused(
-            &refused(&[&arg]),
-            "failed to verify flags",
-            &message(&format!("--{}", flag.name)),
-        );
-        let exit = load_with(&[], &[(&flag.env_name(), &other)]).unwrap_err();
-        assert_refused(&exit, "failed to verify flags", &message(&flag.env_name()));
-        // A setting with its default value is accepted.
-        if flag.kind != Kind::List {
-            config(&[&format!("--{}={}", flag.name, flag.default)]);
-        }
-
-        if let FileKey::Same | FileKey::At(_) = flag.file {
-            let in_file = match flag.kind {
-                Kind::Duration => "7000000000".to_owned(),
-                Kind::List => "[other]".to_owned(),
-                _ => other,
-            };
-            let path = crate::config::file::key_path(flag);
-            let keys: Vec<_> = path.split('.').collect();
-            let text = format!("{}: {in_file}{}", keys.join(": {"), "}".repeat(keys.len() - 1));
-            let exit = from_file(&text).unwrap_err();
-            assert_refused(&exit, "failed to verify flags", &message(&path));
-        }
-    }
-    let not_yet: Vec<_> = TABLE
-        .iter()
-        .filter(|flag| flag.support == Support::NotYet && !flag.name.starts_with("discovery-"))
-        .map(|flag| flag.name.trim_start_matches("distributed-tracing-"))
-        .collect();
-    let wanted = "enable-distributed-tracing address service-name instance-id sampling-rate";
-    assert_eq!(not_yet.join(" "), wanted);
-}
 
 #[test]
 fn what_changes_nothing_here_is_said_once() {
@@ -78,7 +30,7 @@ fn what_changes_nothing_here_is_said_once() {
         assert_eq!(warnings(&[], &[], flag.name), 0);
         count += 1;
     }
-    assert_eq!(count, 18);
+    assert_eq!(count, 23);
 }
 
 fn exit_error(args: &[&str]) -> String {
@@ -128,8 +80,8 @@ fn validation_speaks_etcds_words() {
             "--compact-hash-check-time must be >0 (set to -1m0s)",
         ),
         (
-            vec!["--feature-gates=PriorityRequest=true"],
-            "feature gate PriorityRequest=true is not yet supported by Quorate 0.1.0; leave it out or at its default",
+            vec!["--enable-distributed-tracing", "--distributed-tracing-sampling-rate=-1"],
+            "distributed tracing configurition is not valid: (tracing sampling rate must be positive)",
         ),
         (
             vec!["--initial-cluster-state=auto", "--discovery-srv=example.com"],

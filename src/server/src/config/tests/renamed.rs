@@ -58,3 +58,41 @@ fn an_invalid_value_of_an_old_flag_is_refused() {
         "invalid boolean value \"x\" for -experimental-initial-corrupt-check: parse error",
     );
 }
+
+#[test]
+fn tracing_and_gates_without_effect_warn_under_every_name() {
+    let mut settings = vec![
+        ("feature-gates".to_owned(), "PriorityRequest=true"),
+        ("experimental-txn-mode-write-with-shared-buffer".to_owned(), "false"),
+    ];
+    for (name, value) in [
+        ("enable-distributed-tracing", "true"),
+        ("distributed-tracing-address", "collector:4317"),
+        ("distributed-tracing-service-name", "kv"),
+        ("distributed-tracing-instance-id", "one"),
+        ("distributed-tracing-sampling-rate", "100"),
+    ] {
+        settings.extend([(name.to_owned(), value), (format!("experimental-{name}"), value)]);
+    }
+    for (name, value) in settings {
+        let variable = format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+        for loaded in [
+            load_with(&[&format!("--{name}={value}")], &[]),
+            load_with(&[], &[(&variable, value)]),
+            from_file(&format!("{name}: {value}")),
+        ] {
+            let all = messages(&loaded.unwrap().notices).concat();
+            assert_eq!(all.matches("has no effect").count(), 1, "{name}: {all}");
+        }
+    }
+}
+
+#[test]
+fn repeated_feature_gate_flags_add_up() {
+    let gates = config(&[
+        "--feature-gates=AllBeta=true,LeaseCheckpoint=true",
+        "--feature-gates=AllBeta=false",
+    ])
+    .gates;
+    assert_eq!(gates.to_string(), "AllBeta=false,LeaseCheckpoint=true");
+}
