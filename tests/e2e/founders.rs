@@ -1,7 +1,10 @@
 //! Members that learn of each other from DNS or from a discovery service.
 
+mod dns;
+mod proxies;
+
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -66,6 +69,19 @@ impl Drop for Dns {
     fn drop(&mut self) {
         let _ = self.server.kill();
         let _ = self.server.wait();
+    }
+}
+
+fn quoratectl() -> PathBuf {
+    quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl"))
+}
+
+/// Runs a command. The error is what it wrote to standard error.
+fn outcome(command: &mut Command) -> Result<(), String> {
+    let output = command.output().unwrap();
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
     }
 }
 

@@ -32,7 +32,7 @@ pub mod tls;
 pub mod wire;
 pub mod workload;
 
-pub use quorate_load::{data, grpc, http1, load, procfs};
+pub use quorate_load::{data, grpc, load, procfs, v2};
 
 use std::process::ExitCode;
 

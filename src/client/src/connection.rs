@@ -24,6 +24,8 @@ use tokio::sync::oneshot;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::http::{Direct, Proxies};
+
 /// How often an idle request stream asks whether the server is still there. etcd's server refuses clients that ask more
 /// often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -65,27 +67,46 @@ pub async fn open(end: &End) -> Result<(Channel, Ended), String> {
 }
 
 async fn dial(end: &End) -> Result<Box<dyn Stream>, String> {
-    dial_for(end, Alpn::H2).await
+    let io = socket_or_tunnel(&end.url, end.address).await?;
+    secure(&end.url, end.tls.as_ref(), Alpn::H2, io).await
 }
 
-/// Connects, with TLS where the URL asks for it.
-pub async fn dial_for(end: &End, protocol: Alpn) -> Result<Box<dyn Stream>, String> {
-    let End { url, address, tls } = end;
-    let io: Box<dyn Stream> = match url.socket_path() {
+/// Uses the proxy of the environment, as gRPC's Go library does. A given address is dialled directly.
+pub async fn socket_or_tunnel(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Stream>, String> {
+    match Proxies::from_env().select_for_grpc(url).filter(|_| address.is_none()) {
+        Some(proxy) => proxy
+            .tunnel(&Direct::default(), url)
+            .await
+            .map_err(|error| error.to_string()),
+        None => socket(url, address).await,
+    }
+}
+
+pub async fn socket(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Stream>, String> {
+    Ok(match url.socket_path() {
         Some(path) => Box::new(UnixStream::connect(path).await.map_err(|error| error.to_string())?),
         None => {
             // Go dials the local host if the URL names none.
             let host = if url.host.is_empty() { "localhost" } else { &url.host };
             let stream = match address {
-                Some(address) => TcpStream::connect((*address, url.port)).await,
+                Some(address) => TcpStream::connect((address, url.port)).await,
                 None => TcpStream::connect((host, url.port)).await,
             };
             let stream = stream.map_err(|error| error.to_string())?;
             stream.set_nodelay(true).map_err(|error| error.to_string())?;
             Box::new(stream)
         }
-    };
-    let Some(tls) = tls.as_ref().filter(|_| url.is_tls()) else {
+    })
+}
+
+/// Adds TLS where the URL asks for it.
+pub async fn secure(
+    url: &Url,
+    tls: Option<&Arc<ClientTls>>,
+    protocol: Alpn,
+    io: Box<dyn Stream>,
+) -> Result<Box<dyn Stream>, String> {
+    let Some(tls) = tls.filter(|_| url.is_tls()) else {
         return Ok(io);
     };
     // The certificate of a socket names its file, as in etcd's client.

@@ -3,7 +3,8 @@
 use quorate_types::Url;
 
 /// Reads `https://host:port`, `unix:///path` or `host:port`. The last form uses TLS if `tls` is set, as etcd's client
-/// does. A path after the port is ignored, because many people type a slash there.
+/// does. A path after the port is ignored, because many people type a slash there. A user and a password are
+/// ignored, as in etcdctl.
 pub fn parse(text: &str, tls: bool) -> Result<Url, String> {
     let text = text.trim();
     if text.starts_with("unix:") || text.starts_with("unixs:") {
@@ -15,6 +16,7 @@ pub fn parse(text: &str, tls: bool) -> Result<Url, String> {
         None => ("http", text),
     };
     let address = rest.split('/').next().unwrap_or_default();
+    let address = address.rsplit('@').next().unwrap_or_default();
     Url::parse(&format!("{scheme}://{address}"))
 }
 
@@ -28,6 +30,7 @@ mod tests {
             ("127.0.0.1:2379", false, "http://127.0.0.1:2379"),
             ("kv.example:2379", true, "https://kv.example:2379"),
             ("http://127.0.0.1:2379", true, "http://127.0.0.1:2379"),
+            ("http://u:p@kv.example:2379", false, "http://kv.example:2379"),
             (" https://[::1]:2379/ ", false, "https://[::1]:2379"),
             ("unix:///run/quorate.sock", true, "unix:///run/quorate.sock"),
         ] {

@@ -1,84 +1,153 @@
-//! HTTP/1.1 requests, each on a connection of its own.
+//! The HTTP/1.1 client of all programs.
+//!
+//! ```text
+//! Client::send ─► Proxies: directly, or through which proxy? ─► Dial: socket, TLS ─► Connection: one exchange
+//!      ▲                                                                                 │
+//!      └────────────────────────────────── redirect ◄────────────────────────────────────┘
+//! ```
+//!
+//! Errors name servers, but no paths, queries or passwords, because the path of a discovery URL is a secret.
 
-use std::convert::Infallible;
+mod connection;
+mod dial;
+mod location;
+mod no_proxy;
+mod proxy;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST};
+use http::header::{AUTHORIZATION, CONNECTION, LOCATION, USER_AGENT};
 use http::{HeaderValue, Request, Response};
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions};
 use quorate_types::Url;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 
-use crate::connection::{End, dial_for};
+pub use self::connection::Connection;
+pub use self::dial::{Dial, Dialing, Direct, certificate};
+pub use self::location::{InvalidUrl, Location};
+pub use self::proxy::{Proxies, Proxy};
+pub use crate::connection::Stream;
 
-/// Why there is no answer, in words for users.
+/// As in Go.
+const REDIRECTS_MAX: usize = 10;
+/// The default limit of a response. It is enough for everything but listings of keys.
+pub const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    /// The request was not sent.
-    #[error("{0}")]
-    Connect(String),
-    /// The server may have received the request.
-    #[error("{0}")]
+pub enum Error {
+    #[error("dial {server}: {reason}")]
+    Connect { server: Url, reason: String },
+    #[error("proxy {proxy}: {reason}")]
+    Proxy { proxy: String, reason: String },
+    #[error("exchange HTTP: {0}")]
     Exchange(String),
+    #[error("read the body of the response: {0}")]
+    Body(String),
+    #[error("the response exceeds the limit of {0} bytes")]
+    TooLarge(usize),
+    #[error("no answer within {0:?}")]
+    TimedOut(Duration),
+    #[error("stopped after {REDIRECTS_MAX} redirects")]
+    TooManyRedirects,
+    #[error("the server redirects to an invalid URL: {0}")]
+    Redirect(InvalidUrl),
 }
 
-/// Sends a request to `url`, and reads the whole answer. `tls`: by default, servers with `https` need a certificate of a public
-/// authority. The URI of the request is a path. The caller sets the deadline.
-pub async fn ask(
-    url: &Url,
-    tls: Option<&Arc<ClientTls>>,
-    mut request: Request<Full<Bytes>>,
-) -> Result<Response<Bytes>, Failure> {
-    let tls = match tls {
-        None if url.is_tls() => {
-            let tls = ClientTls::load(ClientTlsOptions::default());
-            Some(Arc::new(tls.map_err(|error| Failure::Connect(error.to_string()))?))
-        }
-        tls => tls.cloned(),
-    };
-    let end = End {
-        url: url.clone(),
-        address: None,
-        tls,
-    };
-    let io = TokioIo::new(dial_for(&end, Alpn::None).await.map_err(Failure::Connect)?);
-    // The name of a socket's file is no host name.
-    let host = url.socket_path().is_none().then(|| url.authority());
-    let host = host.and_then(|host| HeaderValue::from_str(&host).ok());
-    let host = host.unwrap_or(HeaderValue::from_static("localhost"));
-    request.headers_mut().insert(HOST, host);
-    request
-        .headers_mut()
-        .insert(CONNECTION, HeaderValue::from_static("close"));
-    let failed = |error: hyper::Error| Failure::Exchange(error.to_string());
-    let (mut sender, connection) = http1::handshake(io).await.map_err(failed)?;
-    let exchange = async {
-        let answer = sender.send_request(request).await.map_err(failed)?;
-        let (head, body) = answer.into_parts();
-        let body = body.collect().await.map_err(failed)?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    // `exchange` gets the connection's error, too, after everything that was received before.
-    let drive = async {
-        let _ = connection.await;
-        std::future::pending::<Infallible>().await
-    };
-    tokio::select! {
-        answer = exchange => answer,
-        never = drive => match never {},
+impl Error {
+    /// Whether the request reached no server that could have executed it, so that even a write can be retried.
+    pub fn is_unsent(&self) -> bool {
+        matches!(self, Self::Connect { .. } | Self::Proxy { .. })
     }
 }
 
-/// The certificate that the server at `url` shows, in DER. `None` if there is no connection or no certificate.
-pub async fn certificate(url: &Url, tls: &Arc<ClientTls>) -> Option<Vec<u8>> {
-    let name = ServerName::try_from(url.host.clone()).ok()?;
-    let tcp = TcpStream::connect((url.host.as_str(), url.port)).await.ok()?;
-    let stream = tls.connect(name, Alpn::None, tcp).await.ok()?;
-    let (_, session) = stream.get_ref();
-    Some(session.peer_certificates()?.first()?.to_vec())
+/// Sends each request on a new connection. By default it uses no proxy and follows no redirect.
+#[derive(Clone)]
+pub struct Client {
+    dialer: Arc<dyn Dial>,
+    proxies: Proxies,
+    follows_redirects: bool,
+    body_bytes_max: usize,
 }
+
+impl Client {
+    pub fn new(dialer: impl Dial + 'static) -> Self {
+        Self {
+            dialer: Arc::new(dialer),
+            proxies: Proxies::default(),
+            follows_redirects: false,
+            body_bytes_max: BODY_BYTES_MAX,
+        }
+    }
+
+    pub fn with_proxies(self, proxies: Proxies) -> Self {
+        Self { proxies, ..self }
+    }
+
+    /// Follows redirects with the same method and body, as etcd's v2 client does. A browser would turn a write into a
+    /// GET, which succeeds without writing.
+    pub fn with_redirects(self) -> Self {
+        Self {
+            follows_redirects: true,
+            ..self
+        }
+    }
+
+    pub fn with_body_limit(self, body_bytes_max: usize) -> Self {
+        Self { body_bytes_max, ..self }
+    }
+
+    /// Sends a request whose URI is a path, and reads the whole response. `timeout` includes connecting and all
+    /// redirects.
+    pub async fn send(
+        &self,
+        server: &Url,
+        request: Request<Bytes>,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, Error> {
+        let response = tokio::time::timeout(timeout, self.follow(server.clone(), request));
+        response.await.unwrap_or(Err(Error::TimedOut(timeout)))
+    }
+
+    async fn follow(&self, mut server: Url, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let headers = request.headers_mut();
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        // Some firewalls refuse requests without this header.
+        headers.insert(USER_AGENT, HeaderValue::from_static("quorate"));
+        for _ in 0..=REDIRECTS_MAX {
+            let response = self.exchange(&server, request.clone()).await?;
+            let is_redirect = self.follows_redirects && response.status().is_redirection();
+            let Some(location) = response.headers().get(LOCATION).filter(|_| is_redirect) else {
+                return Ok(response);
+            };
+            let next = Location::resolve(&server, request.uri(), location).map_err(Error::Redirect)?;
+            if let Some(login) = next.authorization {
+                request.headers_mut().insert(AUTHORIZATION, login);
+            } else if !shares_credentials(&server, &next.server) {
+                request.headers_mut().remove(AUTHORIZATION);
+            }
+            *request.uri_mut() = next.target.into();
+            server = next.server;
+        }
+        Err(Error::TooManyRedirects)
+    }
+
+    async fn exchange(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let (dialer, limit) = (&*self.dialer, self.body_bytes_max);
+        let mut connection = match self.proxies.select(server) {
+            None => Connection::open(dialer, server).await?,
+            Some(proxy) if proxy.forwards_to(server) => return proxy.forward(dialer, server, request, limit).await,
+            Some(proxy) => Connection::over(dialer, server, proxy.tunnel(dialer, server).await?).await?,
+        };
+        connection.send(request, limit).await
+    }
+}
+
+/// Credentials follow a redirect only to the same server, or from http to https on the same host.
+fn shares_credentials(from: &Url, to: &Url) -> bool {
+    let is_upgrade = !from.is_tls() && to.is_tls();
+    from.host.eq_ignore_ascii_case(&to.host) && (is_upgrade || (from.scheme, from.port) == (to.scheme, to.port))
+}
+
+#[cfg(test)]
+mod tests;

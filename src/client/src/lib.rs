@@ -4,7 +4,7 @@
 //! * [`Client::stream`] sends one whose answer comes in parts, such as a snapshot.
 //! * [`Client::watch`] returns the events of a key range, without a gap when a member stops.
 //! * [`Client::keep_alive`] renews a lease until its holder drops it.
-//! * [`http::ask`] sends an HTTP/1.1 request, for what is not in the v3 API.
+//! * [`http::Client`] sends HTTP/1.1 requests, for what is not in the v3 API.
 //! * [`srv::endpoints`] finds the endpoints of a cluster in DNS.
 //!
 //! The client keeps a connection open to each endpoint and uses the open ones in turn (`pool`). A failed request is

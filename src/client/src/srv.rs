@@ -1,7 +1,14 @@
 //! Endpoints from DNS: the SRV records `_etcd-client-ssl._tcp.DOMAIN` for https and `_etcd-client._tcp.DOMAIN` for http.
 
 use hickory_resolver::TokioResolver;
-use hickory_resolver::proto::rr::RData;
+use hickory_resolver::net::NetError;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::proto::rr::{Name, RData};
+use hickory_resolver::system_conf::parse_resolv_conf;
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Go and the C library ask these if the file is missing or names no server.
+const LOCAL_SERVERS: &[u8] = b"\nnameserver 127.0.0.1\nnameserver ::1\n";
 
 /// Where a service runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,24 +43,43 @@ pub fn record_name(service: &str, suffix: &str, domain: &str) -> String {
 
 /// Asks the name servers of `/etc/resolv.conf` for the targets of a name.
 pub async fn lookup(name: &str) -> Result<Vec<Target>, String> {
-    let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-    let resolver = resolver.map_err(|error| format!("read the settings of the DNS resolver: {error}"))?;
-    let found = resolver.srv_lookup(name).await;
-    let found = found.map_err(|error| format!("lookup {name}: {error}"))?;
+    let resolver = resolver().map_err(|error| format!("read {RESOLV_CONF}: {error}"))?;
+    // ASCII comes first, because the rules for international names refuse underscores.
+    let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
+    let parsed = parsed.map_err(|_| format!("lookup {name}: invalid domain name"))?;
+    let found = resolver
+        .srv_lookup(parsed)
+        .await
+        .map_err(|error| match error.is_no_records_found() {
+            true => format!("lookup {name}: no such host"),
+            false => format!("lookup {name}: {error}"),
+        })?;
     let target = |data: &RData| match data {
-        RData::SRV(srv) => Some(Target {
+        // The target "." says that the domain has no such service (RFC 2782).
+        RData::SRV(srv) if !srv.target.is_root() => Some(Target {
             priority: srv.priority,
             weight: srv.weight,
-            host: srv.target.to_utf8().trim_end_matches('.').to_owned(),
+            host: srv.target.to_ascii().trim_end_matches('.').to_owned(),
             port: srv.port,
         }),
         _ => None,
     };
-    Ok(found
+    let targets: Vec<_> = found
         .answers()
         .iter()
         .filter_map(|record| target(&record.data))
-        .collect())
+        .collect();
+    match targets.is_empty() {
+        true => Err(format!("lookup {name}: the records name no target")),
+        false => Ok(targets),
+    }
+}
+
+fn resolver() -> Result<TokioResolver, NetError> {
+    let text = std::fs::read(RESOLV_CONF).unwrap_or_default();
+    let (config, options) = parse_resolv_conf(&text).or_else(|_| parse_resolv_conf([&text, LOCAL_SERVERS].concat()))?;
+    let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+    builder.with_options(options).build()
 }
 
 /// The endpoints of a cluster, as `--discovery-srv` and `--discovery-srv-name` name it, in the order in which a client

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
-use http_body_util::Full;
+use quorate_client::http::{Client, Direct};
 use quorate_client::{ClientTls, ClientTlsOptions};
 use quorate_types::Url;
 use serde_json::Value;
@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Api {
     runtime: Runtime,
-    tls: Arc<ClientTls>,
+    client: Client,
     url: Url,
     token: PathBuf,
     namespace: String,
@@ -45,7 +45,7 @@ impl Api {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self {
             runtime,
-            tls: Arc::new(ClientTls::load(options)?),
+            client: Client::new(Direct::new(Some(Arc::new(ClientTls::load(options)?)))),
             url: Url::parse(&format!("https://{host}:{port}"))
                 .map_err(|why| anyhow!("the address of Kubernetes: {why}"))?,
             token: account.join("token"),
@@ -86,15 +86,8 @@ impl Api {
             .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default())))?;
-        let asked = self.runtime.block_on(async {
-            let answer = quorate_client::http::ask(&self.url, Some(&self.tls), request);
-            let answer = tokio::time::timeout(TIMEOUT, answer).await;
-            match answer {
-                Ok(answer) => answer.map_err(|failure| failure.to_string()),
-                Err(_) => Err(format!("no answer within {TIMEOUT:?}")),
-            }
-        });
+            .body(Bytes::from(body.map(Value::to_string).unwrap_or_default()))?;
+        let asked = self.runtime.block_on(self.client.send(&self.url, request, TIMEOUT));
         let answer = asked.map_err(|why| anyhow!("ask the Kubernetes API at {}: {why}", self.url))?;
         Ok((
             answer.status(),

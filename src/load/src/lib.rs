@@ -1,7 +1,7 @@
 //! Clients that load a server and measure it, for `quoratectl bench` and for the comparison with etcd.
 //!
 //! * [`grpc`], [`deframe`] — a client that needs little CPU, because it often shares the cores with the server;
-//! * [`http1`] — the same for the v2 API;
+//! * [`v2`] — requests of the v2 API;
 //! * [`load`] — closed-loop clients; [`paced`] — clients at a fixed rate, with the time of each operation;
 //! * [`data`] — keys and values;
 //! * [`procfs`] — CPU time and resident memory of a process.
@@ -11,7 +11,7 @@
 pub mod data;
 pub mod deframe;
 pub mod grpc;
-pub mod http1;
 pub mod load;
 pub mod paced;
 pub mod procfs;
+pub mod v2;

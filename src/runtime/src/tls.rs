@@ -58,6 +58,7 @@ pub use follow::ReloadStatus;
 pub use identity::CertificateIdentity;
 pub use server::{Generation, ServerTls, ServerTlsOptions};
 pub use suites::{TlsVersion, UnknownSuite, UnknownVersion};
+pub use verify::is_in_domain;
 
 /// Why there is no usable TLS configuration.
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,9 @@ use tokio::task::JoinSet;
 use super::{Bench, Sample};
 use crate::args::Limit;
 use crate::data::Random;
-use crate::http1::{Answer, Connection};
 use crate::load::{Latencies, Step, Worker};
 use crate::meter::Meter;
+use crate::v2::{Answer, Connection};
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;

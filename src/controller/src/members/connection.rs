@@ -3,21 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::header::HOST;
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use quorate_client::http::{Client as HttpClient, Direct};
 use quorate_client::{Call, Client, Config};
-use quorate_runtime::tls::{Alpn, ClientPem, ClientTls, explain};
+use quorate_runtime::tls::{ClientPem, ClientTls};
 use quorate_types::proto::etcdserverpb::{
     AlarmRequest, AlarmType, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
     MoveLeaderRequest, alarm_request::AlarmAction,
 };
-use quorate_types::{ClusterId, MemberId};
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use quorate_types::{ClusterId, MemberId, Url};
 
 use super::{Answer, CALL_TIMEOUT, Credentials, Listing, Member, Network, REPORT_TIMEOUT, Report};
 use crate::world::{Alarm, Listed};
@@ -48,20 +42,22 @@ impl Network for OverTls {
             ..Config::new([format!("https://{host}:{CLIENT_PORT}")])
         };
         let client = Client::with_tls(config, tls.clone()).map_err(|error| error.to_string())?;
+        let dialer = Direct {
+            tls: Some(tls),
+            address: Some(address),
+        };
         Ok(Box::new(Remote {
             client,
-            tls,
-            host: host.to_owned(),
-            address,
+            http: HttpClient::new(dialer).with_body_limit(REPORT_BYTES_MAX),
+            metrics: Url::parse(&format!("https://{host}:{METRICS_PORT}"))?,
         }))
     }
 }
 
 struct Remote {
     client: Client,
-    tls: Arc<ClientTls>,
-    host: String,
-    address: IpAddr,
+    http: HttpClient,
+    metrics: Url,
 }
 
 impl Remote {
@@ -71,36 +67,20 @@ impl Remote {
     }
 
     async fn fetch(&self) -> Result<Report, String> {
-        let text = |error: &dyn std::error::Error| error.to_string();
-        let tcp = TcpStream::connect((self.address, METRICS_PORT));
-        let tcp = tcp.await.map_err(|error| text(&error))?;
-        let name = ServerName::try_from(self.host.clone()).map_err(|error| text(&error))?;
-        let io = self.tls.connect(name, Alpn::None, tcp).await;
-        let io = TokioIo::new(io.map_err(|error| explain(&error))?);
-        let (mut sender, connection) = http1::handshake(io).await.map_err(|error| text(&error))?;
-        let request = Request::get("/quorate/member").header(HOST, &self.host);
-        let request = request.body(Empty::<Bytes>::new()).map_err(|error| text(&error))?;
-        let exchange = async {
-            let answer = sender.send_request(request).await.map_err(|error| text(&error))?;
-            if answer.status() != StatusCode::OK {
-                return Err(format!("the metrics port answers {}", answer.status()));
-            }
-            let body = Limited::new(answer.into_body(), REPORT_BYTES_MAX).collect().await;
-            serde_json::from_slice(&body.map_err(|error| error.to_string())?.to_bytes()).map_err(|error| text(&error))
-        };
-        tokio::select! {
-            answer = exchange => answer,
-            Err(error) = connection => Err(text(&error)),
+        let request = Request::get("/quorate/member").body(Default::default());
+        let request = request.map_err(|error| error.to_string())?;
+        let response = self.http.send(&self.metrics, request, REPORT_TIMEOUT).await;
+        let response = response.map_err(|error| error.to_string())?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("the metrics port answers {}", response.status()));
         }
+        serde_json::from_slice(response.body()).map_err(|error| error.to_string())
     }
 }
 
 impl Member for Remote {
     fn report(&self) -> Answer<'_, Report> {
-        Box::pin(async {
-            let fetched = tokio::time::timeout(REPORT_TIMEOUT, self.fetch()).await;
-            fetched.unwrap_or_else(|_| Err(format!("no answer within {REPORT_TIMEOUT:?}")))
-        })
+        Box::pin(self.fetch())
     }
 
     fn members(&self, is_confirmed: bool) -> Answer<'_, Listing> {

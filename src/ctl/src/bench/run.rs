@@ -8,10 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use http::HeaderValue;
 use quorate_client::{Credentials, endpoint};
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
-use quorate_load::http1::Connection;
 use quorate_load::load::Limit;
 use quorate_load::paced::{self, Samples};
 use quorate_load::procfs;
+use quorate_load::v2::Connection;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::clients::{Client, Keys, Kind, V2Client};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use quorate_client::Client;
+use quorate_client::http::{Client as HttpClient, Direct, Proxies};
 use quorate_types::proto::etcdserverpb::*;
 use tokio::sync::Mutex;
 use tokio::task::LocalSet;
@@ -371,8 +372,10 @@ async fn metrics(session: &Session<'_>) -> Result<String, String> {
     let url = quorate_client::endpoint::parse(first, tls.is_some())?;
     let request = http::Request::get("/metrics").body(Default::default());
     let request = request.map_err(|error| error.to_string())?;
-    let answer = tokio::time::timeout(CLEANUP_TIME, quorate_client::http::ask(&url, tls.as_ref(), request)).await;
-    let answer = answer.map_err(|_| "no answer in time")?;
+    let client = HttpClient::new(Direct::new(tls))
+        .with_proxies(Proxies::from_env())
+        .with_redirects();
+    let answer = client.send(&url, request, CLEANUP_TIME).await;
     let answer = answer.map_err(|failure| failure.to_string())?;
     Ok(String::from_utf8_lossy(answer.body()).into_owned())
 }

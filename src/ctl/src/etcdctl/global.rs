@@ -56,7 +56,7 @@ pub struct Global {
     /// The suffix of the service in those records
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     pub discovery_srv_name: Option<String>,
-    /// With =false, only endpoints with TLS are taken from DNS
+    /// With =false, endpoints from DNS need a certificate for the domain, or for their name in it
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub insecure_discovery: Option<String>,
     /// Log in as this user: NAME or NAME:PASSWORD
@@ -285,13 +285,22 @@ impl Global {
         if let Some(domain) = &self.discovery_srv {
             let found = srv::endpoints(domain, self.discovery_srv_name.as_deref().unwrap_or_default()).await;
             let mut found = found.map_err(|error| Failure::new(FAILED, error))?;
-            if self.insecure_discovery.is_some() && !is_on("insecure-discovery", &self.insecure_discovery)? {
+            if self.verified_domain()?.is_some() {
                 found.retain(|endpoint| endpoint.starts_with("https://"));
             }
             return Ok(found);
         }
         let listed = self.endpoints.as_deref().unwrap_or(ENDPOINT).split(',');
         Ok(listed.map(|endpoint| endpoint.trim().to_owned()).collect())
+    }
+
+    /// The domain of `--discovery-srv`, if servers have to prove that they belong to it.
+    fn verified_domain(&self) -> Result<Option<String>, Failure> {
+        let Some(domain) = &self.discovery_srv else {
+            return Ok(None);
+        };
+        let trusts_dns = self.insecure_discovery.is_none() || is_on("insecure-discovery", &self.insecure_discovery)?;
+        Ok((!trusts_dns).then(|| domain.clone()))
     }
 
     /// A client of all endpoints.
@@ -342,7 +351,9 @@ impl Global {
         };
         let is_plain = self.insecure_transport.is_none() || is_on("insecure-transport", &self.insecure_transport)?;
         let is_asked = identity.is_some() || trusted_ca_file.is_some() || trust == Trust::Anyone || !is_plain;
-        Ok(is_asked.then(|| ClientTlsOptions {
+        let discovery_domain = self.verified_domain()?;
+        Ok((is_asked || discovery_domain.is_some()).then(|| ClientTlsOptions {
+            discovery_domain,
             identity,
             trusted_ca_file,
             trust,

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response};
-use quorate_client::http::{Failure as Unanswered, ask};
+use quorate_client::http::{Client as HttpClient, Direct, Error as HttpError, Location, Proxies};
 use quorate_client::{ClientTls, ClientTlsOptions, Credentials, endpoint, srv};
 use quorate_types::{Url, go};
 use serde::Deserialize;
@@ -20,10 +20,12 @@ use crate::etcdctl::ask_password;
 use crate::go_text;
 
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
+/// A listing may contain all keys of the store.
+const BODY_BYTES_MAX: usize = 2 << 30;
 
 pub struct Client {
     endpoints: Vec<Url>,
-    tls: Option<Arc<ClientTls>>,
+    http: HttpClient,
     authorization: Option<HeaderValue>,
     /// For one request.
     timeout: Duration,
@@ -150,24 +152,25 @@ impl Client {
             (&global.peers, "ETCDCTL_PEERS"),
         ];
         let listed = listed.into_iter().find_map(|(flag, name)| variable(flag, name));
-        let endpoints: Vec<String> = match variable(&global.discovery_srv, "ETCDCTL_DISCOVERY_SRV") {
-            Some(domain) => discovered(global, &domain, err).await?,
+        let domain = variable(&global.discovery_srv, "ETCDCTL_DISCOVERY_SRV");
+        let endpoints: Vec<String> = match &domain {
+            Some(domain) => discovered(global, domain, err).await?,
             None => {
                 let listed = listed.as_deref().unwrap_or(ENDPOINTS).split(',');
                 listed.map(str::to_owned).collect()
             }
         };
-        let endpoints = endpoints.iter().map(|text| {
-            endpoint::parse(text, false).map_err(|why| Failure::new(BAD_ARGS, format!("endpoint {text:?}: {why}")))
-        });
+        let endpoints = endpoints.iter().map(|text| parse_endpoint(text));
         let endpoints: Vec<_> = endpoints.collect::<Result<_, _>>()?;
         let trusted_ca_file = variable(&global.ca_file, "ETCDCTL_CA_FILE").map(Into::into);
-        let tls = match identity.is_some() || trusted_ca_file.is_some() {
+        let discovery_domain = domain.filter(|_| !trusts_dns(global));
+        let tls = match identity.is_some() || trusted_ca_file.is_some() || discovery_domain.is_some() {
             false => None,
             true => {
                 let options = ClientTlsOptions {
                     identity,
                     trusted_ca_file,
+                    discovery_domain,
                     ..ClientTlsOptions::default()
                 };
                 let tls = ClientTls::load(options).map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
@@ -190,7 +193,7 @@ impl Client {
         };
         Ok(Self {
             endpoints,
-            tls,
+            http: http_client(tls),
             authorization,
             timeout: time("timeout", &global.timeout)?,
             total_timeout: time("total-timeout", &global.total_timeout)?,
@@ -211,7 +214,7 @@ impl Client {
         };
         Ok(Self {
             endpoints: endpoints.map_err(failed)?,
-            tls,
+            http: http_client(tls),
             authorization,
             timeout: Duration::from_secs(60),
             total_timeout: Duration::from_secs(60),
@@ -269,13 +272,13 @@ impl Client {
 
     /// Sends a request within the time for the whole command.
     pub async fn send(&self, method: Method, path: &str, body: Body) -> Result<Response<Bytes>, Error> {
-        let sent = tokio::time::timeout(self.total_timeout, self.try_all(method, path, body, Some(self.timeout)));
+        let sent = tokio::time::timeout(self.total_timeout, self.try_all(method, path, body, self.timeout));
         sent.await.unwrap_or(Err(Error::TimedOut))
     }
 
     /// Waits for a change without a limit.
     pub async fn wait(&self, path: &str) -> Result<Response<Bytes>, Error> {
-        self.try_all(Method::GET, path, Body::None, None).await
+        self.try_all(Method::GET, path, Body::None, Duration::MAX).await
     }
 
     /// Asks one member after another. A write goes to the next one only if it was not sent.
@@ -284,20 +287,15 @@ impl Client {
         method: Method,
         path: &str,
         body: Body,
-        limit: Option<Duration>,
+        timeout: Duration,
     ) -> Result<Response<Bytes>, Error> {
         let mut reasons = Vec::new();
         for url in &self.endpoints {
             self.note(format_args!("{}", curl(&method, url, path, &body)));
             let request = self.request(&method, path, &body)?;
-            let asked = ask(url, self.tls.as_ref(), request);
-            let answer = match limit {
-                Some(limit) => tokio::time::timeout(limit, asked).await,
-                None => Ok(asked.await),
-            };
-            let (why, was_sent) = match answer {
-                Ok(Ok(answer)) if !answer.status().is_server_error() => return judged(answer),
-                Ok(Ok(answer)) => {
+            let (why, was_sent) = match self.http.send(url, request, timeout).await {
+                Ok(answer) if !answer.status().is_server_error() => return judged(answer),
+                Ok(answer) => {
                     let why = match answer.status().as_u16() {
                         500 | 503 => format!("client: etcd member {url} has no leader"),
                         _ => {
@@ -307,12 +305,7 @@ impl Client {
                     };
                     (why, true)
                 }
-                Ok(Err(Unanswered::Connect(why))) => {
-                    let at = url.authority();
-                    (format!("dial tcp {at}: connect: {}", go_text(&why)), false)
-                }
-                Ok(Err(Unanswered::Exchange(why))) => (why, true),
-                Err(_) => ("context deadline exceeded".to_owned(), true),
+                Err(error) => (go_error(&error), !error.is_unsent()),
             };
             reasons.push(why);
             if was_sent && method != Method::GET {
@@ -322,7 +315,7 @@ impl Client {
         Err(Error::Unavailable(reasons))
     }
 
-    fn request(&self, method: &Method, path: &str, body: &Body) -> Result<Request<http_body_util::Full<Bytes>>, Error> {
+    fn request(&self, method: &Method, path: &str, body: &Body) -> Result<Request<Bytes>, Error> {
         let mut request = Request::builder().method(method).uri(path);
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
@@ -335,9 +328,7 @@ impl Client {
         if let Some(kind) = kind {
             request = request.header(CONTENT_TYPE, kind);
         }
-        request
-            .body(bytes.into())
-            .map_err(|error| Error::Refused(error.to_string()))
+        request.body(bytes).map_err(|error| Error::Refused(error.to_string()))
     }
 
     /// Asks one URL for the health of its member.
@@ -345,16 +336,36 @@ impl Client {
         let parsed = endpoint::parse(url, false)?;
         let request = self.request(&Method::GET, "/health", &Body::None);
         let request = request.map_err(|error| error.to_string())?;
-        let asked = tokio::time::timeout(self.total_timeout, ask(&parsed, self.tls.as_ref(), request));
-        let why = match asked.await {
-            Ok(Ok(answer)) => return Ok(answer.into_body()),
-            Ok(Err(Unanswered::Connect(why))) => {
-                format!("dial tcp {}: connect: {}", parsed.authority(), go_text(&why))
-            }
-            Ok(Err(Unanswered::Exchange(why))) => why,
-            Err(_) => "context deadline exceeded".to_owned(),
-        };
-        Err(format!("Get \"{url}/health\": {why}"))
+        match self.http.send(&parsed, request, self.total_timeout).await {
+            Ok(response) => Ok(response.into_body()),
+            Err(error) => Err(format!("Get \"{url}/health\": {}", go_error(&error))),
+        }
+    }
+}
+
+fn http_client(tls: Option<Arc<ClientTls>>) -> HttpClient {
+    let client = HttpClient::new(Direct::new(tls)).with_proxies(Proxies::from_env());
+    client.with_redirects().with_body_limit(BODY_BYTES_MAX)
+}
+
+/// Unlike an endpoint of gRPC, a URL may leave out the port.
+fn parse_endpoint(text: &str) -> Result<Url, Failure> {
+    endpoint::parse(text, false).or_else(|why| match Location::parse(text) {
+        Ok(location) => Ok(location.server),
+        Err(error) if text.contains('@') => Err(Failure::new(BAD_ARGS, format!("endpoint with a login: {error}"))),
+        Err(_) => Err(Failure::new(BAD_ARGS, format!("endpoint {text:?}: {why}"))),
+    })
+}
+
+/// The error as etcdctl prints it.
+fn go_error(error: &HttpError) -> String {
+    match error {
+        HttpError::Connect { server, reason } => {
+            format!("dial tcp {}: connect: {}", server.authority(), go_text(reason))
+        }
+        HttpError::Exchange(reason) => reason.clone(),
+        HttpError::TimedOut(_) => "context deadline exceeded".to_owned(),
+        other => other.to_string(),
     }
 }
 
@@ -377,11 +388,15 @@ fn curl(method: &Method, url: &Url, path: &str, body: &Body) -> String {
     format!("cURL Command: curl -X {method} {url}{path}{data}")
 }
 
+fn trusts_dns(global: &Global) -> bool {
+    global.insecure_discovery || std::env::var_os("ETCDCTL_INSECURE_DISCOVERY").is_some()
+}
+
 async fn discovered(global: &Global, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
     let mut found = srv::endpoints(domain, "")
         .await
         .map_err(|error| Failure::new(BAD_ARGS, error))?;
-    if !global.insecure_discovery && std::env::var_os("ETCDCTL_INSECURE_DISCOVERY").is_none() {
+    if !trusts_dns(global) {
         for endpoint in found.extract_if(.., |endpoint| endpoint.starts_with("http://")) {
             writeln!(err, "ignoring discovered insecure endpoint {endpoint:?}")?;
         }

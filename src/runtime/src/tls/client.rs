@@ -55,6 +55,9 @@ pub struct ClientTlsOptions {
     pub allowed_hostnames: Vec<String>,
     /// The server's certificate must have one of these as common name. Empty allows all.
     pub allowed_cns: Vec<String>,
+    /// The domain whose SRV records named the server. The certificate must be valid for this domain, or for a dialled
+    /// name in it, because a forged record could name any host that has a certificate.
+    pub discovery_domain: Option<String>,
     pub trust: Trust,
     pub min_version: TlsVersion,
     pub max_version: Option<TlsVersion>,
@@ -245,5 +248,8 @@ fn server_verifier(
         &options.allowed_hostnames,
         &options.allowed_cns,
     )?;
-    Ok(Arc::new(Verifier::new(trusted, rules, algorithms)))
+    let verifier = Verifier::new(trusted, rules, algorithms);
+    Ok(Arc::new(
+        verifier.with_discovery_domain(options.discovery_domain.clone()),
+    ))
 }

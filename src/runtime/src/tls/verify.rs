@@ -66,6 +66,7 @@ pub(super) struct Verifier {
     trusted: Trusted,
     rules: Rules,
     algorithms: WebPkiSupportedAlgorithms,
+    discovery_domain: Option<String>,
 }
 
 impl Verifier {
@@ -74,6 +75,22 @@ impl Verifier {
             trusted,
             rules,
             algorithms,
+            discovery_domain: None,
+        }
+    }
+
+    pub(super) fn with_discovery_domain(self, discovery_domain: Option<String>) -> Self {
+        Self {
+            discovery_domain,
+            ..self
+        }
+    }
+
+    fn check_name(&self, leaf: &Certificate, host: &str) -> Result<(), Refusal> {
+        let for_host = leaf.names.check(host);
+        match &self.discovery_domain {
+            Some(domain) if for_host.is_err() || !is_in_domain(host, domain) => leaf.names.check(domain),
+            _ => for_host,
         }
     }
 
@@ -91,11 +108,17 @@ impl Verifier {
         chain::check(&self.trusted, &leaf, &intermediates, purpose, now, &self.algorithms)?;
         let Presented { certificate: leaf, .. } = &leaf;
         if let Some(host) = host {
-            leaf.names.check(&host.to_str())?;
+            self.check_name(leaf, &host.to_str())?;
         }
         signature::check_key(&leaf.key).map_err(Refusal::Key)?;
         self.rules.check(leaf, &intermediates)
     }
+}
+
+/// Whether `host` is `domain` or a name below it.
+pub fn is_in_domain(host: &str, domain: &str) -> bool {
+    let dotted = |name: &str| format!(".{}", name.trim_end_matches('.').to_ascii_lowercase());
+    dotted(host).ends_with(&dotted(domain))
 }
 
 impl ClientCertVerifier for Verifier {

@@ -27,8 +27,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
-    #[error("discovery: invalid URL {0:?}: {1}")]
-    Url(String, String),
+    #[error("discovery: invalid URL in {0}: {1}")]
+    Url(&'static str, String),
     #[error("discovery: {0}")]
     Settings(String),
     #[error(

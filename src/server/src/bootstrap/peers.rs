@@ -5,12 +5,10 @@
 pub mod http;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 
 use ::http::{HeaderName, StatusCode};
 use bytes::Bytes;
-use quorate_runtime::telemetry::plain_io_error;
 use quorate_types::ClusterId;
 use quorate_types::proto::etcdserverpb::Member;
 use serde::Deserialize;
@@ -42,12 +40,8 @@ pub struct Reply {
 pub enum Failure {
     #[error("no answer within {0:?}")]
     TimedOut(Duration),
-    #[error("connect")]
-    Connect(#[source] io::Error),
-    #[error("exchange HTTP")]
-    Exchange(#[source] hyper::Error),
-    #[error("read the body of the response")]
-    Body(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Http(quorate_client::http::Error),
     #[error("HTTP status {0}")]
     Status(StatusCode),
     #[error("the body is not a valid {0} response")]
@@ -63,20 +57,7 @@ pub enum Failure {
 impl Failure {
     /// The error with all its causes, in plain words.
     pub(super) fn whole(self) -> String {
-        let error = anyhow::Error::new(self);
-        let mut text = Vec::new();
-        for cause in error.chain() {
-            match cause.downcast_ref::<io::Error>() {
-                Some(io) if io.kind() == io::ErrorKind::UnexpectedEof => {
-                    text.push("the other side closed the connection".to_owned());
-                    break;
-                }
-                Some(io) => text.push(plain_io_error(io)),
-                None => text.push(cause.to_string()),
-            }
-        }
-        text.dedup();
-        text.join(": ")
+        format!("{:#}", anyhow::Error::new(self))
     }
 }
 

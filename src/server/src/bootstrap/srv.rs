@@ -8,31 +8,40 @@
 //! The record whose address is that of this member's advertised peer URL is this member. The other members get numbers
 //! as names; ids don't depend on names.
 
+mod schemes;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use quorate_client::srv::{Target, record_name};
+use quorate_runtime::tls::is_in_domain;
 use quorate_types::{Scheme, Url};
 use tracing::{info, warn};
 
-use crate::config::{Config, Srv};
+use self::schemes::Record;
+use crate::config::{ClusterState, Config, Srv};
 use quorate_datadir::addresses::Resolve;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often the log repeats which targets have no address.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the targets of an SRV name.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Target>, String>;
 
 /// What DNS said.
+#[derive(Default)]
 pub struct Answer {
     /// Each member, in the form of `--initial-cluster`.
     pub members: Vec<String>,
     /// Whether this member is among them.
     pub is_listed: bool,
-    /// Targets without an address.
-    pub unresolved: usize,
+    /// The error for each target without an address. These targets are not in `members`.
+    pub unresolved: Vec<String>,
+    /// What the operator should know of records that don't prevent the start.
+    pub warnings: Vec<String>,
     /// What was wrong with the records.
     pub reasons: Vec<String>,
 }
@@ -46,7 +55,8 @@ pub enum Error {
 }
 
 /// Returns the founding members in the form of `--initial-cluster`. Blocks. Repeats the queries for `patience` while
-/// they don't name this member, because DNS may learn of it later than it starts.
+/// they don't name this member, because DNS may learn of it later than it starts. A founder waits without limit for
+/// targets that have no address, because it would found another cluster than they do.
 pub fn initial_cluster(
     config: &Config,
     srv: &Srv,
@@ -54,16 +64,46 @@ pub fn initial_cluster(
     resolve: Resolve<'_>,
     patience: Duration,
 ) -> Result<String, Error> {
+    let mut reminded: Option<Instant> = None;
+    loop {
+        let answer = wait_until_listed(config, patience, || query(config, srv, lookup, resolve))?;
+        // The running cluster checks the list of a member that joins.
+        if answer.unresolved.is_empty() || config.initial_cluster_state == ClusterState::Existing {
+            answer
+                .warnings
+                .iter()
+                .chain(&answer.unresolved)
+                .for_each(|reason| warn_of(reason));
+            for node in &answer.members {
+                info!(%node, "got bootstrap from DNS for etcd-server");
+            }
+            return Ok(answer.members.join(","));
+        }
+        if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
+            warn!(
+                targets = answer.unresolved.join("; "),
+                "founding waits for SRV targets without an address; add their A or AAAA records, or remove their SRV records"
+            );
+            reminded = Some(Instant::now());
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
+
+pub fn warn_of(reason: &str) {
+    warn!(reason, "check the SRV records of this cluster");
+}
+
+fn wait_until_listed(
+    config: &Config,
+    patience: Duration,
+    query: impl Fn() -> Result<Answer, Error>,
+) -> Result<Answer, Error> {
     let deadline = Instant::now() + patience;
     loop {
-        let answer = query(config, srv, lookup, resolve).and_then(|answer| with_us(config, answer));
-        let error = match answer {
-            Ok(members) => {
-                members
-                    .iter()
-                    .for_each(|node| info!(%node, "got bootstrap from DNS for etcd-server"));
-                return Ok(members.join(","));
-            }
+        let error = match query() {
+            Ok(answer) if answer.is_listed => return Ok(answer),
+            Ok(answer) => not_listed(config, answer),
             Err(error) => error,
         };
         let left = deadline.saturating_duration_since(Instant::now());
@@ -82,82 +122,111 @@ pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_
         let address = address(resolve, &url.host, url.port).map_err(Error::NoRecords)?;
         ours.insert(address, url);
     }
-    let mut answer = Answer {
-        members: Vec::new(),
-        is_listed: false,
-        unresolved: 0,
-        reasons: Vec::new(),
-    };
-    let Answer {
-        members,
-        is_listed,
-        unresolved,
-        reasons,
-    } = &mut answer;
-    for (scheme, service) in [(Scheme::Https, "etcd-server-ssl"), (Scheme::Http, "etcd-server")] {
-        let name = record_name(service, &srv.service_name, &srv.domain);
-        let mut targets = match lookup(&name) {
-            Ok(targets) => targets,
-            Err(reason) => {
-                reasons.push(format!("error querying DNS SRV records for _{service} {reason}"));
-                continue;
+    let advertises = |scheme| ours.values().any(|url| url.scheme == scheme);
+    let uses_both = advertises(Scheme::Https) && advertises(Scheme::Http);
+    let mut answer = Answer::default();
+    let all = records(srv, lookup, &mut answer.reasons);
+    let (repeated, records): (Vec<_>, Vec<_>) = all
+        .iter()
+        .cloned()
+        .partition(|record| !advertises(record.scheme) && schemes::is_repeated(record, &all));
+    for record in repeated {
+        let url = record.url();
+        answer.warnings.push(format!(
+            "{url} is ignored, because it also has a record with the scheme of this member"
+        ));
+    }
+    let mut names = Names::default();
+    for record in &records {
+        let (name, url) = (&record.name, record.url());
+        answer.warnings.extend(unverified(config, srv, record));
+        match address(resolve, &record.target.host, record.target.port).map(|address| ours.get(&address)) {
+            Err(reason) => answer.unresolved.push(format!("{name} names {url}: {reason}")),
+            Ok(Some(own)) if own.scheme != record.scheme => answer.reasons.push(format!(
+                "bootstrap at {url} from DNS for {} has scheme mismatch with expected peer {own}",
+                service(record.scheme)
+            )),
+            Ok(Some(_)) => {
+                answer.is_listed = true;
+                answer.members.push(format!("{}={url}", config.name));
             }
-        };
-        // All members name the others alike.
-        targets
-            .sort_by(|one, other| (one.priority, &one.host, one.port).cmp(&(other.priority, &other.host, other.port)));
-        let mut others = 0;
-        for target in targets {
-            let url = format!("{}://{}", scheme.name(), target.authority());
-            let own = match address(resolve, &target.host, target.port) {
-                Ok(address) => ours.get(&address),
-                Err(reason) => {
-                    *unresolved += 1;
-                    reasons.push(format!("{name} names {url}: {reason}"));
-                    continue;
-                }
-            };
-            match own {
-                Some(own) if own.scheme != scheme => reasons.push(format!(
-                    "bootstrap at {url} from DNS for {service} has scheme mismatch with expected peer {own}"
-                )),
-                Some(_) => {
-                    *is_listed = true;
-                    members.push(format!("{}={url}", config.name));
-                }
-                None => {
-                    members.push(format!("{others}={url}"));
-                    others += 1;
-                }
+            Ok(None) => {
+                let first = schemes::https_partner(record, &records, uses_both).unwrap_or(record);
+                answer
+                    .members
+                    .push(format!("{}={url}", names.of(first.url(), &config.name)));
             }
         }
     }
     Ok(answer)
 }
 
-/// The members, if this one is among them.
-fn with_us(config: &Config, answer: Answer) -> Result<Vec<String>, Error> {
-    let Answer {
-        members,
-        is_listed,
-        unresolved: _,
-        mut reasons,
-    } = answer;
-    match (is_listed, members.is_empty()) {
-        (true, _) => Ok(members),
-        (false, true) => Err(Error::NoRecords(reasons.join("; "))),
-        (false, false) => {
-            let urls: Vec<_> = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
-            reasons.push(format!(
-                "no record leads to --initial-advertise-peer-urls={}; DNS has {}",
-                urls.join(","),
-                members.join(",")
-            ));
-            Err(Error::NotListed {
-                name: config.name.clone(),
-                reasons: reasons.join("; "),
-            })
+/// Numbers the other members by their first URL.
+#[derive(Default)]
+struct Names(BTreeMap<String, usize>);
+
+impl Names {
+    fn of(&mut self, url: String, own_name: &str) -> usize {
+        let next = self.0.len();
+        let number = *self.0.entry(url).or_insert(next);
+        // This member's name may be a number, too.
+        number + usize::from(own_name.parse().is_ok_and(|own: usize| own <= number))
+    }
+}
+
+fn service(scheme: Scheme) -> &'static str {
+    if scheme.is_tls() {
+        "etcd-server-ssl"
+    } else {
+        "etcd-server"
+    }
+}
+
+/// The records of both schemes, in an order that is the same for all members.
+fn records(srv: &Srv, lookup: Lookup<'_>, reasons: &mut Vec<String>) -> Vec<Record> {
+    let mut records = Vec::new();
+    for scheme in [Scheme::Https, Scheme::Http] {
+        let service = service(scheme);
+        let name = record_name(service, &srv.service_name, &srv.domain);
+        match lookup(&name) {
+            Ok(mut targets) => {
+                targets.sort_by_key(|target| (target.priority, target.host.clone(), target.port));
+                records.extend(targets.into_iter().map(|target| Record {
+                    name: name.clone(),
+                    scheme,
+                    target,
+                }));
+            }
+            Err(reason) => reasons.push(format!("error querying DNS SRV records for _{service} {reason}")),
         }
+    }
+    records
+}
+
+/// With the system's roots, a certificate proves only the name that DNS has chosen.
+fn unverified(config: &Config, srv: &Srv, record: &Record) -> Option<String> {
+    let uses_system_roots =
+        record.scheme.is_tls() && config.peer_tls.trusted_ca_file.is_none() && !config.peer_tls.is_self_made();
+    (uses_system_roots && !is_in_domain(&record.target.host, &srv.domain)).then(|| {
+        let (url, domain) = (record.url(), &srv.domain);
+        format!("{url} is outside {domain}, and any public certificate for it is accepted: set --peer-trusted-ca-file")
+    })
+}
+
+fn not_listed(config: &Config, answer: Answer) -> Error {
+    let mut reasons = [answer.reasons, answer.unresolved].concat();
+    if answer.members.is_empty() {
+        return Error::NoRecords(reasons.join("; "));
+    }
+    let urls: Vec<_> = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
+    reasons.push(format!(
+        "no record leads to --initial-advertise-peer-urls={}; DNS has {}",
+        urls.join(","),
+        answer.members.join(",")
+    ));
+    Error::NotListed {
+        name: config.name.clone(),
+        reasons: reasons.join("; "),
     }
 }
 

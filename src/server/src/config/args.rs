@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use quorate_client::http::{Location, Proxy};
 use quorate_runtime::telemetry::{Level, Record};
 
 use super::renamed::{Renamed, Successor};
@@ -92,11 +93,7 @@ pub(super) fn read_env(
             conflicts.push(name);
             continue;
         }
-        let shown = if flag.is_secret() {
-            "(hidden)".to_owned()
-        } else {
-            hide_credentials(&value.to_string_lossy())
-        };
+        let shown = redact(flag.name, &value.to_string_lossy());
         let Some(value) = value.to_str() else {
             let text = format!("invalid value {shown:?} for {name}: it is not valid UTF-8");
             refusal.get_or_insert_with(|| Exit::refused(text));
@@ -160,7 +157,7 @@ fn is_special(name: &str) -> bool {
 
 /// An unknown variable may belong to a wrapper script and contain a password.
 fn looks_secret(name: &str) -> bool {
-    ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "USER"]
+    ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "USER", "DISCOVERY"]
         .iter()
         .any(|part| name.contains(part))
 }
@@ -186,29 +183,37 @@ fn hide_credentials(text: &str) -> String {
 
 /// The command line for the log, without the values of secret flags.
 pub(super) fn loggable(words: &[String]) -> Vec<String> {
-    let mut hide_next = false;
+    let mut previous = "";
     let mut shown = Vec::with_capacity(words.len());
     for word in words {
-        if std::mem::take(&mut hide_next) {
-            shown.push("(hidden)".to_owned());
-            continue;
-        }
-        let (name, value) = match word.split_once('=') {
-            Some((name, _)) => (name, true),
-            None => (word.as_str(), false),
-        };
-        let secret =
-            name.starts_with('-') && find(name.trim_start_matches('-')).is_some_and(|index| TABLE[index].is_secret());
-        match (secret, value) {
-            (true, true) => shown.push(format!("{name}=(hidden)")),
-            (true, false) => {
-                hide_next = true;
-                shown.push(word.clone());
-            }
-            (false, _) => shown.push(hide_credentials(word)),
-        }
+        // A word is the value of the flag before it, or a flag with its own value.
+        let text = redact(flag_name(previous), word);
+        shown.push(match text.split_once('=') {
+            Some((flag, value)) => format!("{flag}={}", redact(flag_name(flag), value)),
+            None => text,
+        });
+        previous = word;
     }
     shown
+}
+
+/// Empty if the word is not a flag.
+fn flag_name(word: &str) -> &str {
+    word.strip_prefix('-').unwrap_or_default().trim_start_matches('-')
+}
+
+/// The value of a flag without passwords and tokens.
+fn redact(flag: &str, value: &str) -> String {
+    let shown = match flag {
+        _ if value.is_empty() => Some(String::new()),
+        "discovery-user" | "discovery-password" | "discovery-token" => None,
+        "discovery" => Location::parse(value)
+            .ok()
+            .map(|url| format!("{}/(hidden)", url.server)),
+        "discovery-proxy" => Proxy::parse(value).ok().map(|proxy| proxy.to_string()),
+        _ => Some(hide_credentials(value)),
+    };
+    shown.unwrap_or_else(|| "(hidden)".to_owned())
 }
 
 /// Converts the arguments to text. The error names the first one that is not valid UTF-8.
@@ -230,6 +235,20 @@ pub(super) fn etcd_variables(env: impl Iterator<Item = (OsString, OsString)>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn discovery_urls_are_logged_without_token_and_password() {
+        for flag in ["--discovery", "-discovery-proxy"] {
+            for url in [
+                "http://u:a,secret@h/secret?k=secret",
+                "u:secret@h:1",
+                "http://u:a/secret@h",
+            ] {
+                let shown = loggable(&[format!("{flag}={url}"), flag.to_owned(), url.to_owned()]);
+                assert!(!shown.concat().contains("secret"), "{shown:?}");
+            }
+        }
+    }
 
     #[test]
     fn secrets_do_not_reach_the_log() {

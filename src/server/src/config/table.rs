@@ -80,11 +80,6 @@ impl Flag {
     pub fn env_name(&self) -> String {
         format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
     }
-
-    /// The value must not appear in any output.
-    pub fn is_secret(&self) -> bool {
-        matches!(self.name, "discovery-user" | "discovery-password" | "discovery-token")
-    }
 }
 
 pub(super) fn find(name: &str) -> Option<usize> {
@@ -181,7 +176,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Clustering, Full, "max-learners", Kind::Int, "1", Same, "Maximum number of learners in the cluster."),
     flag(Clustering, Dropped, "v2-deprecation", Kind::V2Deprecation, "write-only", Same, "Phase of the removal of the v2 store. Deprecated; the default always applies."),
     flag(Clustering, Full, "discovery", Kind::Text, "", Same, "URL with the token of a discovery service, where the founding members find each other. etcd 3.5 and older have it."),
-    flag(Clustering, Full, "discovery-proxy", Kind::Text, "", Same, "HTTP proxy for requests to the discovery URL."),
+    flag(Clustering, Full, "discovery-proxy", Kind::Text, "", Same, "Proxy for requests to the discovery URL, as [scheme://][user:password@]host:port. The scheme is http, https or socks5."),
     flag(Clustering, Full, "discovery-token", Kind::Text, "", at!("discovery-config"."token"), "v3 discovery: token of the new cluster."),
     flag(Clustering, Full, "discovery-endpoints", Kind::List, "", at!("discovery-config"."client"."endpoints"), "v3 discovery: comma-separated endpoints of the service."),
     flag(Clustering, Full, "discovery-dial-timeout", Kind::Duration, "2s", at!("discovery-config"."client"."dial-timeout"), "v3 discovery: timeout for connecting."),

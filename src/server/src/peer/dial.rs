@@ -21,6 +21,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorate_client::http::{Dial, Dialing};
 use quorate_runtime::tls::explain::is_tls;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, explain};
 use rustls::pki_types::ServerName;
@@ -42,10 +43,12 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The kernel probes a connection after this much silence, and repeats the probe at this interval.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// A connection to a peer over TCP or a unix socket, with or without TLS.
-pub trait PeerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+/// Explains a peer URL that is served with another protocol.
+pub(super) const NO_HTTP2: &str = "it does not speak HTTP/2, which members need: a proxy between members must forward \
+    TCP, not HTTP/1 (nginx: stream, HAProxy: mode tcp)";
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> PeerStream for S {}
+/// A connection to a peer over TCP or a unix socket, with or without TLS.
+pub use quorate_client::http::Stream as PeerStream;
 
 /// Connects to peers. Cheap to clone.
 #[derive(Clone)]
@@ -55,6 +58,7 @@ pub struct Dialer {
     names: Names,
     /// The address that peers see, with the feature gate `SetMemberLocalAddr`.
     from: Option<IpAddr>,
+    timeout: Duration,
 }
 
 impl fmt::Debug for Dialer {
@@ -79,6 +83,7 @@ impl Dialer {
             tls: Arc::new(tls),
             names: Names::System,
             from: local_address(config),
+            timeout: DIAL_TIMEOUT,
         })
     }
 
@@ -88,12 +93,19 @@ impl Dialer {
             tls: Arc::default(),
             names: Names::System,
             from: None,
+            timeout: DIAL_TIMEOUT,
         }
     }
 
     /// Replaces the source of addresses.
     pub fn with_names(self, names: Names) -> Self {
         Self { names, ..self }
+    }
+
+    /// Shortens the timeout, which the addresses of a host share.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        let timeout = timeout.min(DIAL_TIMEOUT);
+        Self { timeout, ..self }
     }
 
     /// Connects to a peer URL without ALPN. That fits HTTP/1.1, and Quorate's peer ports, which detect the protocol.
@@ -104,61 +116,50 @@ impl Dialer {
 
     /// Like [`Self::dial`], with an ALPN protocol: [`Alpn::H2`] for gRPC.
     pub async fn dial_for(&self, url: &Url, alpn: Alpn) -> io::Result<Box<dyn PeerStream>> {
-        self.dial_within(url, alpn, DIAL_TIMEOUT).await
+        let dialled = async { self.handshake(url, alpn, self.socket(url).await?).await };
+        let dialled = tokio::time::timeout(self.timeout, dialled).await;
+        let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        dialled.map_err(|error| failed(url, &error))
     }
 
-    /// Like [`Self::dial_for`], with a shorter timeout. The addresses of the host share `patience`.
-    pub async fn dial_within(&self, url: &Url, alpn: Alpn, patience: Duration) -> io::Result<Box<dyn PeerStream>> {
-        let deadline = Instant::now() + patience.min(DIAL_TIMEOUT);
-        tokio::time::timeout_at(deadline, self.connect(url, alpn, deadline))
-            .await
-            .unwrap_or_else(|_| {
-                Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    format!("dial {url}: timed out"),
-                ))
-            })
-    }
-
-    async fn connect(&self, url: &Url, alpn: Alpn, deadline: Instant) -> io::Result<Box<dyn PeerStream>> {
+    async fn socket(&self, url: &Url) -> io::Result<Box<dyn PeerStream>> {
         if url.scheme.is_unix() {
-            let stream = UnixStream::connect(&url.host)
-                .await
-                .map_err(|error| failed(url, &error))?;
-            return self.secure(url, alpn, stream).await;
+            return Ok(Box::new(UnixStream::connect(&url.host).await?));
         }
-        let stream = tcp::connect(&self.names, &url.host, url.port, self.from, deadline)
-            .await
-            .map_err(|error| failed(url, &error))?;
+        let deadline = Instant::now() + self.timeout;
+        let stream = tcp::connect(&self.names, &url.host, url.port, self.from, deadline).await?;
         // Errors are ignored, because these options can be set unless the connection is already dead.
         let _ = stream.set_nodelay(true);
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-        self.secure(url, alpn, stream).await
+        Ok(Box::new(stream))
     }
 
     /// Begins TLS on a stream if the URL says so.
-    pub async fn secure<S>(&self, url: &Url, alpn: Alpn, stream: S) -> io::Result<Box<dyn PeerStream>>
-    where
-        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    {
+    async fn handshake(&self, url: &Url, alpn: Alpn, stream: Box<dyn PeerStream>) -> io::Result<Box<dyn PeerStream>> {
         if !url.is_tls() {
-            return Ok(Box::new(stream));
+            return Ok(stream);
         }
-        let tls = self
-            .tls
-            .get_or_try_init(load_default)
-            .await
-            .map_err(|error| failed(url, &error))?;
-        let name = server_name(url)?;
-        let stream = tls
-            .connect(name, alpn, stream)
-            .await
-            .map_err(|error| failed(url, &error))?;
+        let tls = self.tls.get_or_try_init(load_default).await?;
+        let stream = tls.connect(server_name(url)?, alpn, stream).await?;
         Ok(Box::new(Explained {
             url: url.clone(),
             stream,
         }))
+    }
+}
+
+impl Dial for Dialer {
+    fn connect<'a>(&'a self, server: &'a Url) -> Dialing<'a> {
+        Box::pin(async { self.socket(server).await.map_err(|error| explain(&error)) })
+    }
+
+    fn secure<'a>(&'a self, server: &'a Url, stream: Box<dyn PeerStream>) -> Dialing<'a> {
+        Box::pin(async {
+            self.handshake(server, Alpn::None, stream)
+                .await
+                .map_err(|error| explain(&error))
+        })
     }
 }
 
@@ -196,13 +197,20 @@ fn server_name(url: &Url) -> io::Result<ServerName<'static>> {
         }
     };
     ServerName::try_from(name.to_owned()).map_err(|_| {
-        let text = format!("dial {url}: the host {name:?} is neither a DNS name nor an IP address");
+        let text = format!("the host {name:?} is neither a DNS name nor an IP address");
         io::Error::new(io::ErrorKind::InvalidInput, text)
     })
 }
 
 fn failed(url: &Url, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("dial {url}: {}", explain(error)))
+    let reason = explain(error);
+    let text = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
+            format!("dial {url}: {reason}; {NO_HTTP2}")
+        }
+        _ => format!("dial {url}: {reason}"),
+    };
+    io::Error::new(error.kind(), text)
 }
 
 /// Translates TLS errors of an open connection into plain text. With TLS 1.3, a peer's rejection of our certificate

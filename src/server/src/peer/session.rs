@@ -1,6 +1,6 @@
 //! One connection of a lane, on the requesting side.
 
-use super::dial::PeerStream;
+use super::dial::{NO_HTTP2, PeerStream};
 use super::frames::{self, Reader};
 use super::handshake::Handshake;
 use super::lane::{Call, Lane};
@@ -75,6 +75,13 @@ impl Ended {
     /// Changes an error that occurred before the welcome, because the other side may not be a member at all.
     pub fn before_welcome(self, url: &Url) -> Self {
         match self {
+            // The first bytes of an HTTP/1 response read as the length of a huge frame.
+            Self::Http(error) | Self::Frames(frames::Error::Http(error))
+                if error.reason() == Some(h2::Reason::FRAME_SIZE_ERROR) =>
+            {
+                let (url, reason) = (url.to_string(), NO_HTTP2.to_owned());
+                Self::NoWelcome { url, reason }
+            }
             Self::Http(_) | Self::Frames(_) | Self::Status(_) | Self::Protocol | Self::Closed | Self::Silent => {
                 let (url, reason) = (url.to_string(), self.to_string());
                 Self::NoWelcome { url, reason }

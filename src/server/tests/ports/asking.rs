@@ -113,12 +113,16 @@ async fn answers_that_are_none_have_their_reason() {
     let large_head = format!("{head}X: {}\r\n\r\n", "x".repeat(1 << 20));
     for (what, answer, wanted) in [
         ("a redirect", redirect.to_owned(), "Status(302)"),
-        ("nothing", String::new(), "Exchange("),
-        ("another protocol", "SSH-2.0-OpenSSH_9.2\r\n".to_owned(), "Exchange("),
-        ("a broken chunk", endless, "Body("),
-        ("a body that is too long", long, "Body("),
-        ("a body that breaks off", short, "Body("),
-        ("a head that is too long", large_head, "Exchange("),
+        ("nothing", String::new(), "Http(Exchange("),
+        (
+            "another protocol",
+            "SSH-2.0-OpenSSH_9.2\r\n".to_owned(),
+            "Http(Exchange(",
+        ),
+        ("a broken chunk", endless, "Http(Body("),
+        ("a body that is too long", long, "Http(TooLarge("),
+        ("a body that breaks off", short, "Http(Body("),
+        ("a head that is too long", large_head, "Http(Exchange("),
     ] {
         let addr = answers_with(answer.into_bytes(), true);
         let failure = ask_one(format!("http://{addr}"), "/members").await.unwrap_err();
@@ -126,7 +130,10 @@ async fn answers_that_are_none_have_their_reason() {
     }
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let failure = ask_one(format!("http://{free}"), "/members").await.unwrap_err();
-    assert!(matches!(failure, Failure::Connect(_)), "{failure:?}");
+    assert!(
+        matches!(&failure, Failure::Http(error) if error.is_unsent()),
+        "{failure:?}"
+    );
 }
 
 /// The first address of the name drops packets, as that of a removed machine does.

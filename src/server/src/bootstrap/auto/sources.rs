@@ -1,5 +1,7 @@
 //! Whom a member without data asks, and who the founders are.
 
+use std::collections::BTreeSet;
+
 use quorate_raft::founding;
 use quorate_types::Url;
 
@@ -38,6 +40,8 @@ pub struct Seeker<'a> {
     sources: Sources<'a>,
     /// A list that can't change any more.
     fixed: Option<Sought>,
+    /// The warnings about SRV records that are logged already.
+    warned: BTreeSet<String>,
 }
 
 impl<'a> Seeker<'a> {
@@ -51,6 +55,7 @@ impl<'a> Seeker<'a> {
             config,
             sources: *sources,
             fixed,
+            warned: BTreeSet::new(),
         })
     }
 
@@ -64,6 +69,7 @@ impl<'a> Seeker<'a> {
             config,
             sources: *sources,
             fixed,
+            warned: BTreeSet::new(),
         }
     }
 
@@ -85,7 +91,7 @@ impl<'a> Seeker<'a> {
     }
 
     /// DNS names the members to ask. They are the founders only if there are as many as the settings say.
-    fn in_dns(&self, srv: &crate::config::Srv) -> Result<Sought, String> {
+    fn in_dns(&mut self, srv: &crate::config::Srv) -> Result<Sought, String> {
         let Sources { lookup, resolve, .. } = self.sources;
         let answer = srv::query(self.config, srv, lookup, resolve).map_err(|error| error.to_string())?;
         let members = answer.members.join(",");
@@ -93,9 +99,16 @@ impl<'a> Seeker<'a> {
             initial_cluster: members.clone(),
             ..self.config.clone()
         };
-        let named = answer.members.len() + answer.unresolved;
+        let named = answer.members.len();
+        // A target without an address is not among the members, so the others would found another cluster.
+        let is_complete = answer.is_listed && answer.unresolved.is_empty();
         let size = self.config.initial_cluster_size;
-        let mut sought = match answer.is_listed && size.is_some_and(|size| founding::is_whole(named, size)) {
+        for warning in &answer.warnings {
+            if self.warned.insert(warning.clone()) {
+                srv::warn_of(warning);
+            }
+        }
+        let mut sought = match is_complete && size.is_some_and(|size| founding::is_whole(named, size)) {
             true => listed(&settings, &self.sources).map_err(|error| error.to_string())?,
             false => Sought {
                 contacts: others(&settings).map_err(|error| error.to_string())?,
@@ -110,7 +123,11 @@ impl<'a> Seeker<'a> {
             let wanted = size.map_or_else(String::new, |size| {
                 format!(", and --initial-cluster-size is {size}, this member included")
             });
-            let reasons = answer.reasons.iter().map(|reason| format!("; {reason}"));
+            let reasons = answer
+                .reasons
+                .iter()
+                .chain(&answer.unresolved)
+                .map(|reason| format!("; {reason}"));
             sought.missing = Some(format!("DNS names {names}{wanted}{}", reasons.collect::<String>()));
         } else {
             let own = sought.founders.as_ref().map_or(0, |founders| founders.member_id);

@@ -45,7 +45,7 @@ pub trait Web {
 }
 
 pub struct UrlService<W> {
-    /// `--discovery` without a slash at its end.
+    /// `--discovery` for messages, without its token and password.
     pub url: String,
     pub web: W,
 }
@@ -104,7 +104,10 @@ impl<W: Web> UrlService<W> {
             Some(reply) => Ok((reply, answer.index)),
             None => Err(Failed::Refused(Error::BadEndpoint {
                 url: self.url.clone(),
-                reason: format!("HTTP status {} without a key", answer.status),
+                reason: match answer.status {
+                    status @ (401 | 403) => format!("HTTP status {status}: check the user and password in --discovery"),
+                    status => format!("HTTP status {status} without a key"),
+                },
             })),
         }
     }

@@ -1,28 +1,18 @@
 //! Sends the requests over HTTP/1.1, with a connection for each URL. Time and sizes are limited, and redirects are not
 //! followed.
 
-use std::convert::Infallible;
-use std::io::ErrorKind;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, HOST};
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use quorate_runtime::tls::Alpn;
+use http::{HeaderName, Request, StatusCode};
+use quorate_client::http::{Client, Error};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::{Answers, CLUSTER_ID, Failure, Peers, QUORATE_VERSION, Reply};
-use crate::peer::dial::{DIAL_TIMEOUT, Dialer, PeerStream};
+use crate::peer::dial::Dialer;
 use quorate_types::Url;
-
-/// A member list has a few kilobytes.
-const BODY_BYTES_MAX: usize = 4 << 20;
-const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Sends requests over the network. Its tasks run on `runtime`, because the caller's thread blocks.
 #[derive(Clone, Debug)]
@@ -44,8 +34,7 @@ impl Peers for HttpPeers {
         for url in urls.iter().cloned() {
             let (dialer, tx) = (self.dialer.clone(), tx.clone());
             let ask = async move {
-                let answer = tokio::time::timeout(patience, get(&dialer, &url, path, patience)).await;
-                let answer = answer.unwrap_or(Err(Failure::TimedOut(patience)));
+                let answer = get(dialer, &url, path, patience).await;
                 let _ = tx.send((url, answer)); // fails if the caller has dropped the iterator
             };
             tasks.spawn_on(ask, &self.runtime);
@@ -68,19 +57,14 @@ impl Iterator for Asked {
     }
 }
 
-async fn get(dialer: &Dialer, url: &Url, path: &'static str, patience: Duration) -> Result<Reply, Failure> {
-    let stream = dialer.dial_within(url, Alpn::None, patience).await;
-    let stream = stream.map_err(|error| match error.kind() {
-        ErrorKind::TimedOut if patience < DIAL_TIMEOUT => Failure::TimedOut(patience),
-        _ => Failure::Connect(error),
-    })?;
-    let mut request = Request::new(Full::default());
+async fn get(dialer: Dialer, url: &Url, path: &'static str, patience: Duration) -> Result<Reply, Failure> {
+    let mut request = Request::new(Bytes::new());
     *request.uri_mut() = http::Uri::from_static(path);
-    // Unix sockets and invalid host names get a default `Host` header.
-    let host = (!url.scheme.is_unix()).then(|| HeaderValue::from_str(&url.authority()).ok());
-    let host = host.flatten().unwrap_or(HeaderValue::from_static("localhost"));
-    request.headers_mut().insert(HOST, host);
-    let response = exchange(stream, request).await?;
+    let client = Client::new(dialer.with_timeout(patience));
+    let response = client.send(url, request, patience).await.map_err(|error| match error {
+        Error::TimedOut(timeout) => Failure::TimedOut(timeout),
+        error => Failure::Http(error),
+    })?;
     if response.status() != StatusCode::OK {
         return Err(Failure::Status(response.status()));
     }
@@ -90,36 +74,4 @@ async fn get(dialer: &Dialer, url: &Url, path: &'static str, patience: Duration)
         quorate: header(&QUORATE_VERSION),
         body: response.into_body(),
     })
-}
-
-/// Sends one request on a new connection and reads the whole response.
-pub async fn exchange(
-    stream: Box<dyn PeerStream>,
-    mut request: Request<Full<Bytes>>,
-) -> Result<Response<Bytes>, Failure> {
-    let mut client = http1::Builder::new();
-    client.max_buf_size(HEAD_BYTES_MAX);
-    let (mut sender, connection) = client
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(Failure::Exchange)?;
-    let close = HeaderValue::from_static("close");
-    request.headers_mut().insert(CONNECTION, close);
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(Failure::Exchange)?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX);
-        let body = body.collect().await.map_err(Failure::Body)?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    // The connection's error is ignored here, because `exchange` gets it, too, after everything that was received
-    // before.
-    let drive = async {
-        let _ = connection.await;
-        std::future::pending::<Infallible>().await
-    };
-    tokio::select! {
-        reply = exchange => reply,
-        never = drive => match never {},
-    }
 }

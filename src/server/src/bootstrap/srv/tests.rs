@@ -8,11 +8,12 @@ const NAME: &str = "_etcd-server._tcp.example.com";
 const TLS_NAME: &str = "_etcd-server-ssl._tcp.example.com";
 
 fn target(host: &str) -> Target {
+    let (host, port) = host.split_once(':').unwrap_or((host, "2380"));
     Target {
         priority: 0,
         weight: 0,
         host: host.to_owned(),
-        port: 2380,
+        port: port.parse().unwrap(),
     }
 }
 
@@ -125,4 +126,63 @@ fn names_are_asked_for_until_dns_knows_this_member() {
     let found = initial_cluster(&config, &srv, &lookup, &resolve, Duration::from_secs(60));
     assert_eq!(found.unwrap(), "m1=http://m1.example.com:2380");
     assert_eq!(asked.get(), 4);
+}
+
+#[test]
+fn records_of_both_schemes_name_each_member_once() {
+    let long = |text: &str| text.replace('#', ".example.com:");
+    for (https, http, own, wanted) in [
+        ("m0#1 m1#1", "m0#1 m1#1", "http://m1#1", "0=http://m0#1,m1=http://m1#1"),
+        (
+            "m0#1 m1#1",
+            "m0#2 m1#2",
+            "https://m1#1",
+            "0=https://m0#1,m1=https://m1#1",
+        ),
+        (
+            "m0#1",
+            "m1#1 m2#1",
+            "http://m1#1",
+            "0=https://m0#1,m1=http://m1#1,1=http://m2#1",
+        ),
+        ("m1#1", "m1#2", "http://m1#2", "0=https://m1#1,m1=http://m1#2"),
+        (
+            "m0#1",
+            "m0#2 m1#2",
+            "http://m1#2",
+            "0=https://m0#1,0=http://m0#2,m1=http://m1#2",
+        ),
+        (
+            "m1#1 m1#3",
+            "m1#2 m1#4",
+            "https://m1#1,http://m1#2",
+            "m1=https://m1#1,0=https://m1#3,m1=http://m1#2,0=http://m1#4",
+        ),
+    ] {
+        let (https, http) = (long(https), long(http));
+        let [https, http] = [&https, &http].map(|targets| targets.split(' ').collect::<Vec<_>>());
+        let own = format!("--initial-advertise-peer-urls={}", long(own));
+        assert_eq!(
+            ask(&[(TLS_NAME, &https), (NAME, &http)], &[&own]).unwrap(),
+            long(wanted)
+        );
+    }
+}
+
+#[test]
+fn no_other_member_gets_the_name_of_this_one() {
+    let found = ask(&[(NAME, &["m0.example.com", "m1.example.com"])], &[OWN, "--name=0"]);
+    assert_eq!(
+        found.unwrap(),
+        "1=http://m0.example.com:2380,0=http://m1.example.com:2380"
+    );
+}
+
+#[test]
+fn a_stale_record_does_not_delay_a_member_that_joins() {
+    let found = ask(
+        &[(NAME, &["gone", "m1.example.com"])],
+        &[OWN, "--initial-cluster-state=existing"],
+    );
+    assert_eq!(found.unwrap(), "m1=http://m1.example.com:2380");
 }

@@ -1,0 +1,122 @@
+//! Incomplete and unusual DNS setups.
+
+use quorate_kit::ports;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::*;
+
+/// A member that advertises `NAME.DOMAIN`.
+fn in_domain(config: Config, domain: &str) -> Config {
+    let own = format!(
+        "--initial-advertise-peer-urls=http://{}.{domain}:{}",
+        config.name, config.peer_port
+    );
+    config.flag(&own).flag(&format!("--discovery-srv={domain}"))
+}
+
+fn records(service: &str, domain: &str, members: &[Config]) -> Vec<String> {
+    let record = |member: &Config| {
+        let (name, port) = (&member.name, member.peer_port);
+        format!("--srv-host=_{service}._tcp.{domain},{name}.{domain},{port}")
+    };
+    members.iter().map(record).collect()
+}
+
+#[test]
+fn a_target_without_an_address_delays_the_founding() {
+    let Some(()) = require(tools::Mounts) else { return };
+    for (state, size) in [("new", 0), ("auto", 2)] {
+        let dir = TestDir::new();
+        let configs = members(dir.path(), 2, |mut config| {
+            config.initial_cluster_state = state.to_owned();
+            in_domain(config, "kv.test").flag(&format!("--initial-cluster-size={size}"))
+        });
+        let hosts = dir.path().join("hosts");
+        fs::write(&hosts, "127.0.0.1 m0.kv.test\n").unwrap();
+        let mut records = records("etcd-server", "kv.test", &configs);
+        records.push(format!("--addn-hosts={}", hosts.display()));
+        let dns = Dns::start(dir.path(), &records);
+        let first = Node::launch(dns.serves(configs[0].clone()));
+        wait_for_log(&first, "lookup m1.kv.test");
+        assert!(!first.log().contains("decided the ids"), "{}", first.log());
+        fs::write(&hosts, "127.0.0.1 m0.kv.test m1.kv.test\n").unwrap();
+        kill_process(Pid::from_child(&dns.server), Signal::HUP).unwrap();
+        serve_together(&mut [first, Node::launch(dns.serves(configs[1].clone()))]);
+    }
+}
+
+#[test]
+fn unusual_names_and_records_of_both_schemes_found_a_cluster() {
+    let Some(()) = require(tools::Mounts) else { return };
+    for (domain, has_both) in [("xn--bcher-kva.my_zone.test", false), ("kv.test", true)] {
+        let dir = TestDir::new();
+        let configs = members(dir.path(), 2, |config| in_domain(config, domain));
+        let mut all = records("etcd-server", domain, &configs);
+        all.push(format!("--address=/{domain}/127.0.0.1"));
+        match has_both {
+            true => all.extend(records("etcd-server-ssl", domain, &configs)),
+            // Its target is ".".
+            false => all.push(format!("--srv-host=_etcd-server-ssl._tcp.{domain}")),
+        }
+        let dns = Dns::start(dir.path(), &all);
+        let mut nodes: Vec<_> = configs
+            .into_iter()
+            .map(|config| Node::launch(dns.serves(config)))
+            .collect();
+        serve_together(&mut nodes);
+        assert_eq!(nodes[0].log().contains("also has a record"), has_both);
+    }
+}
+
+/// The namespaces give dnsmasq port 53 of its own local host, and end it with the script.
+#[test]
+fn without_a_name_server_the_local_host_is_asked() {
+    let Some(()) = require(tools::Mounts) else { return };
+    let script = "PATH=$PATH:/usr/sbin; ip link set lo up && mount --bind /dev/null /etc/resolv.conf && \
+        dnsmasq -C /dev/null --no-resolv --user=root --pid-file --local=/#/ && \"$0\" get key --discovery-srv=kv.test";
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--net", "--pid", "--fork", "sh", "-c", script]);
+    let error = outcome(command.arg(quoratectl())).unwrap_err();
+    assert!(
+        error.contains("lookup _etcd-client._tcp.kv.test: no such host"),
+        "{error}"
+    );
+}
+
+#[test]
+fn secure_discovery_trusts_only_certificates_of_the_domain() {
+    let Some(()) = require(tools::Mounts) else { return };
+    let dir = TestDir::new();
+    let made = rcgen::generate_simple_self_signed(["a.host.test", "domain.test"].map(String::from)).unwrap();
+    fs::write(dir.path().join("cert"), made.cert.pem()).unwrap();
+    fs::write(dir.path().join("key"), made.signing_key.serialize_pem()).unwrap();
+    let (config, port) = (Config::new(binary(), dir.path()), ports::free());
+    let listen = format!("--listen-client-urls={},https://127.0.0.1:{port}", config.client_url());
+    let node = Node::start(config.flag(&listen).flag("--cert-file=cert").flag("--key-file=key"));
+    let domains = [("host.test", true), ("domain.test", true), ("ost.test", false)];
+    let mut records = vec!["--address=/a.host.test/127.0.0.1".to_owned()];
+    records.extend(domains.map(|(domain, _)| format!("--srv-host=_etcd-client-ssl._tcp.{domain},a.host.test,{port}")));
+    let dns = Dns::start(dir.path(), &records);
+    let wrapper = dns.serves(node.config.clone()).wrapper;
+    let run = |line: &str| {
+        let mut command = Command::new(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(quoratectl()).args(line.split(' '));
+        outcome(
+            command
+                .env("SSL_CERT_FILE", dir.path().join("cert"))
+                .env("NO_PROXY", "*"),
+        )
+    };
+    until("insecure discovery to work", SOON, || {
+        run("get key --discovery-srv=ost.test").ok()
+    });
+    for (domain, is_trusted) in domains {
+        for line in [
+            format!("get key --discovery-srv={domain} --insecure-discovery=false"),
+            format!("v2 --no-sync --discovery-srv={domain} ls"),
+        ] {
+            let result = run(&line);
+            assert_eq!(result.is_ok(), is_trusted, "{line}: {result:?}");
+        }
+    }
+}
