@@ -21,7 +21,7 @@ use crate::calls::{Call, StreamCall};
 use crate::endpoint;
 use crate::fate::Fate;
 use crate::login::{Credentials, Login, TOKEN, Token};
-use crate::pool::{Line, Pool, UNREACHABLE};
+use crate::pool::{Line, Pool};
 
 /// Attempts for one request. etcd's client has the same limit.
 const ATTEMPTS: usize = 100;
@@ -154,11 +154,24 @@ impl Client {
         self.limit
     }
 
+    /// Why no endpoint can be reached, if that is so.
+    pub(crate) fn connection_failure(&self) -> Option<Status> {
+        self.shared.pool.failure()
+    }
+
+    /// The error for a request that has timed out. It starts with the text of etcd's client, because scripts look for it.
+    pub fn timeout_error(&self) -> Status {
+        Status::deadline_exceeded(match self.connection_failure() {
+            Some(cause) => format!("context deadline exceeded: {}", cause.message()),
+            None => "context deadline exceeded".to_owned(),
+        })
+    }
+
     /// Sends a request and returns its answer. A write is sent again only if no server can have applied it.
     pub async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Status> {
         let ask = |channel, token: &Option<Token>| unary(channel, with(token, request.clone()));
         let answer = tokio::time::timeout(self.limit, self.attempts(C::REPEATABLE, ask)).await;
-        answer.unwrap_or_else(|_| Err(too_late()))
+        answer.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
     /// Sends a request whose answer comes in parts. The limit of a request holds until the first of them; a stream that
@@ -166,7 +179,7 @@ impl Client {
     pub async fn stream<C: StreamCall>(&self, request: C) -> Result<Streaming<C::Part>, Status> {
         let ask = |channel, token: &Option<Token>| parts(channel, with(token, request.clone()));
         let opened = tokio::time::timeout(self.limit, self.attempts(true, ask)).await;
-        opened.unwrap_or_else(|_| Err(too_late()))
+        opened.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
     /// `repeatable`: a second execution of the request does no harm.
@@ -243,7 +256,7 @@ impl Client {
             }
             // Another member may answer.
             Err(_) => Err(Broken {
-                status: too_late(),
+                status: self.timeout_error(),
                 resumable: true,
             }),
         }
@@ -301,8 +314,7 @@ where
     })
 }
 
-/// tonic calls each failure of a connection a transport error. With TLS 1.3, a server refuses a certificate only after the
-/// handshake, so that comes as such an error, too, and h2 leaves only its text.
+/// tonic calls each failure of a connection a transport error.
 fn in_words(status: Status) -> Status {
     if let Some((_, status)) = status
         .message()
@@ -316,13 +328,7 @@ fn in_words(status: Status) -> Status {
     while let Some(error) = cause {
         cause = error.source();
         if cause.is_none() && status.message() == "transport error" {
-            let text = error.to_string();
-            return match text.split_once("received fatal alert: ") {
-                Some((_, alert)) => {
-                    Status::unavailable(format!("{UNREACHABLE}: the server refuses the connection: {alert}"))
-                }
-                None => Status::new(status.code(), format!("the connection has ended: {text}")),
-            };
+            return Status::new(status.code(), format!("the connection has ended: {error}"));
         }
     }
     status
@@ -344,11 +350,6 @@ fn with<T>(token: &Option<Token>, message: T) -> Request<T> {
         request.metadata_mut().insert(TOKEN, token.clone());
     }
     request
-}
-
-/// The text is the one of etcd's client, because scripts look for it.
-pub(crate) fn too_late() -> Status {
-    Status::deadline_exceeded("context deadline exceeded")
 }
 
 #[cfg(test)]

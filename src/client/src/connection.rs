@@ -25,6 +25,7 @@ use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::http::{Direct, Proxies};
+use crate::preface::Preface;
 
 /// How often an idle request stream asks whether the server is still there. etcd's server refuses clients that ask more
 /// often than every 5 s.
@@ -61,9 +62,16 @@ pub async fn open(end: &End) -> Result<(Channel, Ended), String> {
         .keep_alive_timeout(PING_TIMEOUT)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);
-    let connection = Connection { io, _alive: alive };
+    let (preface, accepted) = Preface::new(url.is_tls());
+    let connection = Connection {
+        io,
+        preface,
+        _alive: alive,
+    };
     let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
-    Ok((channel.map_err(|error| explained(&error))?, ended))
+    let channel = channel.map_err(|error| explained(&error))?;
+    accepted.await?;
+    Ok((channel, ended))
 }
 
 async fn dial(end: &End) -> Result<Box<dyn Stream>, String> {
@@ -117,6 +125,9 @@ pub async fn secure(
     let name = ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is no host name"))?;
     match tls.connect(name, protocol, io).await {
         Ok(io) => Ok(Box::new(io)),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+            Err(format!("{} during the TLS handshake", explain(&error)))
+        }
         Err(error) => Err(explain(&error)),
     }
 }
@@ -141,18 +152,23 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// Dropping it reports the end of the connection.
 struct Connection {
     io: Box<dyn Stream>,
+    preface: Preface,
     _alive: oneshot::Sender<Infallible>,
 }
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(context, out)
+        let start = out.filled().len();
+        let result = std::task::ready!(Pin::new(&mut self.io).poll_read(context, out));
+        self.preface.on_read(result.as_ref().map(|()| &out.filled()[start..]));
+        Poll::Ready(result)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(context, data)
+        let result = Pin::new(&mut self.io).poll_write(context, data);
+        self.preface.on_write(result, data.len())
     }
 
     fn poll_write_vectored(
@@ -160,7 +176,8 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(context, parts)
+        let result = Pin::new(&mut self.io).poll_write_vectored(context, parts);
+        self.preface.on_write(result, parts.iter().map(|part| part.len()).sum())
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -168,7 +185,8 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(context)
+        let result = Pin::new(&mut self.io).poll_flush(context);
+        self.preface.on_write(result, ())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

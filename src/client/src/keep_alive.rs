@@ -75,7 +75,7 @@ impl Renewal {
             }
             let next = Instant::now() + PAUSE;
             if next >= self.end {
-                return broken.status;
+                return self.client.connection_failure().unwrap_or(broken.status);
             }
             sleep_until(next).await;
         }

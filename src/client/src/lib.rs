@@ -22,6 +22,7 @@ pub mod http;
 mod keep_alive;
 mod login;
 mod pool;
+mod preface;
 pub mod srv;
 #[cfg(test)]
 mod stand_in;

@@ -118,6 +118,13 @@ impl Pool {
         links.wait_for(are_open).await.unwrap();
     }
 
+    /// Why there is no connection, if a dial has failed and none is open.
+    pub fn failure(&self) -> Option<Status> {
+        let any = |test: fn(&Link) -> bool| self.links.borrow().iter().any(test);
+        let is_down = any(|link| matches!(link, Link::Down(_))) && !any(|link| matches!(link, Link::Open(_)));
+        is_down.then(|| self.unreachable())
+    }
+
     fn unreachable(&self) -> Status {
         let links = self.links.borrow();
         let reasons = self.urls.iter().zip(&*links).map(|(url, link)| match link {

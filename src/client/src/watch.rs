@@ -49,7 +49,7 @@ impl Client {
             }
         };
         let created = tokio::time::timeout(self.limit(), created).await;
-        created.unwrap_or_else(|_| Err(crate::client::too_late()))?;
+        created.unwrap_or_else(|_| Err(self.timeout_error()))?;
         Ok(watch)
     }
 }
