@@ -4,10 +4,13 @@
 //! - [`repair`]: a lost log or identity; [`owner`]: the same commands, run by root;
 //! - [`moving`]: keys go from one running cluster to another; [`guards`]: that destroys nothing;
 //! - [`comfort`]: status, templates, measurements, completions;
+//! - [`confd`]: templates behave as in confd; [`messages`]: help, errors and member names;
 //! - [`turns`]: locks, elections, mirrors and snapshots.
 
 mod comfort;
+mod confd;
 mod guards;
+mod messages;
 mod moving;
 mod offline;
 mod owner;

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use self::chart::{Chart, Series};
 use self::run::{Measured, Target};
+use crate::dialect::Dialect;
 use crate::etcdctl::Global;
 use crate::progress::note;
 use crate::{Misuse, Output};
@@ -31,8 +32,9 @@ use crate::{Misuse, Output};
 ///   quoratectl bench put --clients=1,10,100 --plot=sweep.png
 ///   quoratectl bench compare put --endpoints=one:2379 --with=other:2379
 ///
-/// With --rate, an operation counts from the moment when it was due, so that a pause of the server is seen with all that had
-/// to wait for it. Without, each client sends its next request when the last one is answered.
+/// With --rate, an operation counts from the moment when it was due, so that a
+/// pause of the server is seen with all that had to wait for it. Without, each
+/// client sends its next request when the last one is answered.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub struct Arguments {
@@ -165,7 +167,7 @@ impl Arguments {
             return Err(misuse("--reads is a share from 0 to 1".to_owned()));
         }
         self.there
-            .fill(|name| std::env::var(name).ok())
+            .fill(Dialect::Quoratectl)
             .map_err(|failure| anyhow!(failure.text))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)

@@ -31,14 +31,14 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use prost::Message;
 use quorate_client::{Call, Client, Status, UNREACHABLE};
-use quorate_pki::text::printable_lines;
 use quorate_types::Error;
 
 pub use self::cluster::kind;
 pub use self::global::{Global, ask_password, command_first};
 pub use self::keys::prefix_end;
 use self::output::{Format, Printer, Show};
-use crate::{shells, switches};
+use crate::dialect::{Dialect, usage_error};
+use crate::{shells, switches, terminal};
 
 /// What etcdctl's exit codes mean.
 const FAILED: u8 = 1;
@@ -54,6 +54,7 @@ const BAD_ARGS: u8 = 128;
     infer_subcommands = true,
     args_override_self = true,
     disable_help_subcommand = true,
+    max_term_width = terminal::HELP_WIDTH,
     arg_required_else_help = true
 )]
 struct CommandLine {
@@ -174,6 +175,7 @@ pub type Done = Result<(), Failure>;
 /// What a command needs besides its own flags.
 pub struct Session<'a> {
     global: &'a Global,
+    dialect: Dialect,
     /// Made for the first request, so that a command logs in once.
     client: OnceCell<Client>,
     printer: Printer,
@@ -232,9 +234,10 @@ pub fn knows(words: &[OsString]) -> bool {
     match words[at].to_str() {
         Some("snapshot") => next == Some("save"),
         Some("check") => matches!(next, Some("perf" | "datascale")),
+        // The help of `quoratectl` describes both kinds.
         Some("defrag") => !words
             .iter()
-            .any(|word| word.to_string_lossy().starts_with("--data-dir")),
+            .any(|word| word.to_string_lossy().starts_with("--data-dir") || word == "--help" || word == "-h"),
         Some("completion" | "version") | None => false,
         // Like etcdctl, the parser accepts the beginning of a name.
         Some(name) => CommandLine::command()
@@ -248,10 +251,11 @@ const HELP: ErrorKind = ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
 /// Runs one command. `words` begins with the name of the program.
 pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let name = Path::new(&words[0]).file_name().unwrap_or_default().to_string_lossy();
+    let dialect = Dialect::of(&name);
     let mut line = match switches::resolve(&command_first(&global::one_list(words)), &command(&name)) {
         Ok(line) => line,
         Err(text) => {
-            let _ = writeln!(err, "Error: {}", printable_lines(&text));
+            let _ = writeln!(err, "{}", dialect.error(&text));
             return FAILED;
         }
     };
@@ -270,6 +274,7 @@ pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     }
     let is_unknown = |error: &clap::Error| error.kind() == ErrorKind::InvalidSubcommand;
     if parsed.as_ref().is_err_and(is_unknown)
+        && dialect == Dialect::Etcdctl
         && let [program, group, ..] = &line[..]
         && let group = group.to_string_lossy()
         && command(&name).find_subcommand(&*group).is_some()
@@ -282,21 +287,21 @@ pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         Err(error) if !error.use_stderr() || error.kind() == HELP => {
             write!(out, "{}", error.render()).map_err(Failure::from)
         }
-        Err(error) => Err(Failure::new(FAILED, misuse(&error))),
+        Err(error) => Err(Failure::new(FAILED, misuse(&error, dialect))),
     };
     match done {
         Ok(()) => 0,
         Err(Failure { code, text }) if text.is_empty() => code,
         Err(Failure { code, text }) => {
             // If the message can't be printed, the exit code still says that the command failed.
-            let _ = writeln!(err, "Error: {}", printable_lines(&text));
+            let _ = writeln!(err, "{}", dialect.error(&text));
             code
         }
     }
 }
 
 /// What is wrong with the command line, in the words of etcdctl where it has some.
-fn misuse(error: &clap::Error) -> String {
+fn misuse(error: &clap::Error, dialect: Dialect) -> String {
     use clap::error::{ContextKind, ContextValue};
     let named = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
@@ -307,7 +312,7 @@ fn misuse(error: &clap::Error) -> String {
             let flag = named(ContextKind::InvalidArg);
             match flag.strip_prefix('-').and_then(|rest| rest.chars().next()) {
                 Some(letter) if letter != '-' => format!("unknown shorthand flag: {letter:?} in {flag}"),
-                _ => format!("unknown flag: {flag}"),
+                _ => format!("unknown flag: {flag}{}", dialect.suggestion(error)),
             }
         }
         ErrorKind::ValueValidation => {
@@ -315,16 +320,11 @@ fn misuse(error: &clap::Error) -> String {
             let flag = flag.split(' ').next().unwrap_or_default();
             format!("invalid argument {value:?} for {flag:?} flag: strconv.ParseInt: parsing {value:?}: invalid syntax")
         }
-        ErrorKind::InvalidSubcommand => format!(
+        ErrorKind::InvalidSubcommand if dialect == Dialect::Etcdctl => format!(
             "unknown command {:?} for \"etcdctl\"\nRun 'etcdctl --help' for usage.",
             named(ContextKind::InvalidSubcommand)
         ),
-        _ => error
-            .render()
-            .to_string()
-            .trim_start_matches("error: ")
-            .trim_end()
-            .to_owned(),
+        _ => usage_error(error),
     }
 }
 
@@ -337,7 +337,7 @@ impl CommandLine {
                 return Ok(out.write_all(&script.map_err(|text| Failure::new(FAILED, text))?)?);
             }
             Command::Options => return Ok(write!(out, "{}", global::usage())?),
-            _ => self.global.fill(|name| std::env::var(name).ok())?,
+            _ => self.global.fill(Dialect::of(name))?,
         }
         if self.global.is_debugging()? {
             write!(err, "{}", self.global.settings())?;
@@ -345,6 +345,7 @@ impl CommandLine {
         let session = Session {
             printer: Printer::new(&self.global)?,
             global: &self.global,
+            dialect: Dialect::of(name),
             client: OnceCell::new(),
             out,
             err,
@@ -427,6 +428,7 @@ mod tests {
             "--endpoints a:1 -w json put a b",
             "--hex member list",
             "compact 3",
+            "--all-members get a",
             "snapshot --command-timeout=1s save a",
             "check perf",
         ] {

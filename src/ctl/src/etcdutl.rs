@@ -50,7 +50,9 @@ pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result
     let words = switches::resolve(&words, &CommandLine::command()).map_err(|text| (1, format!("Error: {text}\n")))?;
     let line = match CommandLine::try_parse_from(words) {
         Ok(line) => line,
-        Err(error) if error.use_stderr() => return Err((1, error.render().to_string())),
+        Err(error) if error.use_stderr() => {
+            return Err((1, error.render().to_string().replacen("error: ", "Error: ", 1)));
+        }
         Err(help) => {
             output.text = help.render().to_string();
             return Ok(());

@@ -2,6 +2,8 @@
 
 use clap::Command;
 
+use crate::terminal::help_entry;
+
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Keys", &["get", "put", "del", "txn", "watch", "lease", "lock", "elect"]),
     (
@@ -36,12 +38,14 @@ Usage: quoratectl [--endpoints=HOST:PORT,...] COMMAND
 ";
 
 const TAIL: &str = "\
-`quoratectl COMMAND --help` shows the flags of a command, `quoratectl options` those that all commands for keys and
-clusters share. Their values can also come from the environment: ETCDCTL_ENDPOINTS, ETCDCTL_CACERT and so on.
+`quoratectl COMMAND --help` shows the flags of a command. `quoratectl options`
+shows those that all commands for keys and clusters share. Their values can also
+come from the environment: ETCDCTL_ENDPOINTS, ETCDCTL_CACERT and so on.
 
   quoratectl put greeting hello
   quoratectl get --prefix /
-  quoratectl --endpoints=https://kv.example:2379 --cacert=ca.crt endpoint status --cluster -w table
+  quoratectl snapshot save backup.db
+  quoratectl --endpoints=https://kv.example:2379 --cacert=ca.crt status
 ";
 
 pub fn page(whole: &Command) -> String {
@@ -50,7 +54,10 @@ pub fn page(whole: &Command) -> String {
         text += &format!("{title}:\n");
         for name in names {
             let about = whole.find_subcommand(name).and_then(Command::get_about);
-            text += &format!("  {name:12} {}\n", about.map(ToString::to_string).unwrap_or_default());
+            text += &help_entry(
+                &format!("  {name:12} "),
+                &about.map(ToString::to_string).unwrap_or_default(),
+            );
         }
         text += "\n";
     }

@@ -14,6 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use quorate_datadir::restore::{self, Input};
 
 use self::flags::Given;
+use crate::dialect::Dialect;
 use crate::etcdctl::Global;
 use crate::new_member::{NewMember, report};
 use crate::{Misuse, Output};
@@ -24,14 +25,17 @@ const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
 ///
 /// From a running cluster to another one:
 ///   quoratectl import --from=https://old:2379 --endpoints=https://new:2379
-/// It copies all keys, follows their changes, and compares both clusters at the end. With --follow it goes on until Ctrl-C,
-/// so that only the last step has to wait for your clients.
+/// It copies all keys, follows their changes, and compares both clusters at the
+/// end. With --follow it goes on until Ctrl-C, so that only the last step has to
+/// wait for your clients.
 ///
 /// From the files of a stopped member to a new data directory:
 ///   quoratectl import --data-dir=old.etcd --to=new.etcd
-/// It takes all keys of the v3 API with their history, the leases, the users, and the keys of the v2 API. It changes
-/// nothing in the old directory. For a cluster of several members, run it for each of them with the same old directory.
-/// The new member keeps the name and the peer URLs of the old one, unless flags give others.
+/// It takes all keys of the v3 API with their history, the leases, the users, and
+/// the keys of the v2 API. It changes nothing in the old directory. For a cluster
+/// of several members, run it for each of them with the same old directory. The
+/// new member keeps the name and the peer URLs of the old one, unless flags give
+/// others.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment, mut_args = inherited)]
 pub struct Arguments {
@@ -159,7 +163,7 @@ impl Arguments {
         };
         self.given.check_for_clusters(&self.live, output)?;
         self.there
-            .fill(|name| std::env::var(name).ok())
+            .fill(Dialect::Quoratectl)
             .map_err(|failure| anyhow!(failure.text))?;
         let source = self.live.source(&from, &self.there);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -12,7 +12,7 @@
 //! * [`v2`] — the commands of etcdctl's older half, for the v2 API;
 //! * [`etcdutl`] — the program under that name;
 //! * [`help`] — the first page of the help; [`shells`] — completions and manual pages; [`progress`] — bars;
-//! * [`switches`] — flags that are on or off.
+//! * [`switches`] — flags that are on or off; [`dialect`] — the wording of errors; [`terminal`] — line widths.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
 
@@ -20,6 +20,7 @@
 
 mod bench;
 mod copy;
+mod dialect;
 mod etcdctl;
 mod etcdutl;
 mod help;
@@ -35,6 +36,7 @@ mod staged;
 mod status;
 mod switches;
 mod template;
+mod terminal;
 mod text_file;
 mod v2;
 
@@ -44,17 +46,20 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser, Subcommand};
 
 use quorate_pki::text::printable_lines;
 use quorate_types::MemberId;
+
+use self::dialect::Dialect;
 
 const FAILED: u8 = 1;
 const WRONG_COMMAND_LINE: u8 = 2;
 
 /// The command line of Quorate
 #[derive(Debug, Parser)]
-#[command(name = "quoratectl", disable_help_subcommand = true)]
+#[command(name = "quoratectl", disable_help_subcommand = true, max_term_width = terminal::HELP_WIDTH)]
 struct CommandLine {
     /// Print the versions
     #[arg(long)]
@@ -68,14 +73,20 @@ struct CommandLine {
 enum Command {
     /// Make, renew and list certificates for members and clients
     Pki(Box<pki::Arguments>),
-    /// Check a snapshot, or make a data directory from it
+    /// Back up with `snapshot save`; check and restore snapshots
     Snapshot(snapshot::Arguments),
     Import(Box<import::Arguments>),
     Status(status::Arguments),
     Template(template::Arguments),
     Bench(Box<bench::Arguments>),
+    /// Check the data of a stopped member, or load-test a cluster
+    ///
+    /// Without a command, it reads all data of a stopped member, names what is damaged, and changes nothing.
     Check(offline::Check),
     Repair(offline::Repair),
+    /// Free unused disk space of running members, or of a stopped one
+    ///
+    /// It defragments the members at --endpoints, or with --data-dir the files of a stopped member.
     Defrag(offline::Defrag),
     Hashkv(offline::HashKv),
     Migrate(offline::Migrate),
@@ -84,7 +95,7 @@ enum Command {
     Man(shells::Man),
     /// Print the versions
     Version,
-    /// Print this
+    /// Print this, or the help of a command
     Help,
 }
 
@@ -116,7 +127,7 @@ impl Output {
 
     /// Repeated warnings are printed once.
     fn warn(&mut self, text: impl Display) {
-        let line = format!("quoratectl: warning: {text}\n");
+        let line = format!("warning: {text}\n");
         if !self.warnings.contains(&line) {
             self.warnings += &line;
         }
@@ -126,7 +137,11 @@ impl Output {
 /// Runs one command. `args` does not contain the program's name. If the output is closed, the exit code says that the
 /// command failed.
 pub fn run(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> ExitCode {
-    let args: Vec<_> = args.collect();
+    let mut args: Vec<_> = args.collect();
+    if args.len() > 1 && args[0] == "help" {
+        args.remove(0);
+        args.push("--help".into());
+    }
     if args.first().is_some_and(|word| word == "v2") {
         return ExitCode::from(v2::run("quoratectl v2", &args[1..], out, err));
     }
@@ -173,13 +188,15 @@ fn status(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut 
     // Flags may stand before the command, as in etcdctl.
     let words = etcdctl::command_first(&words);
     let mut output = Output::default();
-    let command = CommandLine::command().override_help(help::page(&whole()));
-    let parsed = command.try_get_matches_from(words);
-    let result = match parsed.and_then(|found| CommandLine::from_arg_matches(&found)) {
+    let result = match parse(&words) {
         Ok(line) => line.run(&mut output),
         Err(error) if error.use_stderr() => {
+            let text = match error.kind() {
+                ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.render().to_string(),
+                _ => Dialect::Quoratectl.error(&dialect::usage_error(&error)) + "\n",
+            };
             // If the message can't be printed, the exit code still reports the error.
-            let _ = print(err, &error.render().to_string());
+            let _ = print(err, &text);
             return WRONG_COMMAND_LINE;
         }
         Err(help) => {
@@ -196,13 +213,30 @@ fn status(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut 
         Ok(()) if printed.is_ok() => 0,
         Ok(()) => FAILED,
         Err(error) => {
-            let _ = print(err, &format!("quoratectl: {error:#}\n"));
+            let _ = print(err, &(Dialect::Quoratectl.error(&format!("{error:#}")) + "\n"));
             match error.is::<Misuse>() {
                 true => WRONG_COMMAND_LINE,
                 false => FAILED,
             }
         }
     }
+}
+
+fn parse(words: &[OsString]) -> Result<CommandLine, clap::Error> {
+    CommandLine::try_parse_from(words).map_err(|own| {
+        // Help and suggestions also cover the commands of etcdctl.
+        let lists_commands = |error: &clap::Error| {
+            matches!(
+                error.kind(),
+                ErrorKind::DisplayHelp
+                    | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+                    | ErrorKind::InvalidSubcommand
+                    | ErrorKind::MissingSubcommand
+            )
+        };
+        let parsed = whole().override_help(help::page(&whole())).try_get_matches_from(words);
+        parsed.err().filter(lists_commands).unwrap_or(own)
+    })
 }
 
 impl CommandLine {
@@ -246,6 +280,10 @@ fn whole() -> clap::Command {
             }),
         };
     }
+    // Without the flag, `defrag` asks the endpoints.
+    whole = whole.mut_subcommand("defrag", |defrag| {
+        defrag.mut_arg("data_dir", |flag| flag.hide_default_value(true))
+    });
     // Its name as a program would confuse the completions.
     let v2 = v2::command("v2").bin_name(clap::builder::Resettable::Reset);
     whole = whole.subcommand(v2);

@@ -42,7 +42,7 @@ pub struct Check {
     place: Where,
 }
 
-/// Mend the data directory of a stopped member, as far as that is possible
+/// Repair the data directory of a stopped member
 ///
 /// Without --accept-loss it makes only changes that lose no write. It keeps every file that it replaces.
 #[derive(Debug, Args)]
@@ -75,7 +75,9 @@ pub struct HashKv {
     rev: i64,
 }
 
-/// Prepare a data directory for another version, as etcdutl does. Here all versions use the same files
+/// Prepare a data directory for another version, as etcdutl does
+///
+/// Here all versions use the same files.
 #[derive(Debug, Args)]
 pub struct Migrate {
     #[command(flatten)]

@@ -12,9 +12,11 @@ use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
 use time::OffsetDateTime;
 
+use crate::dialect::Dialect;
 use crate::etcdctl::{Failure, Global};
 use crate::snapshot::size;
-use crate::{Output, etcdctl};
+use crate::v2::client as v2;
+use crate::{Output, etcdctl, terminal};
 
 /// How long a member may take. The others are shown all the same.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -22,8 +24,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const SOON_DAYS: i64 = 21;
 /// A member that is so many entries behind is shown as a warning.
 const LAG: u64 = 1000;
+/// Between two columns.
+const GAP: &str = "  ";
 
-/// Show the members of the cluster, with leader, versions, sizes, alarms and certificates
+/// Show members, leader, versions, sizes, alarms and certificates
 ///
 /// The exit code is 1 if something needs attention.
 #[derive(Debug, clap::Args)]
@@ -52,6 +56,8 @@ struct Said {
     member: Member,
     url: String,
     status: Result<StatusResponse, String>,
+    /// `None` for etcd. The status has only the version of etcd that Quorate is compatible with.
+    quorate_version: Option<String>,
     /// Days until its certificate ends.
     days: Option<i64>,
 }
@@ -62,7 +68,7 @@ fn text(failure: Failure) -> anyhow::Error {
 
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        self.there.fill(|name| std::env::var(name).ok()).map_err(text)?;
+        self.there.fill(Dialect::Quoratectl).map_err(text)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(self.show(output))
     }
@@ -72,7 +78,8 @@ impl Arguments {
         let listed = client.send(MemberListRequest { linearizable: false }).await;
         let listed = listed.map_err(|status| anyhow!("{}", status.message()))?;
         // All at once, because each one that can't be reached takes some seconds.
-        let all = try_join_all(listed.members.into_iter().map(|member| self.ask(member))).await?;
+        let mut all = try_join_all(listed.members.into_iter().map(|member| self.ask(member))).await?;
+        all.sort_by_cached_key(|said| sort_key(&said.member.name));
         let read = RangeRequest {
             key: vec![0].into(),
             ..Default::default()
@@ -109,17 +116,37 @@ impl Arguments {
                 member,
                 url,
                 status: Err("it has not started yet".to_owned()),
+                quorate_version: None,
                 days: None,
             });
         }
         let client: Client = self.there.client_of(vec![url.clone()]).map_err(text)?;
         let status = client.within(PATIENCE).send(StatusRequest {}).await;
         Ok(Said {
+            quorate_version: match status {
+                Ok(_) => self.quorate_version(&url).await,
+                Err(_) => None,
+            },
             days: self.days(&url).await,
             member,
             url,
             status: status.map_err(|status| status.message().to_owned()),
         })
+    }
+
+    async fn quorate_version(&self, url: &str) -> Option<String> {
+        // The page needs no login, so there is no reason to ask for the password again.
+        let settings = Global {
+            user: None,
+            ..self.there.with_endpoints(url.to_owned())
+        };
+        let client = v2::Client::of(&settings).await.ok()?.with_timeout(PATIENCE);
+        let response = client
+            .send(::http::Method::GET, "/quorate/member", v2::Body::None)
+            .await
+            .ok()?;
+        let report: serde_json::Value = v2::read(&response).ok()?;
+        report["version"].as_str().map(str::to_owned)
     }
 
     /// How long the certificate at `url` is valid.
@@ -141,6 +168,12 @@ impl Arguments {
     }
 }
 
+/// `m2` comes before `m10`, and members that have not started come last.
+fn sort_key(name: &str) -> (bool, String, Option<u64>) {
+    let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    (name.is_empty(), stem.to_owned(), name[stem.len()..].parse().ok())
+}
+
 fn as_json(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember]) -> serde_json::Value {
     let members = all.iter().map(|said| {
         let status = said.status.as_ref();
@@ -150,6 +183,7 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember])
             "endpoint": said.url,
             "error": status.err(),
             "version": status.ok().map(|status| &status.version),
+            "quorateVersion": said.quorate_version,
             "isLeader": status.ok().map(|status| status.leader == said.member.id),
             "isLearner": said.member.is_learner,
             "appliedIndex": status.ok().map(|status| status.raft_applied_index),
@@ -186,42 +220,30 @@ fn print(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember], o
         "CERTIFICATE",
         "ENDPOINT",
     ];
-    let rows: Vec<_> = all.iter().map(|said| row(said, newest)).collect();
-    let widths: Vec<_> = heads
-        .iter()
-        .enumerate()
-        .map(|(at, head)| {
-            rows.iter()
-                .map(|row| row[at].0.chars().count())
-                .max()
-                .unwrap_or(0)
-                .max(head.len())
-        })
-        .collect();
+    let mut rows = vec![heads.map(plain)];
+    rows.extend(all.iter().map(|said| row(said, newest)));
+    let line_width = terminal::width().unwrap_or(usize::MAX);
     let quorum = match has_quorum {
         true => Cell("it has a quorum".to_owned(), Mood::Good),
         false => Cell("it has no quorum: writes wait".to_owned(), Mood::Bad),
     };
     output.line(format_args!(
-        "cluster {cluster:x}: {}\n",
+        "cluster {cluster:x}: {}",
         painted(&quorum, 0, is_coloured)
     ));
-    let head = heads.iter().zip(&widths).map(|(head, width)| format!("{head:width$}"));
-    output.line(head.collect::<Vec<_>>().join("  ").trim_end());
-    for row in &rows {
-        let cells = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| painted(cell, *width, is_coloured));
-        output.line(cells.collect::<Vec<_>>().join("  ").trim_end());
+    for columns in layout(&rows, line_width) {
+        output.line("");
+        for row in &rows {
+            let cells = columns
+                .iter()
+                .map(|&(column, width)| painted(&row[column], width, is_coloured));
+            output.line(cells.collect::<Vec<_>>().join(GAP).trim_end());
+        }
     }
     for said in all {
         if let Err(why) = &said.status {
-            output.line(format_args!(
-                "\n{}: {}",
-                printable_lines(&said.member.name),
-                printable_lines(why)
-            ));
+            let text = printable_lines(&format!("{}: {why}", shown_name(&said.member)));
+            output.line(format_args!("\n{}", terminal::wrap("", &text, line_width)));
         }
     }
     for alarm in alarms {
@@ -230,11 +252,35 @@ fn print(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember], o
     }
 }
 
+/// Index and width of each column, split into tables that fit the line. Each table starts with the first column.
+fn layout<const N: usize>(rows: &[[Cell; N]], line_width: usize) -> Vec<Vec<(usize, usize)>> {
+    let column = |index: usize| {
+        (
+            index,
+            rows.iter().map(|row| row[index].0.chars().count()).max().unwrap_or(0),
+        )
+    };
+    let used = |table: &[(usize, usize)]| table.iter().map(|(_, width)| width + GAP.len()).sum::<usize>();
+    let mut tables: Vec<Vec<_>> = Vec::new();
+    for (index, width) in (1..N).map(column) {
+        match tables.last_mut() {
+            Some(table) if used(table) + width <= line_width => table.push((index, width)),
+            _ => tables.push(vec![column(0), (index, width)]),
+        }
+    }
+    tables
+}
+
+fn shown_name(member: &Member) -> &str {
+    if member.name.is_empty() { "(new)" } else { &member.name }
+}
+
 fn row(said: &Said, newest: u64) -> [Cell; 9] {
     let Said {
         member,
         url,
         status,
+        quorate_version,
         days,
     } = said;
     let certificate = match days {
@@ -243,9 +289,8 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         Some(days) if *days < SOON_DAYS => Cell(format!("{days} days"), Mood::Warning),
         Some(days) => plain(format!("{days} days")),
     };
-    let name = if member.name.is_empty() { "(new)" } else { &member.name };
     let (name, id, url) = (
-        plain(printable_lines(name)),
+        plain(printable_lines(shown_name(member))),
         plain(format!("{:x}", member.id)),
         plain(printable_lines(url)),
     );
@@ -269,6 +314,9 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         (false, true) => plain("learner"),
         (false, false) => plain("follower"),
     };
+    let version = quorate_version
+        .clone()
+        .unwrap_or_else(|| format!("api-{}", status.version));
     let behind = newest.saturating_sub(status.raft_applied_index);
     let mood = if behind > LAG { Mood::Warning } else { Mood::Plain };
     let bytes = |bytes: i64| size(u64::try_from(bytes).unwrap_or_default());
@@ -277,7 +325,7 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         name,
         id,
         role,
-        plain(printable_lines(&status.version)),
+        plain(printable_lines(&version)),
         Cell(behind.to_string(), mood),
         plain(bytes(status.db_size)),
         plain(format!("{used}%")),

@@ -19,7 +19,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 
 use self::client::{Client, Error};
-use crate::switches;
+use crate::dialect::Dialect;
+use crate::{switches, terminal};
 
 /// What etcdctl's exit codes mean.
 const BAD_ARGS: u8 = 1;
@@ -33,6 +34,7 @@ const NOT_HEALTHY: u8 = 5;
 #[command(
     args_override_self = true,
     disable_help_subcommand = true,
+    max_term_width = terminal::HELP_WIDTH,
     subcommand_required = true
 )]
 struct CommandLine {
@@ -257,18 +259,22 @@ fn misuse(error: &clap::Error, command: &clap::Command, out: &mut dyn Write) -> 
         Some(ContextValue::String(text)) => text.clone(),
         _ => String::new(),
     };
+    let suggestion = Dialect::of(command.get_name()).suggestion(error);
     match error.kind() {
         ErrorKind::MissingSubcommand => Ok(write!(out, "{}", command.clone().render_long_help())?),
         _ if !error.use_stderr() => Ok(write!(out, "{}", error.render())?),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(write!(out, "{}", error.render())?),
         ErrorKind::InvalidSubcommand => Err(Failure::new(
             UNKNOWN_COMMAND,
-            format!("No help topic for '{}'", named(ContextKind::InvalidSubcommand)),
+            format!(
+                "No help topic for '{}'{suggestion}",
+                named(ContextKind::InvalidSubcommand)
+            ),
         )),
         ErrorKind::UnknownArgument => {
             let flag = named(ContextKind::InvalidArg);
             let flag = flag.trim_start_matches('-');
-            let text = format!("flag provided but not defined: -{flag}");
+            let text = format!("flag provided but not defined: -{flag}{suggestion}");
             Err(Failure::new(BAD_ARGS, text))
         }
         _ => {

@@ -127,10 +127,7 @@ fn imported(old: &Node) -> Result<Vec<String>, String> {
     let config = Config::new(binary(), dir.path());
     let (done, said) = import(&old.config.data_dir(), &config, &[]);
     if !done {
-        assert!(
-            said.starts_with("quoratectl: ") && !config.data_dir().exists(),
-            "{said}"
-        );
+        assert!(said.starts_with("Error: ") && !config.data_dir().exists(), "{said}");
         return Err(said);
     }
     Ok(served(&Node::start(config), old.config.binary.is_34()))

@@ -30,7 +30,7 @@ fn the_status_tells_what_needs_attention() {
     let flags = [&endpoints, &files[0], &files[1], &files[2]].map(String::as_str);
     let with = |more: &[&'static str]| [&["status"], &flags[..], more].concat();
     let said = ok(&with(&[]));
-    for part in ["it has a quorum", "leader", "days", "3.7."] {
+    for part in ["it has a quorum", "leader", "days", env!("CARGO_PKG_VERSION")] {
         assert!(said.contains(part), "{part}: {said}");
     }
     assert!(!said.contains('\u{1b}'), "a pipe gets no colours");

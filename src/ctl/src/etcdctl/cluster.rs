@@ -11,9 +11,10 @@ use quorate_types::proto::etcdserverpb::*;
 
 use super::endpoint::endpoints;
 use super::json::Object;
-use super::member::id;
+use super::member::{id, resolve};
 use super::output::{Show, Text};
 use super::{Done, FAILED, Failure, Session, text};
+use crate::dialect::Dialect;
 
 #[derive(Debug, Subcommand)]
 pub enum Alarm {
@@ -32,6 +33,8 @@ pub struct Defrag {
 
 #[derive(Debug, Args)]
 pub struct MoveLeader {
+    /// The member's hexadecimal ID. quoratectl also takes its name
+    #[arg(value_name = "MEMBER")]
     id: Vec<OsString>,
 }
 
@@ -148,7 +151,10 @@ impl MoveLeader {
         let [word] = &self.id[..] else {
             return Err(Failure::args("move-leader command needs 1 argument"));
         };
-        let target_id = id(&text(word)).map_err(Failure::args)?;
+        let target_id = match session.dialect {
+            Dialect::Etcdctl => id(&text(word)).map_err(Failure::args)?,
+            Dialect::Quoratectl => resolve(&session, &text(word)).await?,
+        };
         let endpoints = session.global.endpoints().await?;
         for endpoint in &endpoints {
             let client = session.global.client_of(vec![endpoint.clone()])?;

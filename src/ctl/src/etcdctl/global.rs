@@ -11,6 +11,8 @@ use quorate_types::go;
 use quorate_types::proto::etcdserverpb::MemberListRequest;
 
 use super::{BAD_CONNECTION, FAILED, Failure};
+use crate::dialect::Dialect;
+use crate::terminal::help_entry;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,7 +121,7 @@ fn takes_value(flag: &str) -> bool {
         let long = argument.get_long().map(|long| format!("--{long}"));
         argument.is_require_equals_set() && long.as_deref() == Some(flag)
     });
-    !(is_switch || flag.contains('=') || ["-h", "--help", "--version"].contains(&flag))
+    !(is_switch || flag.contains('=') || ["-h", "--help", "--version", "--all-members"].contains(&flag))
 }
 
 /// Joins the lists of endpoints, which may be given several times. Of other flags, the last one counts.
@@ -155,17 +157,18 @@ pub fn usage() -> String {
         let short = argument
             .get_short()
             .map_or("   ".to_owned(), |short| format!("-{short},"));
-        text += &format!("  {short} --{long:26} {help}\n");
+        text += &help_entry(&format!("  {short} --{long:25} "), &help.to_string());
     }
     text
 }
 
 impl Global {
-    /// Takes what the flags don't give from the environment. As in etcdctl, both at once are an error.
-    pub fn fill(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
+    /// Takes what the flags don't give from the environment. For etcdctl, both at once are an error.
+    pub fn fill(&mut self, dialect: Dialect) -> Result<(), Failure> {
         let look_up = |flag: &str, is_given: bool| {
             let name = format!("ETCDCTL_{}", flag.replace('-', "_").to_uppercase());
-            match variable(&name).filter(|value| !value.is_empty()) {
+            match std::env::var(&name).ok().filter(|value| !value.is_empty()) {
+                Some(_) if is_given && dialect == Dialect::Quoratectl => Ok(None),
                 Some(_) if is_given => Err(Failure::new(
                     FAILED,
                     format!(

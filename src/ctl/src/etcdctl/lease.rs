@@ -4,17 +4,22 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use prost::Message;
+use quorate_client::UNREACHABLE;
 use quorate_types::go;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::json::{self, Object};
 use super::output::{Format, Printer, Show, Text, quoted};
 use super::{BAD_CONNECTION, Done, FAILED, Failure, Session, text};
+use crate::dialect::Dialect;
 
 #[derive(Debug, Subcommand)]
 pub enum Lease {
     /// Make a lease that ends after so many seconds
-    Grant { ttl: Vec<OsString> },
+    Grant {
+        /// Seconds. quoratectl also takes a duration, such as 1h30m
+        ttl: Vec<OsString>,
+    },
     /// End a lease, and delete its keys
     Revoke { id: Vec<OsString> },
     /// Show how long a lease lasts
@@ -58,10 +63,23 @@ fn named(words: &[OsString], missing: &str) -> Result<i64, Failure> {
     id(&text(word)).map_err(|error| Failure::args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }
 
+fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
+    const SECOND_NANOS: i64 = 1_000_000_000;
+    go::parse_int(ttl).or_else(|error| match (dialect, go::parse_duration(ttl)) {
+        (Dialect::Etcdctl, _) => Err(format!("bad TTL (strconv.ParseInt: parsing {ttl:?}: {})", error.text())),
+        (_, Ok(nanos)) if nanos > 0 && nanos % SECOND_NANOS == 0 => Ok(nanos / SECOND_NANOS),
+        _ => Err(format!("bad TTL {ttl:?}: give whole seconds, such as 90 or 1h30m")),
+    })
+}
+
 impl Lease {
     pub async fn run(self, session: Session<'_>) -> Done {
         let Session {
-            printer, global, out, ..
+            printer,
+            global,
+            dialect,
+            out,
+            ..
         } = session;
         let connection = |status: quorate_client::Status| Failure::new(BAD_CONNECTION, status.message());
         match self {
@@ -69,10 +87,7 @@ impl Lease {
                 let [ttl] = &ttl[..] else {
                     return Err(Failure::args("lease grant command needs TTL argument"));
                 };
-                let ttl = text(ttl);
-                let seconds = go::parse_int(&ttl).map_err(|error| {
-                    Failure::args(format!("bad TTL (strconv.ParseInt: parsing {ttl:?}: {})", error.text()))
-                })?;
+                let seconds = ttl_secs(&text(ttl), dialect).map_err(Failure::args)?;
                 let granted = global
                     .client()
                     .await?
@@ -117,12 +132,16 @@ async fn keep_alive(
     out: &mut dyn std::io::Write,
 ) -> Done {
     let mut renewal = client.keep_alive(id);
+    let mut is_first = true;
     while let Some(answer) = renewal.next().await {
         match answer {
             Ok(answer) => printer.show(&answer, out)?,
-            Err(status) if once => return Err(Failure::new(BAD_CONNECTION, status.message())),
+            Err(status) if once || is_first && status.message().contains(UNREACHABLE) => {
+                return Err(Failure::new(BAD_CONNECTION, status.message()));
+            }
             Err(_) => break,
         }
+        is_first = false;
         if once {
             return Ok(());
         }

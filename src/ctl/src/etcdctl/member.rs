@@ -10,6 +10,7 @@ use super::json::{Object, array, text as quoted_text};
 use super::keys::is_serializable;
 use super::output::{Format, Show, Text, quoted};
 use super::{Done, FAILED, Failure, Session, text};
+use crate::dialect::Dialect;
 
 /// A member as the cluster lists it.
 type Listed = quorate_types::proto::etcdserverpb::Member;
@@ -33,15 +34,25 @@ pub enum Member {
         learner: bool,
     },
     /// Remove a member for good
-    Remove { id: Vec<OsString> },
+    Remove {
+        /// The member's hexadecimal ID. quoratectl also takes its name
+        #[arg(value_name = "MEMBER")]
+        id: Vec<OsString>,
+    },
     /// Change the peer URLs of a member
     Update {
+        /// The member's hexadecimal ID. quoratectl also takes its name
+        #[arg(value_name = "MEMBER")]
         id: Vec<OsString>,
         #[arg(long, default_value = "")]
         peer_urls: String,
     },
     /// Give a learner a vote
-    Promote { id: Vec<OsString> },
+    Promote {
+        /// The member's hexadecimal ID. quoratectl also takes its name
+        #[arg(value_name = "MEMBER")]
+        id: Vec<OsString>,
+    },
 }
 
 /// Reads the hexadecimal id of a member. The error is Go's.
@@ -53,10 +64,45 @@ pub fn id(word: &str) -> Result<u64, String> {
     u64::from_str_radix(word, 16).map_err(|_| wrong("value out of range"))
 }
 
-fn member_id(words: &[OsString]) -> Result<u64, Failure> {
+/// Finds a member by its ID or its name.
+pub async fn resolve(session: &Session<'_>, word: &str) -> Result<u64, Failure> {
+    // The local list will do, because the cluster refuses the ID of a member that was removed since.
+    let listed = session.send(MemberListRequest { linearizable: false }).await?;
+    find(&listed.members, word).map_err(Failure::args)
+}
+
+/// A name such as `db1` is a hexadecimal number, too. It counts as an ID if a member has that ID, or none has that name.
+fn find(members: &[Listed], word: &str) -> Result<u64, String> {
+    let started = || members.iter().filter(|member| !member.name.is_empty());
+    let named: Vec<_> = started().filter(|member| member.name == word).collect();
+    match (id(word), &named[..]) {
+        (Ok(id), _) if named.is_empty() || members.iter().any(|member| member.id == id) => Ok(id),
+        (_, [member]) => Ok(member.id),
+        (_, []) => {
+            let mut names: Vec<_> = started().map(|member| member.name.as_str()).collect();
+            names.sort_unstable();
+            Err(format!(
+                "no member has the name or ID {word:?}; the names are {}",
+                names.join(", ")
+            ))
+        }
+        (_, several) => {
+            let ids: Vec<_> = several.iter().map(|member| format!("{:x}", member.id)).collect();
+            Err(format!(
+                "several members have the name {word:?}: give one of the IDs {}",
+                ids.join(", ")
+            ))
+        }
+    }
+}
+
+async fn member_id(session: &Session<'_>, words: &[OsString]) -> Result<u64, Failure> {
     let [word] = words else {
         return Err(Failure::args("member ID is not provided"));
     };
+    if session.dialect == Dialect::Quoratectl {
+        return resolve(session, &text(word)).await;
+    }
     id(&text(word)).map_err(|error| Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex")))
 }
 
@@ -92,20 +138,20 @@ impl Member {
                 learner,
             } => add(session, &name, &peer_urls, learner).await,
             Self::Remove { id } => {
-                let id = member_id(&id)?;
+                let id = member_id(&session, &id).await?;
                 let answer = session.send(MemberRemoveRequest { id }).await?;
                 let line = format!("Member {id:16x} removed from cluster {:16x}", cluster(answer.header));
                 session.tell(&line, &answer)
             }
             Self::Update { id, peer_urls } => {
-                let id = member_id(&id)?;
+                let id = member_id(&session, &id).await?;
                 let peer_ur_ls = urls(&peer_urls)?;
                 let answer = session.send(MemberUpdateRequest { id, peer_ur_ls }).await?;
                 let line = format!("Member {id:16x} updated in cluster {:16x}", cluster(answer.header));
                 session.tell(&line, &answer)
             }
             Self::Promote { id } => {
-                let id = member_id(&id)?;
+                let id = member_id(&session, &id).await?;
                 let answer = session.send(MemberPromoteRequest { id }).await?;
                 let line = format!("Member {id:16x} promoted in cluster {:16x}", cluster(answer.header));
                 session.tell(&line, &answer)
@@ -252,4 +298,24 @@ changes_of_members! {
     MemberRemoveResponse: |_| None,
     MemberUpdateResponse: |_| None,
     MemberPromoteResponse: |_| None,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_never_selects_a_member_by_guess() {
+        let members = [(1, "db1"), (2, "1"), (3, "twin"), (4, "twin"), (5, "")];
+        let members = members.map(|(id, name)| Listed {
+            id,
+            name: name.to_owned(),
+            ..Default::default()
+        });
+        for (word, id) in [("db1", 1), ("1", 1), ("5", 5), ("db2", 0xdb2)] {
+            assert_eq!(find(&members, word), Ok(id), "{word}");
+        }
+        assert!(find(&members, "twin").unwrap_err().ends_with("IDs 3, 4"));
+        assert!(find(&members, "").is_err() && find(&members, "twi").is_err());
+    }
 }

@@ -1,5 +1,6 @@
 //! `snapshot save`: the database of one member, in a file.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -8,11 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use futures_util::future::join_all;
 use quorate_client::Client;
 use quorate_etcdfile::snapshot::check_hash;
-use quorate_types::proto::etcdserverpb::SnapshotRequest;
+use quorate_types::proto::etcdserverpb::{SnapshotRequest, StatusRequest};
 
 use super::{Done, Failure, Global, INTERRUPTED, Session};
+use crate::dialect::Dialect;
 use crate::staged::sync_dir;
 use crate::v2::client as v2;
 use crate::v2::keys::{path, understood};
@@ -40,7 +43,11 @@ impl Snapshot {
         let [file] = &file[..] else {
             return Err(Failure::args("snapshot save expects one argument <filename>"));
         };
-        let endpoints = session.global.endpoints().await?;
+        let mut endpoints = session.global.endpoints().await?;
+        if endpoints.len() > 1 && session.dialect == Dialect::Quoratectl {
+            endpoints = vec![most_recent(session.global, &endpoints).await?];
+            writeln!(session.err, "taking the snapshot from {}", endpoints[0])?;
+        }
         if endpoints.len() != 1 {
             let text = format!(
                 "snapshot must be requested to one selected node, not multiple [{}]",
@@ -52,7 +59,7 @@ impl Snapshot {
         let client = session.global.client_of(endpoints)?.within(limit);
         let file = Path::new(file);
         let saved = tokio::time::timeout(limit, save(&client, file)).await;
-        let saved = saved.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
+        let saved = saved.unwrap_or_else(|_| Err(client.timeout_error().message().to_owned()));
         let version = saved.map_err(|text| Failure::new(INTERRUPTED, text))?;
         writeln!(session.out, "Snapshot saved at {}", file.display())?;
         if !version.is_empty() {
@@ -68,6 +75,38 @@ impl Snapshot {
         }
         Ok(())
     }
+}
+
+/// The endpoint of the voter that has applied the most, because a member that is cut off would give an old snapshot.
+async fn most_recent(settings: &Global, endpoints: &[String]) -> Result<String, Failure> {
+    let clients = endpoints
+        .iter()
+        .map(|endpoint| settings.client_of(vec![endpoint.clone()]));
+    let clients: Vec<_> = clients.collect::<Result<_, _>>()?;
+    let responses = join_all(clients.iter().map(|client| client.send(StatusRequest {}))).await;
+    let (mut voters, mut reasons) = (Vec::new(), Vec::new());
+    for (endpoint, response) in endpoints.iter().zip(responses) {
+        match response {
+            Ok(status) if status.is_learner => reasons.push(format!("{endpoint} is a learner")),
+            Ok(status) => voters.push((endpoint, status)),
+            Err(status) => reasons.push(status.message().to_owned()),
+        }
+    }
+    let clusters: BTreeSet<_> = voters
+        .iter()
+        .map(|(_, status)| status.header.unwrap_or_default().cluster_id)
+        .collect();
+    if clusters.len() > 1 {
+        return Err(Failure::new(
+            INTERRUPTED,
+            "the endpoints belong to different clusters: give one with --endpoints",
+        ));
+    }
+    let best = voters
+        .into_iter()
+        .max_by_key(|(_, status)| (status.leader != 0, status.raft_applied_index));
+    best.map(|(endpoint, _)| endpoint.clone())
+        .ok_or_else(|| Failure::new(INTERRUPTED, reasons.join("; ")))
 }
 
 /// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.

@@ -14,6 +14,7 @@ use super::json::{self, Object};
 use super::keys::prefix_end;
 use super::output::{Printer, Show, Text, quoted};
 use super::{BAD_INPUT, Done, FAILED, Failure, INTERRUPTED, Session, bytes};
+use crate::dialect::Dialect;
 use crate::switches;
 
 #[derive(Debug, Args)]
@@ -211,7 +212,8 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
             }
             Some("watch") => {
                 let words = switches::resolve(&words, &Line::command()).map_err(Failure::args)?;
-                let watch = Line::try_parse_from(&words[1..]).map_err(|error| Failure::args(super::misuse(&error)))?;
+                let watch = Line::try_parse_from(&words[1..])
+                    .map_err(|error| Failure::args(super::misuse(&error, Dialect::Etcdctl)))?;
                 match watch.watch.request() {
                     Ok(request) => {
                         let watch = client.watch(request).await?;

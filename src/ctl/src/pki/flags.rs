@@ -14,12 +14,15 @@ pub const HELP: &str = "\
 Start the member m0 with these flags, for quorate as for etcd:
   --cert-file=pki/members/m0/server.pem --key-file=pki/members/m0/server-key.pem
   --client-cert-auth --trusted-ca-file=pki/ca.pem
-  --peer-cert-file=pki/members/m0/peer.pem --peer-key-file=pki/members/m0/peer-key.pem
-  --peer-client-cert-auth --peer-trusted-ca-file=pki/ca.pem --peer-cert-allowed-cn=quorate-peer
+  --peer-cert-file=pki/members/m0/peer.pem
+  --peer-key-file=pki/members/m0/peer-key.pem
+  --peer-client-cert-auth --peer-trusted-ca-file=pki/ca.pem
+  --peer-cert-allowed-cn=quorate-peer
 The last one keeps clients off the peer port, because their certificates come from the same CA.
 
 Clients use ca.pem and their own folder:
-  etcdctl --cacert=pki/ca.pem --cert=pki/clients/root/client.pem --key=pki/clients/root/client-key.pem …";
+  etcdctl --cacert=pki/ca.pem --cert=pki/clients/root/client.pem \\
+    --key=pki/clients/root/client-key.pem …";
 
 /// Prints the flags of one member and one client of the folder.
 pub fn print(folder: &Folder, output: &mut Output) -> Result<()> {

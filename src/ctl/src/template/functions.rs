@@ -4,11 +4,18 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io::ErrorKind;
+use std::net::{IpAddr, ToSocketAddrs};
 
 use anyhow::{Result, anyhow};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use gtmpl_ng::{Context, Func, FuncError, Limits, Template, Value};
+use quorate_client::srv;
+
+use super::binary::{to_bytes, to_text};
+use super::datetime;
+use super::path::{self, Pattern};
 
 thread_local! {
     static KEYS: RefCell<BTreeMap<String, String>> = const { RefCell::new(BTreeMap::new()) };
@@ -16,43 +23,45 @@ thread_local! {
 
 type Answer = Result<Value, FuncError>;
 
-const FUNCTIONS: [(&str, Func); 33] = [
+const FUNCTIONS: &[(&str, Func)] = &[
     ("exists", exists),
     ("get", get),
     ("gets", gets),
     ("getv", getv),
     ("getvs", getvs),
-    ("ls", |words| list(words, false)),
-    ("lsdir", |words| list(words, true)),
+    ("ls", |words| list(words, child_name)),
+    ("lsdir", |words| list(words, subdirectory_name)),
     ("getenv", getenv),
-    ("base", |words| {
-        Ok(one(words)?.rsplit('/').next().unwrap_or_default().into())
-    }),
-    ("dir", |words| {
-        let path = one(words)?;
-        Ok(path
-            .rsplit_once('/')
-            .map_or(".", |(dir, _)| if dir.is_empty() { "/" } else { dir })
-            .into())
-    }),
+    ("base", |words| Ok(path::base(&one(words)?).into())),
+    ("dir", |words| Ok(path::dir(&one(words)?).into())),
     ("split", |words| {
-        two(words, |text, by| {
-            text.split(&by).map(str::to_owned).collect::<Vec<_>>().into()
-        })
+        two(words, |text, separator| split(&text, &separator).into())
     }),
     ("join", join),
-    ("toUpper", |words| Ok(one(words)?.to_uppercase().into())),
-    ("toLower", |words| Ok(one(words)?.to_lowercase().into())),
+    ("toUpper", |words| {
+        Ok(one(words)?.chars().map(upper).collect::<String>().into())
+    }),
+    ("toLower", |words| {
+        Ok(one(words)?.chars().map(lower).collect::<String>().into())
+    }),
     ("contains", |words| two(words, |text, part| text.contains(&part).into())),
     ("trimSuffix", |words| {
         two(words, |text, end| text.strip_suffix(&end).unwrap_or(&text).into())
     }),
     ("replace", replace),
-    ("json", |words| parsed(words)),
-    ("jsonArray", |words| parsed(words)),
+    ("json", |words| parsed(words, Value::Map(HashMap::new()))),
+    ("jsonArray", |words| parsed(words, Value::Array(Vec::new()))),
     ("map", map),
     ("reverse", reverse),
-    ("base64Encode", |words| Ok(STANDARD.encode(one(words)?).into())),
+    ("sortByLength", sort_by_length),
+    ("sortKVByLength", sort_by_length),
+    ("lookupIP", |words| lookup_ip(words, |_| true)),
+    ("lookupIPV4", |words| lookup_ip(words, IpAddr::is_ipv4)),
+    ("lookupIPV6", |words| lookup_ip(words, IpAddr::is_ipv6)),
+    ("lookupSRV", lookup_srv),
+    ("base64Encode", |words| {
+        Ok(STANDARD.encode(to_bytes(&one(words)?)).into())
+    }),
     ("base64Decode", base64_decode),
     ("parseBool", |words| {
         let text = one(words)?;
@@ -69,22 +78,30 @@ const FUNCTIONS: [(&str, Func); 33] = [
     ("mod", |words| calculated(words, i64::checked_rem)),
     ("seq", seq),
     ("fileExists", |words| {
-        Ok(std::path::Path::new(&one(words)?).exists().into())
+        let is_missing = std::fs::metadata(one(words)?).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        Ok((!is_missing).into())
     }),
-    ("datetime", |_| {
-        let now = time::OffsetDateTime::now_utc();
-        let text = now.format(&time::format_description::well_known::Rfc3339);
-        Ok(text.unwrap_or_default().into())
+    ("datetime", |_| Ok(datetime::now().into())),
+    (datetime::METHOD, |words| {
+        let layout = words.get(2).map(Value::to_string);
+        Ok(datetime::call(&one(words)?, &text(words.get(1)), layout.as_deref())?)
     }),
 ];
 
+/// Blocks for DNS lookups, so it needs a blocking thread of a tokio runtime.
 pub fn render(template: &str, keys: BTreeMap<String, String>) -> Result<String> {
-    KEYS.set(keys);
+    render_with(FUNCTIONS, template, keys)
+}
+
+fn render_with(functions: &[(&str, Func)], template: &str, keys: BTreeMap<String, String>) -> Result<String> {
     // The user has written the template.
-    let mut read = Template::with_limits(Limits::unlimited());
-    read.add_funcs(&FUNCTIONS);
-    read.parse(template).map_err(|error| anyhow!("{error}"))?;
-    let rendered = read.render(&Context::empty());
+    let mut parsed = Template::with_limits(Limits::unlimited());
+    parsed.add_funcs(functions);
+    parsed
+        .parse(datetime::rewrite_methods(template))
+        .map_err(|error| anyhow!("{error}"))?;
+    KEYS.set(keys);
+    let rendered = parsed.render(&Context::from(Value::NoValue));
     KEYS.take();
     rendered.map_err(|error| anyhow!("{error}"))
 }
@@ -164,37 +181,11 @@ fn getv(words: &[Value]) -> Answer {
     }
 }
 
-/// Whether the key matches a pattern, in which a star stands for any text without a slash.
-fn matches(pattern: &str, key: &str) -> bool {
-    let (patterns, names): (Vec<_>, Vec<_>) = (pattern.split('/').collect(), key.split('/').collect());
-    patterns.len() == names.len()
-        && patterns
-            .iter()
-            .zip(names)
-            .all(|(pattern, name)| matches_name(pattern, name))
-}
-
-fn matches_name(pattern: &str, name: &str) -> bool {
-    let mut letters = pattern.chars();
-    match letters.next() {
-        None => name.is_empty(),
-        Some('*') => {
-            let rest = letters.as_str();
-            let mut ends = name.char_indices().map(|(at, _)| at).chain([name.len()]);
-            ends.any(|at| matches_name(rest, &name[at..]))
-        }
-        Some(letter) => {
-            let mut rest = name.chars();
-            rest.next().is_some_and(|found| letter == '?' || found == letter)
-                && matches_name(letters.as_str(), rest.as_str())
-        }
-    }
-}
-
 fn matching<T>(words: &[Value], shown: impl Fn(&str, &str) -> T) -> Result<Vec<T>, FuncError> {
     let pattern = one(words)?;
+    let pattern = Pattern::parse(&pattern).ok_or_else(|| failed(format!("syntax error in pattern {pattern:?}")))?;
     Ok(KEYS.with_borrow(|keys| {
-        let found = keys.iter().filter(|(key, _)| matches(&pattern, key));
+        let found = keys.iter().filter(|(key, _)| pattern.matches(key));
         found.map(|(key, value)| shown(key, value)).collect()
     }))
 }
@@ -209,26 +200,98 @@ fn getvs(words: &[Value]) -> Answer {
     Ok(values.into())
 }
 
-/// The names directly below a key: all, or only those that have others below them.
-fn list(words: &[Value], only_dirs: bool) -> Answer {
-    let folder = one(words)?;
-    let folder = folder.trim_end_matches('/');
-    let names = KEYS.with_borrow(|keys| {
-        let below = keys
-            .keys()
-            .filter_map(|key| key.strip_prefix(folder)?.strip_prefix('/'));
-        let names = below.filter_map(|rest| match rest.split_once('/') {
-            Some((name, _)) => Some(name),
-            None => (!only_dirs).then_some(rest),
-        });
-        names.map(str::to_owned).collect::<BTreeSet<_>>()
-    });
-    Ok(names.into_iter().collect::<Vec<_>>().into())
+/// The sorted names that the keys contribute to the listing of a directory.
+fn list(words: &[Value], name_of: fn(&str, &str) -> Option<String>) -> Answer {
+    let directory = one(words)?;
+    let names: BTreeSet<_> = KEYS.with_borrow(|keys| keys.keys().filter_map(|key| name_of(&directory, key)).collect());
+    Ok(Vec::from_iter(names).into())
+}
+
+/// The directories between `directory` and a key below it, as `/a/b`. As in confd, `/` has no subdirectories.
+fn between(directory: &str, key: &str) -> Option<String> {
+    let parent = path::dir(key);
+    let rest = parent.strip_prefix(&path::clean(directory))?;
+    (rest.is_empty() || rest.starts_with('/')).then(|| rest.to_owned())
+}
+
+fn child_name(directory: &str, key: &str) -> Option<String> {
+    if key == directory {
+        return Some(path::base(key).to_owned());
+    }
+    between(directory, key)?;
+    let rest = key.strip_prefix(directory).unwrap_or(key);
+    rest.trim_start_matches('/').split('/').next().map(str::to_owned)
+}
+
+fn subdirectory_name(directory: &str, key: &str) -> Option<String> {
+    key.strip_prefix(directory)?;
+    between(directory, key)?.split('/').nth(1).map(str::to_owned)
 }
 
 fn getenv(words: &[Value]) -> Answer {
-    let value = std::env::var(one(words)?).ok();
-    Ok(value.unwrap_or_else(|| text(words.get(1))).into())
+    let value = std::env::var_os(one(words)?).filter(|value| !value.is_empty());
+    Ok(value
+        .map_or_else(|| text(words.get(1)), |value| to_text(value.as_encoded_bytes()))
+        .into())
+}
+
+fn split(text: &str, separator: &str) -> Vec<String> {
+    match separator {
+        "" => text.chars().map(String::from).collect(),
+        _ => text.split(separator).map(String::from).collect(),
+    }
+}
+
+/// Go maps each character to one character, so `ß` stays.
+fn upper(letter: char) -> char {
+    let mut mapped = letter.to_uppercase();
+    mapped.next().filter(|_| mapped.next().is_none()).unwrap_or(letter)
+}
+
+fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+/// Sorts strings by their length, and pairs by the length of their keys.
+fn sort_by_length(words: &[Value]) -> Answer {
+    let [Value::Array(items)] = words else {
+        return Err(failed("only a list can be sorted".to_owned()));
+    };
+    let mut items = items.clone();
+    items.sort_by_cached_key(|item| match item {
+        Value::Object(pair) => text(pair.get("Key")).len(),
+        item => text(Some(item)).len(),
+    });
+    Ok(Value::Array(items))
+}
+
+/// As in confd, a failed lookup gives an empty list.
+fn lookup_ip(words: &[Value], is_wanted: fn(&IpAddr) -> bool) -> Answer {
+    let found = (one(words)?, 0).to_socket_addrs().into_iter().flatten();
+    let found = found.map(|address| address.ip().to_canonical()).filter(is_wanted);
+    let sorted: BTreeSet<_> = found.map(|address| address.to_string()).collect();
+    Ok(Vec::from_iter(sorted).into())
+}
+
+fn lookup_srv(words: &[Value]) -> Answer {
+    let name = match words {
+        [service, protocol, name] if format!("{service}{protocol}").is_empty() => name.to_string(),
+        [service, protocol, name] => format!("_{service}._{protocol}.{name}"),
+        _ => return Err(failed("lookupSRV takes a service, a protocol and a domain".to_owned())),
+    };
+    let mut targets = tokio::runtime::Handle::current()
+        .block_on(srv::lookup(&name))
+        .unwrap_or_default();
+    targets.sort_by_cached_key(|srv| format!("{}.{}{}{}", srv.host, srv.port, srv.priority, srv.weight));
+    let records = targets.iter().map(|srv| {
+        Value::Object(HashMap::from([
+            ("Target".to_owned(), format!("{}.", srv.host).into()),
+            ("Port".to_owned(), srv.port.into()),
+            ("Priority".to_owned(), srv.priority.into()),
+            ("Weight".to_owned(), srv.weight.into()),
+        ]))
+    });
+    Ok(Value::Array(records.collect()))
 }
 
 fn join(words: &[Value]) -> Answer {
@@ -256,9 +319,10 @@ fn replace(words: &[Value]) -> Answer {
     .into())
 }
 
-fn parsed(words: &[Value]) -> Answer {
-    let value = serde_json::from_str(&one(words)?);
-    value.map(of_json).map_err(|error| failed(format!("json: {error}")))
+/// `null` gives the `empty` value.
+fn parsed(words: &[Value], empty: Value) -> Answer {
+    let value: Option<_> = serde_json::from_str(&one(words)?).map_err(|error| failed(format!("json: {error}")))?;
+    Ok(value.map_or(empty, of_json))
 }
 
 fn of_json(value: serde_json::Value) -> Value {
@@ -293,9 +357,11 @@ fn reverse(words: &[Value]) -> Answer {
 }
 
 fn base64_decode(words: &[Value]) -> Answer {
-    let decoded = STANDARD.decode(one(words)?);
+    // Go skips line breaks and unused bits.
+    let engine = GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    let decoded = engine.decode(one(words)?.replace(['\r', '\n'], ""));
     let decoded = decoded.map_err(|error| failed(format!("base64Decode: {error}")))?;
-    Ok(String::from_utf8_lossy(&decoded).into_owned().into())
+    Ok(to_text(&decoded).into())
 }
 
 fn seq(words: &[Value]) -> Answer {
@@ -357,6 +423,26 @@ mod tests {
     }
 
     #[test]
+    fn results_equal_those_recorded_from_confd() {
+        let clock: Func = |_| Ok("2021-03-04 17:06:07.0123 +0000 UTC".into());
+        let functions = [FUNCTIONS, &[("datetime", clock)]].concat();
+        let keys = ["/top", "/a/x", "/a/y", "/a/zz", "/a/*", "/a/d/e", "/a/d/f/g", "/ab/c"];
+        let keys = BTreeMap::from(keys.map(|key| (key.to_owned(), path::base(key).to_uppercase())));
+        let mut differences = Vec::new();
+        for line in include_str!("confd-results.txt")
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+        {
+            let (template, expected) = line.split_once(" => ").unwrap();
+            let rendered = render_with(&functions, template, keys.clone());
+            if rendered.as_deref().unwrap_or("ERROR") != expected {
+                differences.push(format!("{line}, but got {rendered:?}"));
+            }
+        }
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
+
+    #[test]
     fn a_star_stops_at_a_slash() {
         for (pattern, key, does) in [
             ("/a/*", "/a/b", true),
@@ -365,7 +451,7 @@ mod tests {
             ("/a/x*y", "/a/x12y", true),
             ("/a/?", "/a/bc", false),
         ] {
-            assert_eq!(matches(pattern, key), does, "{pattern} {key}");
+            assert_eq!(Pattern::parse(pattern).unwrap().matches(key), does, "{pattern} {key}");
         }
     }
 }

@@ -102,6 +102,11 @@ impl Error {
         matches!(self, Self::Key(KeyError { code: 110, .. }))
     }
 
+    /// Whether the server does not serve the v2 API.
+    pub fn is_api_missing(&self) -> bool {
+        matches!(self, Self::Refused(message) if message.starts_with("404 "))
+    }
+
     /// What etcdctl prints below the error.
     pub fn details(&self) -> String {
         let Self::Unavailable(reasons) = self else {
@@ -220,6 +225,12 @@ impl Client {
             total_timeout: Duration::from_secs(60),
             debug: false,
         })
+    }
+
+    /// Limits the request to each member.
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        (self.timeout, self.total_timeout) = (timeout, self.total_timeout.max(timeout));
+        self
     }
 
     /// Asks the given members for all others, as etcdctl does before each command.
