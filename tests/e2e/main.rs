@@ -4,6 +4,7 @@
 //! Clients:
 //! - [`pki`]: the certificates that `quoratectl pki` makes; [`quoratectl`]: its other commands;
 //! - [`gateway`]: the JSON gateway, with streams and WebSockets; [`locks`]: the lock and election services;
+//! - [`gateway_clients`]: real clients of the gateway;
 //! - [`ctl`]: Debian's etcdctl; [`crate_client`]: the `etcd-client` crate; [`libraries`]: those of other languages;
 //!   [`http`]: the HTTP endpoints;
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
@@ -50,6 +51,7 @@ mod faults;
 mod flags;
 mod founders;
 mod gateway;
+mod gateway_clients;
 mod handover;
 mod hostile;
 mod http;
