@@ -19,3 +19,9 @@ pub mod panics;
 pub mod pause;
 pub mod telemetry;
 pub mod tls;
+
+/// Properties of the parsers, for seeded tests and fuzz targets.
+#[cfg(any(test, feature = "testing"))]
+pub mod properties {
+    pub use crate::tls::properties as x509;
+}

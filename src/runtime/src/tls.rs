@@ -21,6 +21,7 @@
 //! * `verify` — whether a peer's or client's certificate is accepted; it combines the modules below;
 //! * `chain` — whether a certificate leads to a trusted one, by Go's rules: `certificate` parses certificates,
 //!   `signature` checks signatures, `names`, `constraints` and `policies` hold the rules for those parts;
+//! * `distinguished_name` — subjects and issuers in all string encodings; `der` splits them;
 //! * `refusal` — why a certificate is refused;
 //! * `unverified` — the only verifier that accepts any certificate.
 //!
@@ -34,12 +35,16 @@ mod chain;
 pub mod client;
 mod constraints;
 mod credentials;
+mod der;
+mod distinguished_name;
 pub mod explain;
 pub mod files;
 mod follow;
 pub mod identity;
 mod names;
 mod policies;
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
 mod refusal;
 pub mod self_made;
 pub mod server;

@@ -14,6 +14,7 @@ use x509_parser::extensions::{BasicConstraints, ExtendedKeyUsage, ParsedExtensio
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
 use super::constraints::Constraints;
+use super::distinguished_name::DistinguishedName;
 use super::names::Names;
 use super::policies::Policies;
 use super::refusal::Refusal;
@@ -120,12 +121,15 @@ impl Certificate {
         if parsed.signature != parsed.signature_algorithm {
             return Err(Refusal::Malformed("it names two signature algorithms"));
         }
+        let (issuer, subject) = DistinguishedName::issuer_and_subject(parsed.tbs_certificate.as_ref()).ok_or(
+            Refusal::Malformed("its subject or issuer has an invalid or unsupported encoding"),
+        )?;
         let mut certificate = Self {
             version: parsed.version.0 + 1,
             serial: without_zeros(parsed.raw_serial()),
-            subject: parsed.subject().as_raw().to_vec(),
-            issuer: parsed.issuer().as_raw().to_vec(),
-            common_name: common_name(parsed.subject()),
+            subject: subject.encoded.to_vec(),
+            issuer: issuer.encoded.to_vec(),
+            common_name: subject.common_name,
             validity: Validity {
                 not_before: parsed.validity().not_before.timestamp(),
                 not_after: parsed.validity().not_after.timestamp(),
@@ -178,7 +182,7 @@ impl Certificate {
                 return Ok(!self.names.is_empty());
             }
             ParsedExtension::NameConstraints(constraints) => {
-                let (constraints, are_understood) = Constraints::of(constraints)?;
+                let (constraints, are_understood) = Constraints::of(constraints, extension.value)?;
                 self.constraints = Some(constraints);
                 return Ok(are_understood);
             }
@@ -238,10 +242,11 @@ impl fmt::Display for Certificate {
 
 /// The text that messages show for an encoded name: its common name or, without one, the whole name.
 pub(super) fn shown(name: &[u8]) -> String {
-    let Ok((_, name)) = X509Name::from_der(name) else {
+    let Ok((_, parsed)) = X509Name::from_der(name) else {
         return "?".to_owned();
     };
-    let text = common_name(&name).unwrap_or_else(|| name.to_string());
+    let common_name = DistinguishedName::parse(name).and_then(|name| name.common_name);
+    let text = common_name.unwrap_or_else(|| parsed.to_string());
     let text: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     format!("{text:?}")
 }
@@ -258,15 +263,6 @@ fn unreadable(oid: &Oid<'_>) -> Result<bool, Refusal> {
         [0x55, 0x1d, last] => Ok(ANY_CONTENT.contains(last)),
         _ => Ok(false),
     }
-}
-
-fn common_name(subject: &X509Name<'_>) -> Option<String> {
-    subject
-        .iter_common_name()
-        .filter_map(|name| name.as_str().ok())
-        .last()
-        .filter(|name| !name.is_empty())
-        .map(str::to_owned)
 }
 
 /// Returns a serial number without the leading zeros that DER adds.

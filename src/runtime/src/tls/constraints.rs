@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 
+use super::der;
 use super::names::{self, Names};
 use super::refusal::Refusal;
 
@@ -34,7 +35,17 @@ struct Range {
 
 impl Constraints {
     /// Also returns whether all constraints were understood.
-    pub(super) fn of(constraints: &NameConstraints<'_>) -> Result<(Self, bool), Refusal> {
+    pub(super) fn of(constraints: &NameConstraints<'_>, encoded: &[u8]) -> Result<(Self, bool), Refusal> {
+        // The parser drops a list with a malformed entry, which would lift all constraints of that list.
+        let lists = der::sequence(encoded).ok_or(DAMAGED)?;
+        let present = lists.iter().filter(|list| !list.content.is_empty()).count();
+        let parsed = constraints
+            .permitted_subtrees
+            .iter()
+            .chain(&constraints.excluded_subtrees);
+        if present == 0 || parsed.count() != present {
+            return Err(DAMAGED);
+        }
         let (permitted, first) = Trees::of(constraints.permitted_subtrees.as_deref())?;
         let (excluded, second) = Trees::of(constraints.excluded_subtrees.as_deref())?;
         Ok((Self { permitted, excluded }, first && second))
@@ -242,6 +253,18 @@ mod tests {
             };
             assert_eq!(excluded.check(&host(name)).is_err(), is_excluded, "{tree:?} {name}");
         }
+    }
+
+    #[test]
+    fn a_malformed_entry_does_not_lift_the_constraints() {
+        use x509_parser::prelude::FromDer;
+        let is_valid = |excluded: &[u8]| {
+            let lists = [der::encode(0xa0, b"\x30\x03\x82\x01a"), der::encode(0xa1, excluded)];
+            let encoded = der::encode(der::SEQUENCE, &lists.concat());
+            Constraints::of(&NameConstraints::from_der(&encoded).unwrap().1, &encoded).is_ok()
+        };
+        assert!(is_valid(b"\x30\x03\x82\x01b"));
+        assert!(!is_valid(b"\x30\x03\x82\x01b\x30\x00"));
     }
 
     #[test]
