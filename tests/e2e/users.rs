@@ -2,13 +2,18 @@
 //!
 //! - [`rights`]: which requests need which right; [`late`]: the same on a member that has missed a change;
 //! - [`tokens`]: how users are recognised; [`passwords`]: logins under load, and where passwords may not appear;
+//! - [`certificates`]: names in certificates; [`copies`]: tokens of copied disks and of the last release;
+//! - [`watches`]: watches that began before users had to log in;
 //! - [`v2`]: the v2 API while v3 users have to log in.
 
+mod certificates;
+mod copies;
 mod late;
 mod passwords;
 mod rights;
 mod tokens;
 mod v2;
+mod watches;
 
 use prost::Message;
 use quorate_kit::background::wait_for;
@@ -159,6 +164,23 @@ fn get(rpc: &Rpc, key: &str) -> Result<pb::RangeResponse, Status> {
         ..Default::default()
     };
     ask(rpc, RANGE, request)
+}
+
+fn grant_lease(rpc: &Rpc, id: i64) {
+    manage(
+        rpc,
+        "/etcdserverpb.Lease/LeaseGrant",
+        pb::LeaseGrantRequest { id, ttl: 900 },
+    )
+    .unwrap();
+}
+
+fn leased_put(key: &str, lease: i64) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key.to_owned().into(),
+        lease,
+        ..Default::default()
+    }
 }
 
 /// The message of a refusal; empty if the request went through.

@@ -35,6 +35,12 @@ mod tls;
 
 pub use run::main;
 
+/// Properties of the parsers, for seeded tests and fuzz targets.
+#[cfg(any(test, feature = "testing"))]
+pub mod properties {
+    pub use crate::access::jwt_properties as jwt;
+}
+
 /// Parts of the server that integration tests start without a whole node: the peer port and its endpoints, the dialler,
 /// and the requests of a starting member. This is no interface for other packages.
 #[doc(hidden)]

@@ -106,10 +106,11 @@ impl Member {
         data_dir: PathBuf,
         hub: Hub,
         limits: Limits,
-        users: Users,
+        mut users: Users,
         counts: Arc<Counts>,
         plan: &Plan,
     ) -> Self {
+        users.tokens.bind_to(node.clone(), handshake.clone());
         let store = node.store().clone();
         let large_reads = Arc::new(Semaphore::new(LARGE_READS));
         let raising_nospace = AtomicBool::new(false);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub use self::class::{
     AUTH_KNOWN, COPIES_SENT, DOWNGRADES_KNOWN, Effect, FIRST_LEVEL, FOUNDERS_KNOWN, LEAVES_GRANTED, LEVEL_MAX, Op,
-    V2_KNOWN, level_of,
+    TOKENS_BOUND, V2_KNOWN, level_of,
 };
 pub use self::principal::Principal;
 use crate::tables::v2;

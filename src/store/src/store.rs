@@ -196,6 +196,11 @@ impl Store {
         tables.leases.keys(id).map(bytes::Bytes::copy_from_slice).collect()
     }
 
+    /// Whether `test` holds for each attached key. Writes wait meanwhile, so `test` should be short.
+    pub fn all_lease_keys(&self, id: LeaseId, test: impl FnMut(&[u8]) -> bool) -> bool {
+        self.shared().tables.read().leases.keys(id).all(test)
+    }
+
     /// How many reads hold back compaction.
     pub fn open_reads(&self) -> usize {
         self.root.current.load().reads.count()

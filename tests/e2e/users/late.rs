@@ -42,6 +42,52 @@ fn a_late_member_lets_nothing_through_that_was_revoked() {
     }
 }
 
+/// Sends a request to a member that has missed `change`, and lets the member catch up while the request waits.
+fn after_missing(
+    cluster: &Cluster,
+    late: usize,
+    change: impl FnOnce(),
+    request: impl FnOnce() -> String + Send,
+) -> String {
+    cluster.links().isolate(late);
+    change();
+    std::thread::scope(|scope| {
+        let response = scope.spawn(request);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        cluster.links().heal_all();
+        response.join().unwrap()
+    })
+}
+
+#[test]
+fn a_late_member_checks_permissions_against_the_state_that_it_reads() {
+    let mut cluster = members(3).with_links().election_ms(1000).start();
+    let late = follower(&mut cluster);
+    let (rpc, current) = (cluster[late].rpc(), cluster[(late + 2) % 3].rpc());
+    let anonymous = after_missing(&cluster, late, || drop(set_up(&current)), || refusal(get(&rpc, "x")));
+    assert_eq!(anonymous, EMPTY);
+
+    let root = log_in(&current, "root", "secret").unwrap();
+    let alice = log_in(&rpc, "alice", "a").unwrap();
+    grant_lease(&alice, 7);
+    let attach = |lease| manage(&root, PUT, leased_put("x", lease)).unwrap();
+    let list_keys = || {
+        let request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
+        refusal(manage(&alice, "/etcdserverpb.Lease/LeaseTimeToLive", request))
+    };
+    assert_eq!(after_missing(&cluster, late, || attach(7), list_keys), DENIED);
+    let join = || refusal(manage(&alice, PUT, leased_put("a", 7)));
+    assert_eq!(after_missing(&cluster, late, || attach(0), join), "");
+    let renew = || {
+        refusal(wait_for(async move {
+            let request = pb::LeaseKeepAliveRequest { id: 7 };
+            let mut call = alice.bidi("/etcdserverpb.Lease/LeaseKeepAlive", &request).await?;
+            call.next::<pb::LeaseKeepAliveResponse>(super::rights::LIMIT).await
+        }))
+    };
+    assert_eq!(after_missing(&cluster, late, || attach(7), renew), DENIED);
+}
+
 /// In etcd, members differed after a restart (etcd#14571).
 #[test]
 fn auth_change_then_restart_keeps_members_equal() {

@@ -69,6 +69,49 @@ fn health_needs_no_password() {
     }
 }
 
+/// Runs 100 logins at once, and returns how many succeed.
+fn in_parallel(login: impl Fn(usize) -> bool + Sync) -> usize {
+    let (start, login) = (&std::sync::Barrier::new(100), &login);
+    std::thread::scope(|scope| {
+        let spawn = |nth| {
+            scope.spawn(move || {
+                start.wait();
+                usize::from(login(nth))
+            })
+        };
+        let logins: Vec<_> = (0..100).map(spawn).collect();
+        logins.into_iter().map(|login| login.join().unwrap()).sum()
+    })
+}
+
+#[test]
+fn correct_parallel_logins_succeed_after_a_restart() {
+    // Root and Alice get the default cost, so that their logins overlap.
+    let mut test = start_with(|config| config);
+    set_up(&test.node.rpc());
+    test.node.kill();
+    test.node.config = test.node.config.clone().flag("--bcrypt-cost=6");
+    test.node.restart();
+    let root = log_in(&test.node.rpc(), "root", "secret").unwrap();
+    (0..100).for_each(|nth| add_user(&root, &format!("user{nth}"), "right").unwrap());
+    test.node.kill();
+    test.node.restart();
+    let (rpc, address) = (test.node.rpc(), test.node.address());
+    assert_eq!(in_parallel(|_| token(&rpc, "alice", "a").is_ok()), 100);
+    assert_eq!(
+        in_parallel(|nth| token(&rpc, &format!("user{nth}"), "right").is_ok()),
+        100
+    );
+    let basic = format!("Basic {}", super::v2::ROOT);
+    let v2 = |_| {
+        http::request(address, "GET", "/v2/keys/", &[("Authorization", &basic)], b"")
+            .unwrap()
+            .status
+            == 200
+    };
+    assert_eq!(in_parallel(v2), 100);
+}
+
 const PERIOD: Duration = Duration::from_secs(5);
 const PER_SECOND: u32 = 1000;
 

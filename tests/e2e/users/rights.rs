@@ -10,7 +10,7 @@ use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use super::*;
 use crate::support::{COMPACT, DELETE, TXN, WATCH};
 
-const LIMIT: Duration = Duration::from_secs(10);
+pub(super) const LIMIT: Duration = Duration::from_secs(10);
 
 /// What a caller needs for a request.
 #[derive(Clone, Copy, PartialEq)]
@@ -199,7 +199,7 @@ fn no_byte_without_permission() {
     assert_eq!(ask::<pb::TxnResponse>(&alice, TXN, read).unwrap().responses.len(), 1);
 }
 
-fn watch(rpc: &Rpc, key: &'static str, range_end: &'static str) -> (Bidi, pb::WatchResponse) {
+pub(super) fn watch(rpc: &Rpc, key: &'static str, range_end: &'static str) -> (Bidi, pb::WatchResponse) {
     let request = pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: key.into(),
@@ -215,7 +215,7 @@ fn watch(rpc: &Rpc, key: &'static str, range_end: &'static str) -> (Bidi, pb::Wa
     })
 }
 
-fn next(call: Bidi) -> (Bidi, pb::WatchResponse) {
+pub(super) fn next(call: Bidi) -> (Bidi, pb::WatchResponse) {
     wait_for(async move {
         let mut call = call;
         let next = call.next(LIMIT).await.unwrap().unwrap();
@@ -275,4 +275,26 @@ fn watch_ends_when_permission_ends() {
         // A user who was deleted has no role.
         let _ = hold_role(&root, "alice", "some");
     }
+}
+
+#[test]
+fn puts_with_a_large_lease_do_not_copy_its_keys() {
+    let test = start();
+    let alice = log_in(&set_up(&test.node.rpc()), "alice", "a").unwrap();
+    grant_lease(&alice, 7);
+    let puts = |prefix: &str, count: usize| {
+        let put = |nth| txn(Request::RequestPut(leased_put(&format!("{prefix}/{nth:01000}"), 7))).success;
+        let request = pb::TxnRequest {
+            success: (0..count).flat_map(put).collect(),
+            ..Default::default()
+        };
+        refusal(ask::<pb::TxnResponse>(&alice, TXN, request))
+    };
+    let before = test.node.peak_resident_bytes();
+    for round in 0..16 {
+        assert_eq!(puts(&format!("a{round}"), 128), "");
+    }
+    let grown = test.node.peak_resident_bytes().saturating_sub(before);
+    assert!(grown < 64 << 20, "2 MB of keys took {grown} bytes");
+    assert_eq!(puts("x", 129), "etcdserver: too many operations in txn request");
 }

@@ -102,7 +102,7 @@ fn a_certificate_names_its_user() {
     assert_eq!(refusal(answer), EMPTY);
 }
 
-fn key_files(dir: &Path) -> [String; 2] {
+pub(super) fn key_files(dir: &Path) -> [String; 2] {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
     let file = |name: &str, text: String| {
         let path = dir.join(name);

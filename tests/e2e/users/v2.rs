@@ -6,7 +6,7 @@ use quorate_kit::http::{Answer, request};
 use super::*;
 
 /// Base64 of `USER:PASSWORD`.
-const ROOT: &str = "cm9vdDpzZWNyZXQ="; // root:secret
+pub(super) const ROOT: &str = "cm9vdDpzZWNyZXQ="; // root:secret
 const ALICE: &str = "YWxpY2U6YQ=="; // alice:a
 const WRONG: &str = "cm9vdDp3cm9uZw=="; // root:wrong
 
@@ -70,6 +70,35 @@ fn guests_have_no_role_while_v3_users_log_in() {
     assert_eq!(call(node, Some(ROOT), "PUT", "/v2/keys/a", "value=2").status, 200);
     disable(&root).unwrap();
     assert_eq!(call(node, None, "GET", "/v2/keys/a", "").status, 200);
+}
+
+/// Any client can make a v2 root before users have to log in.
+#[test]
+fn the_v3_root_outranks_v2_users() {
+    const V2_ROOT: &str = WRONG;
+    let test = start();
+    let node = &test.node;
+    let user = r#"{"user":"root","password":"wrong"}"#;
+    assert_eq!(call(node, None, "PUT", "/v2/auth/users/root", user).status, 201);
+    assert_eq!(call(node, None, "PUT", "/v2/auth/enable", "").status, 200);
+    let status = |user, method, path| call(node, Some(user), method, path, "").status;
+    assert_eq!(status(V2_ROOT, "DELETE", "/v2/members/1"), 404);
+    set_up(&node.rpc());
+    for (method, path, expected) in [
+        ("POST", "/v2/members", [401, 401, 415]),
+        ("PUT", "/v2/members/1", [401, 401, 415]),
+        ("DELETE", "/v2/members/1", [401, 401, 404]),
+        ("PUT", "/v2/keys/a?value=1", [401, 201, 200]),
+        ("GET", "/v2/auth/users", [401, 200, 200]),
+    ] {
+        assert_eq!(
+            [ALICE, V2_ROOT, ROOT].map(|user| status(user, method, path)),
+            expected,
+            "{method} {path}"
+        );
+    }
+    assert_eq!(status(ROOT, "DELETE", "/v2/auth/enable"), 200);
+    assert_eq!(status(V2_ROOT, "GET", "/v2/keys/a"), 401);
 }
 
 /// A client that waits is sent away when it has lost the right. The follower learns the change from the log.

@@ -66,6 +66,11 @@ impl Etcdctl {
         }
     }
 
+    /// Runs another program with the same command line, such as another version.
+    pub fn with_program(self, program: PathBuf) -> Self {
+        Self { program, ..self }
+    }
+
     /// A copy that uses other endpoints.
     pub fn with_endpoints(&self, endpoints: &str) -> Self {
         let mut other = self.clone();

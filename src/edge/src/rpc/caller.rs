@@ -53,6 +53,16 @@ impl<'a> Caller<'a> {
         }
     }
 
+    /// Whether the caller has presented a verified certificate of its own, with or without a common name.
+    pub fn has_certificate(self) -> bool {
+        self.api() == ClientApi::Grpc && self.0.peer.tls.as_ref().is_some_and(|tls| tls.has_certificate)
+    }
+
+    /// The version that etcd's Go client announces, as in `3.4`.
+    pub fn client_api_version(self) -> Option<&'a str> {
+        self.0.client_api_version().ok().flatten()
+    }
+
     /// The auth token: the header `token`, or else `authorization`, without an optional leading `Bearer `. A token that
     /// is not UTF-8 is returned as U+FFFD, which is never valid, because `None` would mean that the caller sent no
     /// token.

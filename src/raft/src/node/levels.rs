@@ -83,6 +83,15 @@ impl Node {
         store.level() >= level || levels.all_have(level, self.parts.identity.member)
     }
 
+    /// Whether a present member has reported a lower level. A member that has not reported yet does not count.
+    pub fn has_member_below(&self, level: u32) -> bool {
+        let members = self.parts.store.members();
+        let reported = self.parts.levels.reported.lock();
+        members
+            .iter()
+            .any(|member| reported.get(&member.id).is_some_and(|theirs| *theirs < level))
+    }
+
     /// Raises the cluster's feature level if necessary. Returns false if a member can't apply such commands, or has not
     /// reported yet that it can. The caller sets the time limit.
     pub async fn reach_level(&self, level: u32) -> Result<bool, ProposeError> {

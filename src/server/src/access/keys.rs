@@ -13,6 +13,15 @@ pub enum Access {
     Write,
 }
 
+impl Access {
+    pub(super) fn is_permitted(self, rights: &Rights, key: &[u8]) -> bool {
+        match self {
+            Self::Read => rights.may_read_key(key),
+            Self::Write => rights.may_write_key(key),
+        }
+    }
+}
+
 /// The right to read or write all keys of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
@@ -31,23 +40,25 @@ impl Right {
 
 /// Appends the rights that a request needs.
 pub trait Keys {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>);
+    fn rights(&self, rights: &mut Vec<Right>);
 }
 
 /// The leases and their keys. Revoking a lease deletes its keys, so a request that names a lease touches them.
 pub trait Leases {
-    fn ids(&self) -> Vec<LeaseId>;
-
-    fn keys(&self, lease: LeaseId) -> Vec<Bytes>;
+    /// Whether `test` holds for each key of the lease.
+    fn all_keys(&self, lease: LeaseId, test: impl Fn(&[u8]) -> bool) -> bool;
 }
 
 impl Leases for Store {
-    fn ids(&self) -> Vec<LeaseId> {
-        self.leases().into_iter().map(|lease| lease.id).collect()
+    fn all_keys(&self, lease: LeaseId, test: impl Fn(&[u8]) -> bool) -> bool {
+        self.all_lease_keys(lease, test)
     }
+}
 
-    fn keys(&self, lease: LeaseId) -> Vec<Bytes> {
-        self.lease_keys(lease)
+/// The keys that were read for the request's one lease.
+impl Leases for Vec<Bytes> {
+    fn all_keys(&self, _: LeaseId, test: impl Fn(&[u8]) -> bool) -> bool {
+        self.iter().all(|key| test(key))
     }
 }
 
@@ -58,34 +69,25 @@ fn range(access: Access, key: &Bytes, range_end: &Bytes) -> Right {
     }
 }
 
-fn attached(access: Access, leases: &dyn Leases, lease: LeaseId) -> impl Iterator<Item = Right> {
-    leases.keys(lease).into_iter().map(move |key| Right {
-        access,
-        range: KeyRange::single(key),
-    })
-}
-
 impl Keys for pb::RangeRequest {
-    fn rights(&self, _: &dyn Leases, rights: &mut Vec<Right>) {
+    fn rights(&self, rights: &mut Vec<Right>) {
         rights.push(range(Access::Read, &self.key, &self.range_end));
     }
 }
 
+/// The store checks the other keys of the put's lease when it applies the put, because only then are they known. It
+/// caches the result, so many puts with one lease cost one pass over its keys.
 impl Keys for pb::PutRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
+    fn rights(&self, rights: &mut Vec<Right>) {
         rights.push(range(Access::Write, &self.key, &Bytes::new()));
         if self.prev_kv {
             rights.push(range(Access::Read, &self.key, &Bytes::new()));
-        }
-        // A user who may not delete the lease's keys can't revoke it, and must not add keys that others would delete.
-        if self.lease != 0 {
-            rights.extend(attached(Access::Write, leases, LeaseId(self.lease)));
         }
     }
 }
 
 impl Keys for pb::DeleteRangeRequest {
-    fn rights(&self, _: &dyn Leases, rights: &mut Vec<Right>) {
+    fn rights(&self, rights: &mut Vec<Right>) {
         rights.push(range(Access::Write, &self.key, &self.range_end));
         if self.prev_kv {
             rights.push(range(Access::Read, &self.key, &self.range_end));
@@ -95,16 +97,16 @@ impl Keys for pb::DeleteRangeRequest {
 
 /// Both branches count, because the comparisons are decided only when the transaction is applied.
 impl Keys for pb::TxnRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
+    fn rights(&self, rights: &mut Vec<Right>) {
         for compare in &self.compare {
             rights.push(range(Access::Read, &compare.key, &compare.range_end));
         }
         for op in self.success.iter().chain(&self.failure) {
             match &op.request {
-                Some(Op::RequestRange(request)) => request.rights(leases, rights),
-                Some(Op::RequestPut(request)) => request.rights(leases, rights),
-                Some(Op::RequestDeleteRange(request)) => request.rights(leases, rights),
-                Some(Op::RequestTxn(request)) => request.rights(leases, rights),
+                Some(Op::RequestRange(request)) => request.rights(rights),
+                Some(Op::RequestPut(request)) => request.rights(rights),
+                Some(Op::RequestDeleteRange(request)) => request.rights(rights),
+                Some(Op::RequestTxn(request)) => request.rights(rights),
                 None => {}
             }
         }
@@ -113,50 +115,10 @@ impl Keys for pb::TxnRequest {
 
 /// An empty key means the lowest one here.
 impl Keys for pb::WatchCreateRequest {
-    fn rights(&self, _: &dyn Leases, rights: &mut Vec<Right>) {
+    fn rights(&self, rights: &mut Vec<Right>) {
         let lowest = Bytes::from_static(b"\0");
         let key = if self.key.is_empty() { &lowest } else { &self.key };
         rights.push(range(Access::Read, key, &self.range_end));
-    }
-}
-
-impl Keys for pb::LeaseRevokeRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
-        rights.extend(attached(Access::Write, leases, LeaseId(self.id)));
-    }
-}
-
-impl Keys for pb::LeaseKeepAliveRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
-        rights.extend(attached(Access::Write, leases, LeaseId(self.id)));
-    }
-}
-
-impl Keys for pb::LeaseTimeToLiveRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
-        if self.keys {
-            rights.extend(attached(Access::Read, leases, LeaseId(self.id)));
-        }
-    }
-}
-
-impl Keys for pb::LeaseLeasesRequest {
-    fn rights(&self, leases: &dyn Leases, rights: &mut Vec<Right>) {
-        for lease in leases.ids() {
-            rights.extend(attached(Access::Read, leases, lease));
-        }
-    }
-}
-
-#[cfg(test)]
-impl Leases for Vec<(LeaseId, &'static str)> {
-    fn ids(&self) -> Vec<LeaseId> {
-        self.iter().map(|(lease, _)| *lease).collect()
-    }
-
-    fn keys(&self, lease: LeaseId) -> Vec<Bytes> {
-        let keys = self.iter().filter(|(id, _)| *id == lease);
-        keys.map(|(_, key)| Bytes::from_static(key.as_bytes())).collect()
     }
 }
 
@@ -165,11 +127,9 @@ mod tests {
     use super::*;
     use Access::{Read, Write};
 
-    /// The rights in short, for leases 7 with the key `leased` and 8 with the key `other`.
     fn rights(request: &impl Keys) -> Vec<(Access, KeyRange)> {
-        let leases = vec![(LeaseId(7), "leased"), (LeaseId(8), "other")];
         let mut rights = Vec::new();
-        request.rights(&leases, &mut rights);
+        request.rights(&mut rights);
         rights.into_iter().map(|right| (right.access, right.range)).collect()
     }
 
@@ -229,21 +189,6 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_touches_its_keys() {
-        assert_eq!(rights(&put("a", 7, false)), [(Write, one("a")), (Write, one("leased"))]);
-        assert_eq!(rights(&pb::LeaseRevokeRequest { id: 7 }), [(Write, one("leased"))]);
-        assert_eq!(rights(&pb::LeaseKeepAliveRequest { id: 8 }), [(Write, one("other"))]);
-        assert_eq!(rights(&pb::LeaseRevokeRequest { id: 9 }), []);
-        let time_to_live = |keys| pb::LeaseTimeToLiveRequest { id: 7, keys };
-        assert_eq!(rights(&time_to_live(true)), [(Read, one("leased"))]);
-        assert_eq!(rights(&time_to_live(false)), []);
-        assert_eq!(
-            rights(&pb::LeaseLeasesRequest {}),
-            [(Read, one("leased")), (Read, one("other"))]
-        );
-    }
-
-    #[test]
     fn a_watch_reads_its_range() {
         let watch = |key: &'static str, end: &'static str| pb::WatchCreateRequest {
             key: key.into(),
@@ -273,7 +218,6 @@ mod tests {
             (Read, span("compared", "d")),
             (Write, one("put")),
             (Read, one("put")),
-            (Write, one("leased")),
             (Read, span("a", "b")),
             (Write, one("x")),
         ];

@@ -1,11 +1,12 @@
 //! What a request needs: etcd's rules, in one table of all methods.
 
 use quorate_edge::rpc::Method;
+use quorate_types::LeaseId;
 use quorate_types::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_types::proto::grpc::{health::v1 as health, reflection::v1 as reflection};
 use quorate_types::proto::{v3electionpb as election, v3lockpb as lock};
 
-use super::keys::{Keys, Leases, Right};
+use super::keys::{Access, Keys, Right};
 
 /// What a caller must be or have.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,6 +15,10 @@ pub enum Needs {
     Nothing,
     /// A user with all of these rights. Without any, every user may do this.
     Rights(Vec<Right>),
+    /// A user with this access to all keys of these leases.
+    LeaseKeys(Access, Vec<LeaseId>),
+    /// A valid token or certificate. It need not name a user, so that monitoring needs no account.
+    Credentials,
     /// The role `root`, because the request concerns the whole store, the cluster or the users.
     Administration,
     /// To be this user, or the role `root`.
@@ -59,7 +64,7 @@ pub fn only_reads(method: Method) -> bool {
 pub trait Request {
     /// Called for the methods that [`Needs::of`] leaves to their requests. A request without a derivation of its own is
     /// for administrators only, so a derivation that was forgotten opens no gap.
-    fn needs(&self, _leases: &dyn Leases) -> Needs {
+    fn needs(&self) -> Needs {
         Needs::Administration
     }
 }
@@ -106,7 +111,7 @@ decided_by_method! {
 macro_rules! checked_step_by_step {
     ($($request:ty,)*) => {
         $(impl Request for $request {
-            fn needs(&self, _: &dyn Leases) -> Needs {
+            fn needs(&self) -> Needs {
                 Needs::Nothing
             }
         })*
@@ -124,7 +129,7 @@ checked_step_by_step! {
 }
 
 impl Needs {
-    pub fn of(method: Method, request: &impl Request, leases: &dyn Leases) -> Needs {
+    pub fn of(method: Method, request: &impl Request) -> Needs {
         match method {
             Method::KvPut
             | Method::KvRange
@@ -145,9 +150,10 @@ impl Needs {
             | Method::ElectionObserve
             | Method::ElectionResign
             | Method::LockLock
-            | Method::LockUnlock => request.needs(leases),
+            | Method::LockUnlock => request.needs(),
 
-            Method::LeaseGrant | Method::ClusterMemberList | Method::MaintenanceStatus => Needs::Rights(Vec::new()),
+            Method::LeaseGrant => Needs::Rights(Vec::new()),
+            Method::ClusterMemberList | Method::MaintenanceStatus => Needs::Credentials,
 
             Method::KvCompact
             | Method::ClusterMemberAdd
@@ -187,32 +193,66 @@ impl Needs {
 
 /// Requests that touch keys.
 impl<R: Keys> Request for R {
-    fn needs(&self, leases: &dyn Leases) -> Needs {
+    fn needs(&self) -> Needs {
         let mut rights = Vec::new();
-        self.rights(leases, &mut rights);
+        self.rights(&mut rights);
         Needs::Rights(rights)
+    }
+}
+
+impl Request for pb::LeaseRevokeRequest {
+    fn needs(&self) -> Needs {
+        Needs::LeaseKeys(Access::Write, vec![LeaseId(self.id)])
+    }
+}
+
+impl Request for pb::LeaseKeepAliveRequest {
+    fn needs(&self) -> Needs {
+        Needs::LeaseKeys(Access::Write, vec![LeaseId(self.id)])
+    }
+}
+
+impl Request for pb::LeaseTimeToLiveRequest {
+    fn needs(&self) -> Needs {
+        Needs::LeaseKeys(Access::Read, Vec::from_iter(self.keys.then_some(LeaseId(self.id))))
+    }
+}
+
+/// The request names no leases, so its response is checked, too.
+impl Request for pb::LeaseLeasesRequest {
+    fn needs(&self) -> Needs {
+        Needs::Rights(Vec::new())
+    }
+}
+
+impl Request for pb::LeaseLeasesResponse {
+    fn needs(&self) -> Needs {
+        Needs::LeaseKeys(
+            Access::Read,
+            self.leases.iter().map(|lease| LeaseId(lease.id)).collect(),
+        )
     }
 }
 
 /// Users may see themselves.
 impl Request for pb::AuthUserGetRequest {
-    fn needs(&self, _: &dyn Leases) -> Needs {
+    fn needs(&self) -> Needs {
         Needs::User(self.name.clone())
     }
 }
 
 /// Users may see the roles that they have.
 impl Request for pb::AuthRoleGetRequest {
-    fn needs(&self, _: &dyn Leases) -> Needs {
+    fn needs(&self) -> Needs {
         Needs::Role(self.role.clone())
     }
 }
 
 /// Every user may list the alarms.
 impl Request for pb::AlarmRequest {
-    fn needs(&self, _: &dyn Leases) -> Needs {
+    fn needs(&self) -> Needs {
         match self.action() {
-            AlarmAction::Get => Needs::Rights(Vec::new()),
+            AlarmAction::Get => Needs::Credentials,
             AlarmAction::Activate | AlarmAction::Deactivate => Needs::Administration,
         }
     }
@@ -224,7 +264,7 @@ mod tests {
     use quorate_types::proto::etcdserverpb::AlarmType;
 
     fn of(method: Method, request: &impl Request) -> Needs {
-        Needs::of(method, request, &Vec::new())
+        Needs::of(method, request)
     }
 
     const ANY: &pb::StatusRequest = &pb::StatusRequest {};
@@ -245,8 +285,9 @@ mod tests {
         ] {
             assert_eq!(of(method, ANY), Needs::Administration, "{method:?}");
         }
-        for method in [Method::LeaseGrant, Method::ClusterMemberList, Method::MaintenanceStatus] {
-            assert_eq!(of(method, ANY), Needs::Rights(Vec::new()), "{method:?}");
+        assert_eq!(of(Method::LeaseGrant, ANY), Needs::Rights(Vec::new()));
+        for method in [Method::ClusterMemberList, Method::MaintenanceStatus] {
+            assert_eq!(of(method, ANY), Needs::Credentials, "{method:?}");
         }
         for method in [Method::HealthCheck, Method::AuthAuthenticate] {
             assert_eq!(of(method, ANY), Needs::Nothing, "{method:?}");
@@ -268,7 +309,7 @@ mod tests {
             alarm: AlarmType::Nospace as i32,
         };
         let needs = |action| of(Method::MaintenanceAlarm, &alarm(action));
-        assert_eq!(needs(AlarmAction::Get), Needs::Rights(Vec::new()));
+        assert_eq!(needs(AlarmAction::Get), Needs::Credentials);
         assert_eq!(needs(AlarmAction::Activate), Needs::Administration);
         assert_eq!(needs(AlarmAction::Deactivate), Needs::Administration);
     }

@@ -1,17 +1,18 @@
 //! Checks and hashes passwords.
 //!
-//! Hashing is made to be slow, so it runs on a few threads of low priority ([`turns`]), and callers take turns. A password
-//! that was right is remembered until it changes, and one that was wrong for a while, both as a keyed hash. So clients
-//! that log in with every request cost no hashing, and neither do those with an outdated password.
+//! Hashing is made to be slow, so callers take [`turns`], and equal [`attempts`] share one hash. A password that was right
+//! is remembered until it changes, and one that was wrong for a while, both as a keyed hash. So clients that log in with
+//! every request cost no hashing, and neither do those with an outdated password.
 //!
 //! An unknown user costs as much time as a wrong password.
 
-mod bcrypt;
+mod attempts;
+mod hashes;
 mod turns;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 use zeroize::Zeroizing;
 
+use self::attempts::Attempts;
 use self::turns::Turns;
 
 /// How many passwords of each kind are remembered.
@@ -45,8 +47,7 @@ pub struct Passwords {
     /// A random key of this process.
     key: hmac::Key,
     seen: Mutex<Remembered>,
-    /// A hash that no password has, for users that do not exist.
-    decoy: OnceLock<String>,
+    attempts: Attempts,
 }
 
 #[derive(Default)]
@@ -59,6 +60,13 @@ struct Remembered {
 }
 
 impl Remembered {
+    /// Whether the password is right; `None` if that is not known.
+    fn verdict(&self, user: &str, seen: &Seen) -> Option<bool> {
+        let is_same = |right: &Seen| aws_lc_rs::constant_time::verify_slices_are_equal(right, seen).is_ok();
+        let is_right = self.right.get(user).is_some_and(is_same);
+        (is_right || self.wrong.contains(seen)).then_some(is_right)
+    }
+
     fn note(&mut self, user: &str, seen: Seen, is_right: bool) {
         if is_right {
             if self.right.len() >= REMEMBERED_MAX {
@@ -84,7 +92,7 @@ impl Passwords {
             turns: Turns::default(),
             key: hmac::Key::new(HMAC_SHA256, &rand::random::<[u8; 32]>()),
             seen: Mutex::default(),
-            decoy: OnceLock::new(),
+            attempts: Attempts::default(),
         }
     }
 
@@ -102,31 +110,36 @@ impl Passwords {
             None => None,
         };
         let seen = self.seen(user, hash.as_deref(), &password);
-        {
-            let known = self.seen.lock();
-            let is_right = |right: &Seen| aws_lc_rs::constant_time::verify_slices_are_equal(right, &seen).is_ok();
-            if known.right.get(user).is_some_and(is_right) {
-                return Ok(());
-            }
-            if known.wrong.contains(&seen) {
-                return Err(Error::AuthFailed);
-            }
+        let cached = || self.seen.lock().verdict(user, &seen);
+        let result = |is_right: bool| is_right.then_some(()).ok_or(Error::AuthFailed);
+        if let Some(is_right) = cached() {
+            return result(is_right);
         }
-        let passwords = self.clone();
-        let is_right = self
-            .in_turn(from, user, move || passwords.compare(hash.as_deref(), &password))
-            .await?;
-        self.seen.lock().note(user, seen, is_right);
-        is_right.then_some(()).ok_or(Error::AuthFailed)
+        let attempt = self.attempts.begin(seen).await;
+        if let Some(is_right) = cached() {
+            return result(is_right);
+        }
+        let (passwords, account) = (self.clone(), hash.is_some().then(|| user.to_owned()));
+        // The thread records the result, because the client may have left by then.
+        let compare = move || {
+            let is_right = passwords.compare(hash.as_deref(), &password);
+            passwords.seen.lock().note(&account.unwrap_or_default(), seen, is_right);
+            if !is_right {
+                passwords.turns.count_failure();
+            }
+            drop(attempt);
+            is_right
+        };
+        result(self.in_turn(from, user, compare).await?)
     }
 
     /// The hash of a new password. This member already knows then that it is right, should it be stored.
     pub async fn hash(self: &Arc<Self>, from: Option<IpAddr>, user: &str, password: Secret) -> Result<Bytes, Error> {
-        if password.0.len() > bcrypt::BYTES_MAX {
+        if password.0.len() > hashes::PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
         let (cost, given) = (self.cost, password.clone());
-        let hash = move || bcrypt::hash(given.0.as_bytes(), cost, rand::random());
+        let hash = move || hashes::hash(given.0.as_bytes(), cost);
         let hash = Bytes::from(self.in_turn(from, user, hash).await?);
         let seen = self.seen(user, Some(&hash), &password);
         self.seen.lock().note(user, seen, true);
@@ -140,22 +153,26 @@ impl Passwords {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
         let turn = self.turns.take(from, user).await.ok_or(Error::TooManyRequests)?;
-        let done = bulk::spawn("password", move || {
+        let work = move || {
             let done = work();
             // Held until the work is done, even if its client has left.
             drop(turn);
             done
-        });
-        done.await.map_err(|_| Error::Stopped)
+        };
+        let done = match self.turns.is_throttled() {
+            true => bulk::spawn("password", work).await.ok(),
+            false => tokio::task::spawn_blocking(work).await.ok(),
+        };
+        done.ok_or(Error::Stopped)
     }
 
     fn compare(&self, hash: Option<&[u8]>, password: &Secret) -> bool {
-        let unfit = || bcrypt::hash(&rand::random::<[u8; 32]>(), self.cost, rand::random());
-        let decoy = || self.decoy.get_or_init(unfit).as_bytes();
-        // No password fits an empty hash either.
-        let hash = hash.filter(|hash| !hash.is_empty());
-        let hash = std::str::from_utf8(hash.unwrap_or_else(decoy));
-        hash.is_ok_and(|hash| bcrypt::fits(password.0.as_bytes(), hash))
+        let password = password.0.as_bytes();
+        hash.and_then(|hash| hashes::verify(password, hash)).unwrap_or_else(|| {
+            // Otherwise the time would tell which users exist.
+            std::hint::black_box(hashes::hash(password, self.cost));
+            false
+        })
     }
 
     fn seen(&self, user: &str, hash: Option<&[u8]>, password: &Secret) -> Seen {
@@ -164,7 +181,7 @@ impl Passwords {
             context.update(&(part.len() as u64).to_le_bytes());
             context.update(part);
         }
-        context.update(password.0.as_bytes());
+        context.update(&password.0.as_bytes()[..password.0.len().min(hashes::PASSWORD_BYTES_MAX)]);
         let mut seen = Seen::default();
         seen.copy_from_slice(context.sign().as_ref());
         seen
@@ -174,6 +191,7 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::future::join_all;
     use std::time::Instant;
 
     const COST: u32 = 6;
@@ -244,6 +262,21 @@ mod tests {
         }
         let [known, unknown] = best;
         assert!(known < unknown * 2 && unknown < known * 2, "{known} and {unknown} µs");
+    }
+
+    #[tokio::test]
+    async fn equal_attempts_share_a_hash_and_guesses_are_throttled() {
+        let passwords = passwords();
+        let own = stored(&passwords, "right", 1).await;
+        let check = |password: String| passwords.check(None, "a", password.into(), own.clone());
+        for (password, expected) in [("right", Ok(())), ("outdated", Err(Error::AuthFailed))] {
+            let results = join_all((0..1000).map(|_| check(password.into()))).await;
+            assert!(results.iter().all(|result| *result == expected), "{password}");
+        }
+        assert!(!passwords.turns.is_throttled());
+        let guesses = join_all((0..1000).map(|number| check(number.to_string()))).await;
+        assert!(guesses.contains(&Err(Error::TooManyRequests)) && !guesses.contains(&Ok(())));
+        assert!(passwords.turns.is_throttled());
     }
 
     #[test]

@@ -59,5 +59,6 @@ pub(super) fn identify(
     Ok(Identity {
         rights: member.store.rights(user.as_bytes()),
         is_old: false,
+        is_ahead: false,
     })
 }

@@ -59,6 +59,8 @@ pub struct Identity {
     pub rights: Option<Arc<Rights>>,
     /// Users or roles have changed since the token was made, and it does not say what follows.
     pub is_old: bool,
+    /// The token claims an auth revision that this member has not reached, so it would outlive the next changes.
+    pub is_ahead: bool,
 }
 
 impl Session {
@@ -72,6 +74,11 @@ impl Session {
         }
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub fn user(&self) -> &[u8] {
+        &self.user
+    }
+
     /// `revision` is the store's auth revision.
     pub fn identity(&self, store: &Store, revision: u64) -> Result<Identity, Error> {
         let known = self.rights.load();
@@ -83,7 +90,12 @@ impl Session {
             (Proof::Claims { auth_revision, .. }, Some(rights)) => *auth_revision < rights.auth_revision,
             _ => false,
         };
-        Ok(Identity { rights, is_old })
+        let is_ahead = matches!(self.proof, Proof::Claims { auth_revision, .. } if auth_revision > revision);
+        Ok(Identity {
+            rights,
+            is_old,
+            is_ahead,
+        })
     }
 
     fn look_up(&self, store: &Store) -> Result<Option<Arc<Rights>>, Error> {

@@ -50,6 +50,7 @@ fn identity(name: &str, is_old: bool) -> Identity {
     Identity {
         rights: users().rights(name.as_bytes()),
         is_old,
+        is_ahead: false,
     }
 }
 
@@ -58,6 +59,11 @@ fn right(access: Access, key: &'static str) -> Right {
         access,
         range: KeyRange::single(key.into()),
     }
+}
+
+/// Each lease has the keys `b` and `c`.
+fn judge(identity: Option<&Identity>, needs: impl FnOnce() -> Needs) -> Result<Principal, Error> {
+    super::judge(identity, &vec!["b".into(), "c".into()], needs)
 }
 
 /// The refusal; `None` if the gate lets the request through.
@@ -143,4 +149,25 @@ fn the_principal_names_user_and_revision() {
         auth_revision: revision,
     };
     assert_eq!(principal, Ok(expected));
+}
+
+#[test]
+fn a_lease_needs_permission_for_all_its_keys() {
+    use quorate_types::proto::etcdserverpb as pb;
+    let (denied, old) = (Some(Error::PermissionDenied), Some(Error::AuthOldRevision));
+    let listed = pb::LeaseLeasesResponse {
+        header: None,
+        leases: vec![pb::LeaseStatus { id: 7 }],
+    };
+    let cases: [(&dyn Request, _); 5] = [
+        (&pb::LeaseRevokeRequest { id: 7 }, [denied, old]),
+        (&pb::LeaseKeepAliveRequest { id: 7 }, [denied, old]),
+        (&pb::LeaseTimeToLiveRequest { id: 7, keys: true }, [None, old]),
+        (&pb::LeaseTimeToLiveRequest { id: 7, keys: false }, [None, None]),
+        (&listed, [None, old]),
+    ];
+    for (request, expected) in cases {
+        let refusals = [false, true].map(|is_old| refusal(&identity("alice", is_old), request.needs()));
+        assert_eq!(refusals, expected, "{:?}", request.needs());
+    }
 }

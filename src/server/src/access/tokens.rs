@@ -10,20 +10,28 @@ mod simple;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
+use quorate_raft::Node;
 use quorate_store::Store;
+use quorate_store::command::TOKENS_BOUND;
 use quorate_types::Error;
 
 use self::jwt::WebTokens;
-use self::simple::SimpleTokens;
+use self::simple::{ClusterFacts, SimpleTokens};
 use super::sessions::{Session, Sessions};
 use crate::config::AuthToken;
+use crate::peer::handshake::Handshake;
 
+#[cfg(any(test, feature = "testing"))]
+pub use self::jwt::properties as jwt_properties;
 pub use self::simple::new_key;
 
 /// Issues tokens, and recognises them.
 pub struct Tokens {
     kind: Kind,
     sessions: Sessions,
+    /// `None` until the member has started.
+    cluster: Option<(Arc<Node>, Arc<Handshake>)>,
 }
 
 enum Kind {
@@ -35,6 +43,7 @@ enum Kind {
 /// A user who has just proven a password.
 pub struct Login<'a> {
     pub user: &'a str,
+    pub password_hash: Bytes,
     /// The revisions of the password and of the users and roles when it was checked.
     pub password_revision: u64,
     pub auth_revision: u64,
@@ -51,7 +60,21 @@ impl Tokens {
         Ok(Self {
             kind,
             sessions: Sessions::default(),
+            cluster: None,
         })
+    }
+
+    /// Binds simple tokens to the cluster of the started member.
+    pub fn bind_to(&mut self, node: Arc<Node>, handshake: Arc<Handshake>) {
+        self.cluster = Some((node, handshake));
+    }
+
+    fn cluster_facts(&self) -> ClusterFacts {
+        let facts = self.cluster.as_ref().map(|(node, handshake)| ClusterFacts {
+            lineage: handshake.lineage.get(),
+            has_older_member: node.has_member_below(TOKENS_BOUND),
+        });
+        facts.unwrap_or_default()
     }
 
     /// Whether a login needs the store's key.
@@ -68,7 +91,7 @@ impl Tokens {
     pub fn issue(&self, login: &Login<'_>, key: &[u8]) -> Result<String, Error> {
         match &self.kind {
             Kind::None => Err(Error::AuthFailed),
-            Kind::Simple(simple) => Ok(simple.issue(login, key)),
+            Kind::Simple(simple) => Ok(simple.issue(login, key, self.cluster_facts())),
             Kind::Jwt(jwt) => jwt.issue(login),
         }
     }
@@ -82,7 +105,10 @@ impl Tokens {
         }
         let session = match &self.kind {
             Kind::None => None,
-            Kind::Simple(simple) => simple.verify(&store.auth(|auth| auth.token_key())?, said, signature),
+            Kind::Simple(simple) => {
+                let cluster = self.cluster_facts();
+                store.auth(|auth| simple.verify(auth, cluster, said, signature))
+            }
             Kind::Jwt(jwt) => jwt.verify(said, signature),
         };
         Some(self.sessions.keep(said, session?))

@@ -90,15 +90,16 @@ impl Users {
     ) -> Result<Login<'a>, Error> {
         loop {
             let (stored, auth_revision) = store.auth(|auth| (auth.password(user), auth.revision()));
-            let password_revision = match &stored {
-                Some(Password::Hash(_, revision)) => *revision,
-                _ => 0,
+            let (password_hash, password_revision) = match &stored {
+                Some(Password::Hash(hash, revision)) => (hash.clone(), *revision),
+                _ => Default::default(),
             };
             self.passwords.check(from, user, password.clone(), stored).await?;
             // A token that names an old revision would be of no use.
             if store.auth(|auth| auth.revision()) == auth_revision {
                 return Ok(Login {
                     user,
+                    password_hash,
                     password_revision,
                     auth_revision,
                 });

@@ -5,7 +5,7 @@
 //! | no users | nothing |
 //! | v2 users | its right, as in etcd 3.4. Callers without a user have the role `guest` |
 //! | v3 users | a v3 user with the role `root` |
-//! | both | its right, and a v2 user |
+//! | both | a v3 user with the role `root`, or a v2 user with the right. Only the former changes members |
 //!
 //! So the v2 API never shows anything to callers without a user while v3 users have to log in. Only `/v2/machines` is
 //! always open, because clients look there for the members.
@@ -27,7 +27,7 @@ use quorate_store::command::{AUTH_KNOWN, Principal};
 use quorate_types::{Error, Status};
 
 use self::records::{GUEST, ROOT, Role, User};
-use super::{Access, Secret, catch_up};
+use super::{ATTEMPTS_MAX, Access, Secret, catch_up};
 use crate::member::Member;
 
 /// What a request of the v2 API needs.
@@ -41,7 +41,10 @@ pub enum V2Needs<'a> {
         path: &'a [u8],
         recursive: bool,
     },
+    /// To manage the users and roles of the v2 API.
     Administration,
+    /// To change the members. A new member gets all data, including those of the v3 API.
+    Membership,
 }
 
 /// Marks a request that this member makes for a service of its own.
@@ -110,7 +113,7 @@ impl V2Caller {
     /// Refuses the request if the caller has no right to it.
     pub async fn check(&self, member: &Member, needs: V2Needs<'_>) -> Result<Granted, Refused> {
         let basis = Basis::of(&member.store);
-        if basis == Basis::NO_USERS && !matches!(needs, V2Needs::Administration) {
+        if basis == Basis::NO_USERS && !matches!(needs, V2Needs::Administration | V2Needs::Membership) {
             let principal = Principal::Unnamed;
             return Ok(Granted { principal, basis });
         }
@@ -120,31 +123,45 @@ impl V2Caller {
 
     async fn check_user(&self, member: &Member, needs: V2Needs<'_>) -> Result<Granted, Refused> {
         // Changes of keys name the basis, and are judged by it again when they are applied. Others are not.
-        if matches!(needs, V2Needs::Administration) && member.store.level() >= AUTH_KNOWN {
+        if matches!(needs, V2Needs::Administration | V2Needs::Membership) && member.store.level() >= AUTH_KNOWN {
             member.linearize().await.map_err(Refused::Unjudged)?;
         }
-        let mut basis = Basis::of(&member.store);
-        let mut judged = self.judge(member, basis, needs).await;
-        // A refusal counts only after this member has caught up.
-        if judged == Err(Error::PermissionDenied) && catch_up(member).await && Basis::of(&member.store) != basis {
-            basis = Basis::of(&member.store);
-            judged = self.judge(member, basis, needs).await;
+        for _ in 0..ATTEMPTS_MAX {
+            let basis = Basis::of(&member.store);
+            let judged = self.judge(member, basis, needs).await;
+            // A refusal counts only after this member has caught up.
+            if judged == Err(Error::PermissionDenied) {
+                catch_up(member).await;
+            }
+            // Users may also have changed while the password was checked.
+            if Basis::of(&member.store) == basis {
+                return Ok(Granted {
+                    principal: judged?,
+                    basis,
+                });
+            }
         }
-        let principal = judged?;
-        Ok(Granted { principal, basis })
+        Err(Refused::Credentials)
     }
 
     async fn judge(&self, member: &Member, basis: Basis, needs: V2Needs<'_>) -> Result<Principal, Error> {
-        let judged = match basis {
-            Basis::NO_USERS => return Ok(Principal::Unnamed),
+        let has_v3_users = basis.v3.is_some();
+        let is_permitted = match basis {
+            Basis::NO_USERS => true,
             _ if self.is_member => true,
-            Basis { v2: 0, .. } => return self.root(member).await,
-            Basis { v3, .. } => self.holds(member, v3.is_some(), needs).await?,
+            Basis { v2: 0, .. } => false,
+            _ if has_v3_users && matches!(needs, V2Needs::Membership) => false,
+            _ => match self.holds(member, has_v3_users, needs).await {
+                // The password may be that of a v3 user.
+                Err(Error::PermissionDenied) => false,
+                holds => holds?,
+            },
         };
-        match judged {
-            true if basis.v3.is_some() => Ok(Principal::Member),
-            true => Ok(Principal::Unnamed),
-            false => Err(Error::PermissionDenied),
+        match (is_permitted, has_v3_users) {
+            (true, true) => Ok(Principal::Member),
+            (true, false) => Ok(Principal::Unnamed),
+            (false, true) => self.root(member).await,
+            (false, false) => Err(Error::PermissionDenied),
         }
     }
 
@@ -174,7 +191,9 @@ impl V2Caller {
         Ok(match needs {
             _ if needs_user && user.is_none() => false,
             V2Needs::Nothing => true,
-            V2Needs::Administration => user.is_some() && roles.iter().any(|role| role.role == ROOT),
+            V2Needs::Administration | V2Needs::Membership => {
+                user.is_some() && roles.iter().any(|role| role.role == ROOT)
+            }
             V2Needs::Keys {
                 access,
                 path,

@@ -14,7 +14,7 @@ pub const FIRST_LEVEL: u32 = 1;
 ///
 /// An older member can't decode a new kind of command, and drops a new field of an old one. So a new kind or field gets
 /// a new level, and is proposed only after all members have reported that level.
-pub const LEVEL_MAX: u32 = AUTH_KNOWN;
+pub const LEVEL_MAX: u32 = TOKENS_BOUND;
 
 /// The feature level of the commands that change v2 keys.
 pub const V2_KNOWN: u32 = 2;
@@ -33,6 +33,9 @@ pub const DOWNGRADES_KNOWN: u32 = 5;
 
 /// The feature level of the commands that change users and roles, and of commands that name their principal.
 pub const AUTH_KNOWN: u32 = 6;
+
+/// The feature level of members that bind simple tokens to the password hash. No command needs it.
+pub const TOKENS_BOUND: u32 = 7;
 
 /// The feature level that a member needs to apply this command.
 pub fn level_of(command: &Command) -> u32 {

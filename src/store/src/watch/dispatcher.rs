@@ -70,6 +70,8 @@ pub(super) struct Dispatcher {
 struct Stream {
     outbox: Arc<Outbox>,
     principal: Principal,
+    /// One of its watchers was created while users did not have to log in.
+    predates_auth: bool,
     /// Ids in use: live watchers, and those that compaction ended and the client has not cancelled yet.
     ids: BTreeMap<i64, Option<WatcherIndex>>,
     next_id: i64,
@@ -325,12 +327,16 @@ impl Dispatcher {
         let mut ended = Vec::new();
         for stream in self.streams.iter().flatten() {
             let reader = self.history.reader(&stream.principal);
+            let ended_before = ended.len();
             for at in stream.ids.values().flatten() {
                 let group = self.watchers.get(*at).map(|watcher| watcher.membership.group);
                 let group = group.and_then(|group| self.index.group(group));
                 if let Some(refusal) = group.and_then(|group| reader.refusal(&group.range)) {
                     ended.push((*at, refusal));
                 }
+            }
+            if stream.predates_auth && ended.len() > ended_before {
+                self.prepare_resumption(stream);
             }
         }
         for (at, refusal) in ended {

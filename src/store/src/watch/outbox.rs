@@ -213,6 +213,12 @@ impl Outbox {
         self.push(&mut self.state.lock(), Queued::new(response));
     }
 
+    /// Queues a progress notice before the end of the stream. Each watcher has one, so there is always room.
+    pub(super) fn push_last_progress(&self, response: Response) {
+        let mut state = self.state.lock();
+        state.barrier = self.push(&mut state, Queued::new(response)).0 + 1;
+    }
+
     /// Queues a periodic progress notice. If the outbox is full there is none, because the client has not read that
     /// far.
     pub(super) fn notice(&self, response: Response) -> Result<(), Full> {

@@ -115,6 +115,15 @@ impl Response {
         }
     }
 
+    /// Whether a watcher was ended or refused because of its caller's credentials or permissions.
+    pub fn is_forbidden(&self) -> bool {
+        let refusals = [Error::UserEmpty, Error::PermissionDenied, Error::InvalidAuthToken];
+        self.canceled
+            && refusals
+                .iter()
+                .any(|refusal| self.cancel_reason.ends_with(refusal.text()))
+    }
+
     pub(super) fn progress(watch_id: i64, revision: Revision) -> Self {
         Self {
             watch_id,

@@ -3,14 +3,19 @@
 //! A few may work at a time. When one has ended, the next address is served, of each address the next account, and of each
 //! account the call that came first. So many calls delay those from other addresses by one turn only, and those for other
 //! accounts by a few.
+//!
+//! Correct logins may use all processors. Many failures mean that a client guesses passwords, so the work is then
+//! *throttled* to a quarter of them.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// Calls of one address that may wait in one lane.
 const WAITING_MAX: usize = 32;
@@ -18,6 +23,12 @@ const WAITING_MAX: usize = 32;
 const LANES: u64 = 16;
 /// Addresses with waiting calls.
 const ADDRESSES_MAX: usize = 4096;
+/// More recent failures than this throttle the work.
+const FAILURES_TOLERATED: u32 = 12;
+/// No more are counted, so that the throttle ends soon after the guessing.
+const FAILURES_MAX: u32 = FAILURES_TOLERATED + 2;
+/// One failure is forgotten in this time.
+const FAILURE_DECAY: Duration = Duration::from_secs(5);
 
 /// Callers that count as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,11 +64,23 @@ struct Shared {
 }
 
 struct State {
-    /// How many may still begin.
-    free: usize,
+    processors: usize,
+    running: usize,
+    /// When all failures so far will be forgotten.
+    failures_end: Instant,
     /// In the order in which they are served next.
     next: VecDeque<Origin>,
     waiting: HashMap<Origin, Calls>,
+}
+
+impl State {
+    fn is_throttled(&self) -> bool {
+        self.failures_end > Instant::now() + FAILURE_DECAY * FAILURES_TOLERATED
+    }
+
+    fn has_room(&self) -> bool {
+        self.running < self.processors.div_ceil(if self.is_throttled() { 4 } else { 1 })
+    }
 }
 
 /// The waiting calls of one address: a queue for each lane, in the order in which the lanes are served.
@@ -102,17 +125,18 @@ impl Calls {
 pub struct Turn(Turns);
 
 impl Default for Turns {
-    /// A quarter of the processors, and at least one.
     fn default() -> Self {
-        Self::new(std::thread::available_parallelism().map_or(1, usize::from).div_ceil(4))
+        Self::new(std::thread::available_parallelism().map_or(1, usize::from))
     }
 }
 
 impl Turns {
-    fn new(free: usize) -> Self {
+    fn new(processors: usize) -> Self {
         Self(Arc::new(Shared {
             state: Mutex::new(State {
-                free,
+                processors,
+                running: 0,
+                failures_end: Instant::now(),
                 next: VecDeque::new(),
                 waiting: HashMap::new(),
             }),
@@ -120,13 +144,22 @@ impl Turns {
         }))
     }
 
+    pub fn count_failure(&self) {
+        let (mut state, now) = (self.0.state.lock(), Instant::now());
+        state.failures_end = (state.failures_end.max(now) + FAILURE_DECAY).min(now + FAILURE_DECAY * FAILURES_MAX);
+    }
+
+    pub fn is_throttled(&self) -> bool {
+        self.0.state.lock().is_throttled()
+    }
+
     /// Waits for a turn to work for an account. `None`: too many calls wait already.
     pub async fn take(&self, address: Option<IpAddr>, account: &str) -> Option<Turn> {
         let origin = Origin::of(address);
         let turn = {
             let mut state = self.0.state.lock();
-            if state.free > 0 {
-                state.free -= 1;
+            if state.has_room() && state.next.is_empty() {
+                state.running += 1;
                 return Some(Turn(self.clone()));
             }
             if !state.waiting.contains_key(&origin) {
@@ -141,27 +174,30 @@ impl Turns {
         turn.await.ok()
     }
 
-    /// The next call that still waits.
+    /// The next call that still waits, if it may begin. It counts as running.
     fn pop(&self) -> Option<oneshot::Sender<Turn>> {
         let mut state = self.0.state.lock();
-        while let Some(origin) = state.next.pop_front() {
+        while state.has_room()
+            && let Some(origin) = state.next.pop_front()
+        {
             let call = state.waiting.get_mut(&origin).and_then(Calls::pop);
             match state.waiting.get(&origin) {
                 Some(calls) if !calls.0.is_empty() => state.next.push_back(origin),
                 _ => drop(state.waiting.remove(&origin)),
             }
             if call.is_some() {
+                state.running += 1;
                 return call;
             }
         }
-        state.free += 1;
         None
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(call) = self.0.pop() {
+        self.0.0.state.lock().running -= 1;
+        while let Some(call) = self.0.pop() {
             // If the client has just left, the turn comes back and is dropped, which serves the next one.
             drop(call.send(Self(self.0.clone())));
         }
@@ -204,7 +240,7 @@ mod tests {
     async fn addresses_take_turns() {
         let turns = Turns::new(1);
         assert_eq!(served(&turns, &[1, 1, 1, 2, 1, 3]).await, [0, 3, 5, 1, 2, 4]);
-        assert_eq!(turns.0.state.lock().free, 1);
+        assert_eq!(turns.0.state.lock().running, 0);
         assert!(turns.0.state.lock().waiting.is_empty() && turns.0.state.lock().next.is_empty());
     }
 
@@ -261,7 +297,20 @@ mod tests {
         yield_now().await;
         drop(first);
         assert!(stays.await.unwrap());
-        assert_eq!(turns.0.state.lock().free, 1);
+        assert_eq!(turns.0.state.lock().running, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failures_throttle_the_work_for_a_while() {
+        use futures_util::FutureExt;
+        let turns = Turns::new(8);
+        let parallel = || Vec::from_iter(std::iter::from_fn(|| turns.take(None, "").now_or_never()?)).len();
+        (0..FAILURES_TOLERATED).for_each(|_| turns.count_failure());
+        assert_eq!(parallel(), 8);
+        (0..1000).for_each(|_| turns.count_failure());
+        assert_eq!(parallel(), 2);
+        tokio::time::advance(FAILURE_DECAY * 2).await;
+        assert_eq!(parallel(), 8);
     }
 
     #[test]

@@ -11,7 +11,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use quorate_types::Error;
-use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
@@ -35,15 +36,31 @@ struct Header {
     alg: String,
     kid: Option<String>,
     /// Extensions that must be understood.
-    crit: Option<Value>,
+    crit: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
 struct Claims {
     username: String,
     revision: f64,
+    #[serde(default, deserialize_with = "number")]
     exp: Option<f64>,
+    #[serde(default, deserialize_with = "number")]
     nbf: Option<f64>,
+}
+
+/// As in etcd, a time may be missing, but not `null`.
+fn number<'de, D: Deserializer<'de>>(claim: D) -> Result<Option<f64>, D::Error> {
+    f64::deserialize(claim).map(Some)
+}
+
+/// Decodes a part of a token. It must be an object, although serde would also fill a struct from an array.
+fn object<T: DeserializeOwned>(part: &str) -> Option<T> {
+    let json = URL_SAFE_NO_PAD.decode(part).ok()?;
+    let json = std::str::from_utf8(&json)
+        .ok()
+        .filter(|json| json.trim_start().starts_with('{'))?;
+    serde_json::from_str(json).ok()
 }
 
 impl WebTokens {
@@ -77,17 +94,20 @@ impl WebTokens {
 
     pub fn verify(&self, said: &str, signature: &str) -> Option<Session> {
         let (header, claims) = said.split_once('.')?;
-        let bytes = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
-        let header: Header = serde_json::from_slice(&bytes(header)?).ok()?;
+        let header: Header = object(header)?;
         if header.alg != self.settings.method.name() || header.crit.is_some() {
             return None;
         }
         let keys = self.keys.load();
-        if !keys.verify(header.kid.as_deref(), said.as_bytes(), &bytes(signature)?) {
+        if !keys.verify(
+            header.kid.as_deref(),
+            said.as_bytes(),
+            &URL_SAFE_NO_PAD.decode(signature).ok()?,
+        ) {
             return None;
         }
         // Nothing that the claims say is looked at before the signature is right.
-        let claims: Claims = serde_json::from_slice(&bytes(claims)?).ok()?;
+        let claims: Claims = object(claims)?;
         let end = claims.exp.map_or(u64::MAX, |end| end as u64);
         let now = unix_secs();
         if now >= end || claims.nbf.is_some_and(|start| now < start as u64) {
@@ -144,5 +164,7 @@ fn parse(settings: &Jwt, (public, private): &Files) -> Result<Keys, String> {
     Keys::read(settings.method, public.as_deref(), private.as_deref())
 }
 
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,14 @@
 //! Simple tokens.
 //!
 //! ```text
-//!   user (Base64) . revision of the password (hex) . time (hex, Unix milliseconds) . HMAC-SHA256 (Base64)
+//!   user (Base64) . revision of the password (hex) . time (hex, Unix milliseconds) . lineage . binding . signature
 //! ```
 //!
 //! All members have the key, so each of them accepts a token at once, and a login needs no entry in the log.
+//!
+//! The last three parts are HMAC-SHA256 in Base64. A copy of a member's disk has the key, too. So the *binding* covers the
+//! user's password hash, whose new salt the copy can't know after a password change. The *lineage* tells a cluster from
+//! one that was forced from its disk. Members of the last release ignore both parts, and issue tokens without them.
 //!
 //! A token is valid for a time after its last use, as far as a member has seen it. When a member sees it for the first
 //! time, the time in the token counts instead, by the member's own clock; one in the future counts as now. So clocks that
@@ -17,15 +21,27 @@ use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use quorate_store::tables::auth::{Auth, Password};
+use quorate_types::Lineage;
 
 use super::Login;
 use crate::access::sessions::{Proof, Session};
 
 const KEY_BYTES: usize = 32;
+const LINEAGE_LETTERS: usize = 8;
 
 /// A new random key for simple tokens.
 pub fn new_key() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; KEY_BYTES]>())
+}
+
+/// What this member knows of its cluster.
+#[derive(Clone, Copy, Default)]
+pub struct ClusterFacts {
+    /// As between peers, an unknown lineage matches every other one.
+    pub lineage: Option<Lineage>,
+    /// A member issues tokens without a binding.
+    pub has_older_member: bool,
 }
 
 pub struct SimpleTokens {
@@ -39,32 +55,67 @@ impl SimpleTokens {
         }
     }
 
-    pub fn issue(&self, login: &Login<'_>, key: &[u8]) -> String {
-        issue_at(login, key, unix_millis())
+    pub fn issue(&self, login: &Login<'_>, key: &[u8], cluster: ClusterFacts) -> String {
+        issue_at(login, key, cluster, unix_millis())
     }
 
-    pub fn verify(&self, key: &Bytes, said: &str, signature: &str) -> Option<Session> {
-        let proof = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        hmac::verify(&hmac::Key::new(HMAC_SHA256, key), said.as_bytes(), &proof).ok()?;
+    pub fn verify(&self, auth: &Auth, cluster: ClusterFacts, said: &str, signature: &str) -> Option<Session> {
+        let key = auth.token_key()?;
+        if !is_equal(signature, &mac(&key, &[said.as_bytes()])) {
+            return None;
+        }
         let mut parts = said.split('.');
-        let user = URL_SAFE_NO_PAD.decode(parts.next()?).ok()?;
+        let user = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
         let revision = u64::from_str_radix(parts.next()?, 16).ok()?;
         let issued = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let hash = match auth.password(&user)? {
+            Password::Hash(hash, set_at) if set_at == revision && !hash.is_empty() => hash,
+            // A user without a password can't have logged in.
+            _ => return None,
+        };
+        let is_bound = match parts.next() {
+            None => cluster.has_older_member,
+            Some(lineage) => {
+                let (claims, given) = said.rsplit_once('.')?;
+                let is_ours = lineage.is_empty() || lineage_tag(&key, cluster).is_none_or(|own| own == lineage);
+                is_ours && is_equal(given, &binding(&key, claims, &hash))
+            }
+        };
         let is_young = unix_millis().saturating_sub(issued) < self.ttl_millis;
         let proof = Proof::Password {
             revision,
-            key: key.clone(),
+            key,
             ttl_millis: self.ttl_millis,
         };
-        is_young.then(|| Session::new(signature, user.into(), proof))
+        (is_bound && is_young).then(|| Session::new(signature, user.into(), proof))
     }
 }
 
-fn issue_at(login: &Login<'_>, key: &[u8], millis: u64) -> String {
+fn issue_at(login: &Login<'_>, key: &[u8], cluster: ClusterFacts, millis: u64) -> String {
     let user = URL_SAFE_NO_PAD.encode(login.user);
-    let said = format!("{user}.{:x}.{millis:x}", login.password_revision);
-    let signature = hmac::sign(&hmac::Key::new(HMAC_SHA256, key), said.as_bytes());
-    format!("{said}.{}", URL_SAFE_NO_PAD.encode(signature))
+    let lineage = lineage_tag(key, cluster).unwrap_or_default();
+    let claims = format!("{user}.{:x}.{millis:x}.{lineage}", login.password_revision);
+    let said = format!("{claims}.{}", binding(key, &claims, &login.password_hash));
+    format!("{said}.{}", mac(key, &[said.as_bytes()]))
+}
+
+fn binding(key: &[u8], claims: &str, password_hash: &[u8]) -> String {
+    mac(key, &[b"password ", claims.as_bytes(), b" ", password_hash])
+}
+
+/// Short, because it only tells lineages apart.
+fn lineage_tag(key: &[u8], cluster: ClusterFacts) -> Option<String> {
+    Some(mac(key, &[b"lineage ", &cluster.lineage?.0.to_be_bytes()])[..LINEAGE_LETTERS].to_owned())
+}
+
+fn mac(key: &[u8], parts: &[&[u8]]) -> String {
+    let mut context = hmac::Context::with_key(&hmac::Key::new(HMAC_SHA256, key));
+    parts.iter().for_each(|part| context.update(part));
+    URL_SAFE_NO_PAD.encode(context.sign())
+}
+
+fn is_equal(given: &str, expected: &str) -> bool {
+    aws_lc_rs::constant_time::verify_slices_are_equal(given.as_bytes(), expected.as_bytes()).is_ok()
 }
 
 fn unix_millis() -> u64 {
@@ -75,23 +126,68 @@ fn unix_millis() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_types::proto::quorate::{AuthUserAdd, auth_write::Change};
 
     const LOGIN: Login<'_> = Login {
         user: "alice.b",
-        password_revision: 300,
-        auth_revision: 301,
+        password_hash: Bytes::from_static(b"hash"),
+        password_revision: 2,
+        auth_revision: 2,
+    };
+    const CLUSTER: ClusterFacts = ClusterFacts {
+        lineage: Some(Lineage(1)),
+        has_older_member: false,
+    };
+    const MIXED: ClusterFacts = ClusterFacts {
+        has_older_member: true,
+        ..CLUSTER
     };
 
-    fn is_valid(token: &str, key: &Bytes) -> bool {
+    fn is_valid_in(cluster: ClusterFacts, hash: &'static str, token: &str, key: &Bytes) -> bool {
+        let user = AuthUserAdd {
+            name: LOGIN.user.into(),
+            password: hash.into(),
+            no_password: false,
+        };
+        let mut auth = Auth::default();
+        for change in [Change::UserAdd(user), Change::TokenKey(key.clone())] {
+            auth.run(change, &mut Vec::new()).unwrap();
+        }
         let tokens = SimpleTokens::new(Duration::from_secs(60));
         let (said, signature) = token.rsplit_once('.').unwrap();
-        tokens.verify(key, said, signature).is_some()
+        tokens.verify(&auth, cluster, said, signature).is_some()
+    }
+
+    fn is_valid(token: &str, key: &Bytes) -> bool {
+        is_valid_in(CLUSTER, "hash", token, key)
+    }
+
+    #[test]
+    fn a_token_is_bound_to_password_hash_and_lineage() {
+        let key = new_key();
+        let token = issue_at(&LOGIN, &key, CLUSTER, unix_millis());
+        assert!(!is_valid_in(MIXED, "another hash", &token, &key));
+        for (lineage, expected) in [(None, true), (Some(Lineage(2)), false)] {
+            let other = ClusterFacts { lineage, ..CLUSTER };
+            assert_eq!(is_valid_in(other, "hash", &token, &key), expected);
+            assert_eq!(is_valid(&issue_at(&LOGIN, &key, other, unix_millis()), &key), expected);
+        }
+    }
+
+    #[test]
+    fn a_token_without_a_binding_needs_an_older_member() {
+        let key = new_key();
+        let said = format!("{}.2.{:x}", URL_SAFE_NO_PAD.encode(LOGIN.user), unix_millis());
+        let token = format!("{said}.{}", mac(&key, &[said.as_bytes()]));
+        assert!(is_valid_in(MIXED, "hash", &token, &key));
+        assert!(!is_valid(&token, &key));
+        assert!(!is_valid_in(MIXED, "", &token, &key), "the user has no password");
     }
 
     #[test]
     fn a_token_is_valid_for_its_key_only() {
         let key = new_key();
-        let token = SimpleTokens::new(Duration::from_secs(60)).issue(&LOGIN, &key);
+        let token = SimpleTokens::new(Duration::from_secs(60)).issue(&LOGIN, &key, CLUSTER);
         assert!(is_valid(&token, &key));
         assert!(!is_valid(&token, &new_key()), "a token of another cluster");
         for at in 0..token.len() {
@@ -106,7 +202,7 @@ mod tests {
     #[test]
     fn a_member_that_never_saw_a_token_goes_by_its_time() {
         let key = new_key();
-        let issued = |millis: i64| issue_at(&LOGIN, &key, unix_millis().saturating_add_signed(millis));
+        let issued = |millis: i64| issue_at(&LOGIN, &key, CLUSTER, unix_millis().saturating_add_signed(millis));
         assert!(is_valid(&issued(-50_000), &key));
         assert!(!is_valid(&issued(-60_000), &key));
         assert!(is_valid(&issued(3_600_000), &key), "the issuer's clock is ahead");

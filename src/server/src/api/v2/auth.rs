@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::answer::{only_methods, plain_error};
-use quorate_store::command::{AUTH_KNOWN, Command, Principal};
+use quorate_store::command::{AUTH_KNOWN, Command};
 use quorate_store::tables::auth::v2::V2Users;
 use quorate_store::tables::v2::json::text;
 use quorate_types::proto::quorate::auth_write::Change;
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use self::changes::{Changed, RoleChange, UserChange};
 use super::{answer, of_cluster};
 use crate::access::v2::records::{Role, User};
-use crate::access::v2::{Refused, V2Caller, V2Needs};
+use crate::access::v2::{Basis, Refused, V2Caller, V2Needs};
 use crate::access::{ATTEMPTS_MAX, Secret};
 use crate::member::Member;
 
@@ -48,16 +48,15 @@ pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request
         ["enable"] if method == Method::GET => V2Needs::Nothing,
         _ => V2Needs::Administration,
     };
-    let principal = match caller.check(member, needs).await {
-        Ok(granted) => granted.principal,
-        Err(refused) => return answer::refused(refused),
-    };
+    if let Err(refused) = caller.check(member, needs).await {
+        return answer::refused(refused);
+    }
     let answered = match names[..] {
         ["users"] => Ok(list_users(member)),
         ["roles"] => Ok(list_roles(member)),
-        ["users", name] => of_user(member, caller, &principal, name, request).await,
-        [_, name] => of_role(member, &principal, name, request).await,
-        _ => enable(member, &principal, &method).await,
+        ["users", name] => of_user(member, caller, name, request).await,
+        [_, name] => of_role(member, caller, name, request).await,
+        _ => enable(member, caller, &method).await,
     };
     of_cluster(answered.unwrap_or_else(|refusal| refusal), member)
 }
@@ -86,13 +85,7 @@ fn list_roles(member: &Member) -> Response {
     answer::json(200, body)
 }
 
-async fn of_user(
-    member: &Arc<Member>,
-    caller: &V2Caller,
-    principal: &Principal,
-    name: &str,
-    request: Request,
-) -> Answered {
+async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request) -> Answered {
     let mut body = String::new();
     match request.method().clone() {
         Method::GET => {
@@ -120,7 +113,7 @@ async fn of_user(
                 None => None,
             };
             let apply = |users: &V2Users| given.apply(users, name, hash.as_deref());
-            let (user, created) = change(member, principal, apply).await?;
+            let (user, created) = change(member, caller, apply).await?;
             body.push_str(r#"{"user":"#);
             text(&mut body, user.user.as_bytes());
             body.push_str(r#","roles":"#);
@@ -129,13 +122,13 @@ async fn of_user(
             Ok(answer::json(if created { 201 } else { 200 }, body))
         }
         _ => {
-            change(member, principal, |users| changes::delete_user(users, name)).await?;
+            change(member, caller, |users| changes::delete_user(users, name)).await?;
             Ok(answer::json(200, Body::empty()))
         }
     }
 }
 
-async fn of_role(member: &Arc<Member>, principal: &Principal, name: &str, request: Request) -> Answered {
+async fn of_role(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request) -> Answered {
     let (role, created) = match request.method().clone() {
         Method::GET => {
             let role = member.store.auth(|auth| Role::find(&auth.v2, name));
@@ -147,10 +140,10 @@ async fn of_role(member: &Arc<Member>, principal: &Principal, name: &str, reques
             if given.role.as_deref().unwrap_or_default() != name {
                 return Err(answer::error(400, "Role JSON name does not match the name in the URL"));
             }
-            change(member, principal, |users| given.apply(users, name)).await?
+            change(member, caller, |users| given.apply(users, name)).await?
         }
         _ => {
-            change(member, principal, |users| changes::delete_role(users, name)).await?;
+            change(member, caller, |users| changes::delete_role(users, name)).await?;
             return Ok(answer::json(200, Body::empty()));
         }
     };
@@ -160,14 +153,14 @@ async fn of_role(member: &Arc<Member>, principal: &Principal, name: &str, reques
     Ok(answer::json(if created { 201 } else { 200 }, body))
 }
 
-async fn enable(member: &Arc<Member>, principal: &Principal, method: &Method) -> Answered {
+async fn enable(member: &Arc<Member>, caller: &V2Caller, method: &Method) -> Answered {
     match *method {
         Method::GET => {
             let enabled = member.store.auth(|auth| auth.v2.is_enabled());
             return Ok(answer::json(200, format!("{{\"enabled\":{enabled}}}\n")));
         }
-        Method::PUT => change(member, principal, changes::enable).await?,
-        _ => change(member, principal, changes::disable).await?,
+        Method::PUT => change(member, caller, changes::enable).await?,
+        _ => change(member, caller, changes::disable).await?,
     }
     Ok(answer::json(200, Body::empty()))
 }
@@ -193,7 +186,7 @@ async fn hash(member: &Member, caller: &V2Caller, user: &str, password: Secret) 
 /// Stores what `derive` makes of the present users and roles. It is asked again if they change meanwhile.
 async fn change<T>(
     member: &Arc<Member>,
-    principal: &Principal,
+    caller: &V2Caller,
     derive: impl Fn(&V2Users) -> Changed<T>,
 ) -> Result<T, Response> {
     let failed = |status: Status| answer::refused(Refused::Unjudged(status));
@@ -202,13 +195,20 @@ async fn change<T>(
         return Err(answer::error(500, text));
     }
     for _ in 0..ATTEMPTS_MAX {
-        member.linearize().await.map_err(failed)?;
+        // The caller needs the permission in the state that it changes. The check includes a read barrier.
+        let granted = caller
+            .check(member, V2Needs::Administration)
+            .await
+            .map_err(answer::refused)?;
         let (version, derived) = member.store.auth(|auth| (auth.v2.version(), derive(&auth.v2)));
+        if granted.basis != Basis::of(&member.store) {
+            continue;
+        }
         let (records, shown) = derived.map_err(|(status, text)| answer::error(status, &text))?;
         let write = AuthWrite {
             change: Some(Change::V2Users(V2UsersWrite { version, records })),
         };
-        let outcome = member.propose(principal, &Command::AuthWrite(write)).await;
+        let outcome = member.propose(&granted.principal, &Command::AuthWrite(write)).await;
         match outcome.map_err(failed)?.result {
             Ok(_) => return Ok(shown),
             Err(Error::AuthOldRevision) => {}

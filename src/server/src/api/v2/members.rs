@@ -31,7 +31,7 @@ pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request
     }
     let needs = match method {
         Method::GET => V2Needs::Nothing,
-        _ => V2Needs::Administration,
+        _ => V2Needs::Membership,
     };
     let principal = match caller.check(member, needs).await {
         Ok(granted) => granted.principal,

@@ -53,7 +53,7 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
         }
     }
     if member.store.auth_revision().is_none() {
-        return Err(Error::AuthNotEnabled.into());
+        return login_without_auth(member, caller);
     }
     let login = member
         .users
@@ -66,6 +66,20 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     reply(&pb::AuthenticateResponse {
         header: Some(member.header_now()),
         token: member.users.tokens.issue(&login, &key)?,
+    })
+}
+
+/// Responds to a login while users do not have to log in.
+///
+/// After etcd's error, the Go client 3.4 never sends a token on that connection, so its watches could not resume after
+/// `auth enable`. It gets a placeholder that is never valid, and replaces it when a member refuses it.
+fn login_without_auth(member: &Member, caller: Caller<'_>) -> Result<RpcReply, Status> {
+    if caller.client_api_version() != Some("3.4") {
+        return Err(Error::AuthNotEnabled.into());
+    }
+    reply(&pb::AuthenticateResponse {
+        header: Some(member.header_now()),
+        token: "authentication-is-not-enabled".to_owned(),
     })
 }
 
@@ -113,11 +127,13 @@ pub async fn user_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 }
 
 pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let request: pb::AuthUserGetRequest = decode(member, caller, Method::AuthUserGet, message)?;
+    let (request, principal): (pb::AuthUserGetRequest, _) =
+        decode_command(member, caller, Method::AuthUserGet, message)?;
     look(member).await?;
     let roles = member
         .store
         .auth(|auth| auth.user(&request.name).map(|user| user.roles.clone()));
+    access::recheck(member, caller, Method::AuthUserGet, &request, &principal)?;
     reply(&pb::AuthUserGetResponse {
         header: Some(member.header_now()),
         roles: roles.ok_or(Error::UserNotFound)?,
@@ -125,11 +141,14 @@ pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 }
 
 pub async fn user_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let _: pb::AuthUserListRequest = decode(member, caller, Method::AuthUserList, message)?;
+    let (request, principal): (pb::AuthUserListRequest, _) =
+        decode_command(member, caller, Method::AuthUserList, message)?;
     look(member).await?;
+    let users = member.store.auth(|auth| auth.users());
+    access::recheck(member, caller, Method::AuthUserList, &request, &principal)?;
     reply(&pb::AuthUserListResponse {
         header: Some(member.header_now()),
-        users: member.store.auth(|auth| auth.users()),
+        users,
     })
 }
 
@@ -190,9 +209,11 @@ pub async fn role_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 }
 
 pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let request: pb::AuthRoleGetRequest = decode(member, caller, Method::AuthRoleGet, message)?;
+    let (request, principal): (pb::AuthRoleGetRequest, _) =
+        decode_command(member, caller, Method::AuthRoleGet, message)?;
     look(member).await?;
     let permissions = member.store.auth(|auth| auth.permissions(&request.role));
+    access::recheck(member, caller, Method::AuthRoleGet, &request, &principal)?;
     reply(&pb::AuthRoleGetResponse {
         header: Some(member.header_now()),
         perm: permissions.ok_or(Error::RoleNotFound)?,
@@ -200,11 +221,14 @@ pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 }
 
 pub async fn role_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let _: pb::AuthRoleListRequest = decode(member, caller, Method::AuthRoleList, message)?;
+    let (request, principal): (pb::AuthRoleListRequest, _) =
+        decode_command(member, caller, Method::AuthRoleList, message)?;
     look(member).await?;
+    let roles = member.store.auth(|auth| auth.roles());
+    access::recheck(member, caller, Method::AuthRoleList, &request, &principal)?;
     reply(&pb::AuthRoleListResponse {
         header: Some(member.header_now()),
-        roles: member.store.auth(|auth| auth.roles()),
+        roles,
     })
 }
 

@@ -1,7 +1,8 @@
 //! Cluster membership. [`reconfigure`] makes the changes. Headers have no revision, because membership is not part of the
 //! store's history.
 
-use super::{decode, decode_command, reply};
+use super::{decode_command, reply};
+use crate::access;
 use crate::member::Member;
 use crate::reconfigure;
 use bytes::Bytes;
@@ -11,13 +12,16 @@ use quorate_types::{Revision, Status};
 use std::sync::Arc;
 
 pub async fn member_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let request: pb::MemberListRequest = decode(member, caller, Method::ClusterMemberList, message)?;
+    let (request, principal): (pb::MemberListRequest, _) =
+        decode_command(member, caller, Method::ClusterMemberList, message)?;
     if request.linearizable {
         member.linearize().await?;
     }
+    let members = member.store.members();
+    access::recheck(member, caller, Method::ClusterMemberList, &request, &principal)?;
     reply(&pb::MemberListResponse {
         header: header(member),
-        members: member.store.members(),
+        members,
     })
 }
 

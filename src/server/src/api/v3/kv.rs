@@ -48,8 +48,8 @@ pub async fn txn(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Re
             other => transport::bad_message(other),
         })?;
     if validate::is_read_only(&request) {
-        let principal = access::check(member, caller, Method::KvTxn, &request)?;
         validate::txn(&request, member.limits.txn_ops)?;
+        let principal = access::check(member, caller, Method::KvTxn, &request)?;
         return range::read_only_txn(member, &principal, request).await;
     }
     reply(&write_txn(member, caller, request, size).await?)
@@ -62,9 +62,14 @@ pub async fn write_txn(
     request: pb::TxnRequest,
     size: usize,
 ) -> Result<pb::TxnResponse, Status> {
+    let validated = validate::txn(&request, member.limits.txn_ops);
+    // Validation bounds the work of the permission check. Without that check, the quota's error comes first, as in etcd.
+    if member.store.auth_revision().is_some() {
+        validated?;
+    }
     let principal = access::check(member, caller, Method::KvTxn, &request)?;
     member.check_quota(validate::txn_cost(&request))?;
-    validate::txn(&request, member.limits.txn_ops)?;
+    validated?;
     member.check_size(size, &principal)?;
     let outcome = member.propose(&principal, &Command::Txn(request)).await?;
     let Reply::Txn(mut response) = outcome.result? else {

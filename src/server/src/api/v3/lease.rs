@@ -1,6 +1,7 @@
 //! Leases. The log replicates which leases exist; only the leader keeps their deadlines.
 
 use super::{decode, decode_command, decode_streamed, leader, mismatched, reply};
+use crate::access;
 use crate::member::{Member, refuse_if_stale};
 use crate::metrics::counts::StreamApi;
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply as RpcReply};
 use quorate_raft::LeaseError;
 use quorate_store::command::{Command, Principal, Reply};
 use quorate_store::validate;
+use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate as wire;
 use quorate_types::{Code, Error, LeaseId, Status};
@@ -57,8 +59,8 @@ fn random_id() -> i64 {
 }
 
 pub async fn revoke(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let (request, principal): (pb::LeaseRevokeRequest, _) =
-        decode_command(member, caller, Method::LeaseRevoke, message)?;
+    let request = pb::LeaseRevokeRequest::decode(message).map_err(transport::bad_message)?;
+    let principal = access::admit(member, caller, Method::LeaseRevoke, &request).await?;
     let revoke = Command::LeaseRevoke(wire::LeaseRevoke {
         id: request.id,
         expired_in_term: 0,
@@ -71,7 +73,8 @@ pub async fn revoke(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
 }
 
 pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let request: pb::LeaseTimeToLiveRequest = decode(member, caller, Method::LeaseTimeToLive, message)?;
+    let request = pb::LeaseTimeToLiveRequest::decode(message).map_err(transport::bad_message)?;
+    access::admit(member, caller, Method::LeaseTimeToLive, &request).await?;
     if member.node.leader().is_none() {
         return Err(Error::NoLeader.into());
     }
@@ -88,6 +91,8 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
             response.keys = member.store.lease_keys(LeaseId(request.id));
         }
     }
+    // Keys may have been attached since the first check.
+    access::check_against(member, caller, Method::LeaseTimeToLive, &request, &response.keys)?;
     response.header = Some(member.header_now());
     reply(&response)
 }
@@ -99,10 +104,12 @@ pub async fn leases(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
         None => member.store.leases().into_iter().map(|lease| lease.id.0).collect(),
     };
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    reply(&pb::LeaseLeasesResponse {
+    let response = pb::LeaseLeasesResponse {
         header: Some(member.header_now()),
         leases,
-    })
+    };
+    access::check(member, caller, Method::LeaseLeases, &response)?;
+    reply(&response)
 }
 
 /// Sends one response for each request, in order. An unknown lease gets a response with a TTL of 0, not an error.
@@ -136,6 +143,14 @@ async fn answer(
         let Some(message) = received? else { return Ok(()) };
         let request: pb::LeaseKeepAliveRequest =
             decode_streamed(member, caller, Method::LeaseKeepAlive, message).await?;
+        // A renewal is not in the log, so the store never checks it.
+        if access::may_lag(member) {
+            member.linearize().await.map_err(|error| match member.node.leader() {
+                Some(_) => error,
+                None => Error::NoLeader.into(),
+            })?;
+            access::check(member, caller, Method::LeaseKeepAlive, &request)?;
+        }
         // As in etcd, the header is built before the renewal, so its revision may be older than the renewal.
         let header = Some(member.header_now());
         let renewed = renewed(member, request.id).await?;

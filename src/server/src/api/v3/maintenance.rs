@@ -1,6 +1,7 @@
 //! Maintenance: status, leader transfer, alarms, hashes and defragmentation.
 
 use super::{decode, decode_command, mismatched, range, reply};
+use crate::access;
 use crate::defragment;
 use crate::member::Member;
 use bytes::Bytes;
@@ -89,6 +90,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
         (Ok(AlarmAction::Get), alarm) => {
             member.linearize().await?;
             let mut alarms = member.store.alarms();
+            access::recheck(member, caller, Method::MaintenanceAlarm, &request, &principal)?;
             alarms.retain(|held| alarm == Ok(AlarmType::None) || held.alarm == request.alarm);
             alarms
         }
@@ -116,8 +118,9 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
 /// Hashes all that this member stores. Members agree only if compaction has removed the same rows on them, so `HashKV`
 /// suits comparisons better.
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let _: pb::HashRequest = decode(member, caller, Method::MaintenanceHash, message)?;
+    let (request, principal): (pb::HashRequest, _) = decode_command(member, caller, Method::MaintenanceHash, message)?;
     let ((hash, revision), _slot) = range::off_thread(member, export::hash).await?;
+    access::recheck(member, caller, Method::MaintenanceHash, &request, &principal)?;
     reply(&pb::HashResponse {
         header: Some(member.header(revision)),
         hash,
@@ -125,12 +128,14 @@ pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> R
 }
 
 pub async fn hash_kv(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
-    let request: pb::HashKvRequest = decode(member, caller, Method::MaintenanceHashKv, message)?;
+    let (request, principal): (pb::HashKvRequest, _) =
+        decode_command(member, caller, Method::MaintenanceHashKv, message)?;
     member.linearize().await?;
     // Runs on the blocking pool, because it reads the whole history.
     let begun = Instant::now();
     let hashed = range::off_thread(member, move |store| store.hash_kv(request.revision)).await;
     member.counts.hash_took.observe(begun.elapsed().as_secs_f64());
+    access::recheck(member, caller, Method::MaintenanceHashKv, &request, &principal)?;
     let (hash, _slot) = hashed?;
     reply(&pb::HashKvResponse {
         header: Some(member.header(hash.revision)),

@@ -1,6 +1,6 @@
 //! KV reads: Range, RangeStream, and transactions that only read.
 
-use super::decode;
+use super::decode_command;
 use super::parts::{Parts, WHOLE_BYTES};
 use crate::access;
 use crate::member::Member;
@@ -26,11 +26,12 @@ const STREAM_KEYS_FIRST: usize = 10;
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
 pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
-    let request: pb::RangeRequest = decode(member, caller, Method::KvRange, message)?;
+    let (request, principal): (pb::RangeRequest, _) = decode_command(member, caller, Method::KvRange, message)?;
     validate::range(&request)?;
     let reading = member.counts.requests.range(&request);
-    let selected = linearized(member, request, ReadPace::Immediate).await;
+    let selected = linearized(member, request.clone(), ReadPace::Immediate).await;
     reading.done(selected.is_ok());
+    access::recheck(member, caller, Method::KvRange, &request, &principal)?;
     let (answer, held) = selected?;
     let mut parts = Parts::new(member, held);
     push_range(&mut parts, answer, |answer| member.header(answer.revision));

@@ -9,13 +9,14 @@
 //! The file is made while it is sent. While the client reads it, the store can't reuse the space of the data in it. So a
 //! client that reads too slowly loses the call.
 
-use super::decode_streamed;
+use crate::access;
 use crate::member::Member;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_datadir::export::{self, PIECE_BYTES, Part, Sink};
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
+use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Status, version};
 use std::ops::ControlFlow;
@@ -42,7 +43,8 @@ pub async fn send(
     let Some(message) = incoming.message().await? else {
         return Ok(());
     };
-    let _: pb::SnapshotRequest = decode_streamed(member, caller, Method::MaintenanceSnapshot, message).await?;
+    let request = pb::SnapshotRequest::decode(message).map_err(transport::bad_stream_message)?;
+    let principal = access::admit(member, caller, Method::MaintenanceSnapshot, &request).await?;
     let _held = member.memory.reserve(HELD_BYTES).await?;
     let begun = Instant::now();
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
@@ -59,6 +61,8 @@ pub async fn send(
     while let Some(part) = written.recv().await {
         let piece = match part {
             Part::Size(size) => {
+                // The image is fixed by now, and may be newer than the first check.
+                access::recheck(member, caller, Method::MaintenanceSnapshot, &request, &principal)?;
                 remaining = size;
                 info!("total-bytes" = remaining, "sending database snapshot to client");
                 continue;

@@ -1,5 +1,8 @@
 //! Watch: one gRPC stream carries many watchers. The hub owns them; this module passes it requests and sends its
 //! responses.
+//!
+//! A stream that was opened before `auth enable` has no token, even if its client has a password. Clients take a cancelled
+//! watcher as final. So such a stream ends with `Unavailable` instead, which makes them log in and resume their watchers.
 
 use super::leader;
 use crate::access;
@@ -8,12 +11,14 @@ use crate::metrics::counts::{StreamApi, WatchResponseKind};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
+use quorate_store::command::Principal;
 use quorate_store::watch::{Header, Response, Segments, WatchStream};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_types::{Code, Error, Status};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 /// Responses that are ready at the same time are sent together, up to about this size.
@@ -26,12 +31,17 @@ pub async fn serve(
     incoming: Incoming,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
+    // The hub follows changes of permissions, but would not notice that the token had been revoked already.
+    if caller.token().is_some() && access::may_lag(member) {
+        access::catch_up(member).await;
+    }
+    let predates_auth = AtomicBool::new(member.store.auth_revision().is_none());
     outgoing.send_head()?;
     let stream = Mutex::new(member.hub.stream());
     // Requests and responses are handled independently, so a client that does not read can still cancel.
     tokio::select! {
-        ended = requests(member, caller, &stream, incoming) => ended,
-        ended = responses(member, &stream, outgoing) => ended,
+        ended = requests(member, caller, &stream, &predates_auth, incoming) => ended,
+        ended = responses(member, &stream, &predates_auth, outgoing) => ended,
         lost = leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
@@ -40,6 +50,7 @@ async fn requests(
     member: &Member,
     caller: Caller<'_>,
     stream: &Mutex<WatchStream>,
+    predates_auth: &AtomicBool,
     mut incoming: Incoming,
 ) -> Result<(), Status> {
     loop {
@@ -56,7 +67,11 @@ async fn requests(
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 // A refusal is an answer, because the stream's other watchers go on.
-                let judged = access::admit(member, caller, Method::Watch, &create).await;
+                let mut judged = access::admit(member, caller, Method::Watch, &create).await;
+                if let Ok(principal @ Principal::Unnamed) = &mut judged {
+                    predates_auth.store(true, Ordering::Relaxed);
+                    *principal = access::future_principal(member, caller);
+                }
                 let mut stream = stream.lock();
                 match judged {
                     Ok(principal) => {
@@ -73,7 +88,12 @@ async fn requests(
     }
 }
 
-async fn responses(member: &Member, stream: &Mutex<WatchStream>, mut outgoing: Outgoing) -> Result<(), Status> {
+async fn responses(
+    member: &Member,
+    stream: &Mutex<WatchStream>,
+    predates_auth: &AtomicBool,
+    mut outgoing: Outgoing,
+) -> Result<(), Status> {
     let mut segments = Segments::new();
     loop {
         // Take a response from the hub only when the client has room for it. Until then the hub can add events to it,
@@ -87,7 +107,11 @@ async fn responses(member: &Member, stream: &Mutex<WatchStream>, mut outgoing: O
             member_id: member.id.0,
             raft_term: member.node.term(),
         };
-        let ready = write_ready(first, stream, &header, &mut segments);
+        let needs_login = |response: &Response| response.is_forbidden() && predates_auth.load(Ordering::Relaxed);
+        if needs_login(&first) {
+            return Err(login_required());
+        }
+        let ready = write_ready(first, stream, &header, &mut segments, needs_login);
         let begun = Instant::now();
         outgoing
             .send_framed(segments.take(), ready.count)
@@ -98,7 +122,17 @@ async fn responses(member: &Member, stream: &Mutex<WatchStream>, mut outgoing: O
                 }
             })?;
         member.counts.watch_response(ready.watch_response(), begun.elapsed());
+        if ready.needs_login {
+            return Err(login_required());
+        }
     }
+}
+
+fn login_required() -> Status {
+    Status::new(
+        Code::Unavailable,
+        "etcdserver: authentication was enabled after this watch began; log in and watch again",
+    )
 }
 
 /// Whether the stream failed for another reason than a cancellation by the client.
@@ -112,6 +146,8 @@ struct Ready {
     count: usize,
     events: usize,
     control: bool,
+    /// The stream must end after them.
+    needs_login: bool,
 }
 
 impl Ready {
@@ -134,13 +170,23 @@ impl Ready {
 
 /// Writes the response and those that are ready behind it. One event may go to a hundred watchers of the stream, and a
 /// send costs more than a response.
-fn write_ready(first: Response, stream: &Mutex<WatchStream>, header: &Header, out: &mut Segments) -> Ready {
+fn write_ready(
+    first: Response,
+    stream: &Mutex<WatchStream>,
+    header: &Header,
+    out: &mut Segments,
+    needs_login: impl Fn(&Response) -> bool,
+) -> Ready {
     let mut ready = Ready::default();
     ready.add(first, header, out);
     let mut stream = stream.lock();
     while out.len() < BATCH_BYTES
         && let Some(next) = stream.try_next()
     {
+        if needs_login(&next) {
+            ready.needs_login = true;
+            break;
+        }
         ready.add(next, header, out);
     }
     ready
@@ -221,7 +267,7 @@ mod tests {
                 let Some(first) = stream.lock().try_next() else {
                     return batches;
                 };
-                let ready = write_ready(first, &stream, &Header::default(), &mut out);
+                let ready = write_ready(first, &stream, &Header::default(), &mut out, |_| false);
                 let bytes = out.take().concat();
                 let messages = messages(&bytes);
                 assert_eq!(messages.len(), ready.count);

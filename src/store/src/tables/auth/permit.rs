@@ -2,7 +2,7 @@
 //!
 //! The member that took a request has judged it in detail, by the users and roles of one revision. If that revision is
 //! still the newest, its verdict holds, except for one thing: other keys may have been attached to a lease since. So
-//! only leases are looked at again here.
+//! the keys of leases are checked here. For puts, this is their only check.
 //!
 //! Members change who may do what at the same entry of the log. So a member that was late when it took a request can't
 //! let anything through.

@@ -47,6 +47,10 @@ impl Rights {
         self.is_root || self.write.covers(range)
     }
 
+    pub fn may_read_key(&self, key: &[u8]) -> bool {
+        self.is_root || self.read.contains(key)
+    }
+
     pub fn may_write_key(&self, key: &[u8]) -> bool {
         self.is_root || self.write.contains(key)
     }

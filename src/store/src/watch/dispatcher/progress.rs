@@ -4,7 +4,7 @@
 use super::super::inbox::StreamId;
 use super::super::outbox::QueuePosition;
 use super::super::response::Response;
-use super::Dispatcher;
+use super::{Dispatcher, Stream};
 use quorate_types::Revision;
 
 /// A client's request for the progress of its stream.
@@ -126,6 +126,19 @@ impl Dispatcher {
             Verdict::WaitFor(Revision(next.0 - 1))
         } else {
             Verdict::Tell
+        }
+    }
+
+    /// Reports progress to a client that is about to log in and resume its watchers. Otherwise it would resume an idle
+    /// watcher at a revision that has been compacted since.
+    pub(super) fn prepare_resumption(&self, stream: &Stream) {
+        let compacted = self.history.compacted();
+        for watcher in stream.ids.values().flatten().filter_map(|at| self.watchers.get(*at)) {
+            if watcher.start.0 <= compacted && watcher.has_all_through(self.dispatched) {
+                stream
+                    .outbox
+                    .push_last_progress(Response::progress(watcher.id, self.dispatched));
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use super::super::outbox::{Outbox, QueuePosition};
 use super::super::response::{Response, forbidden};
 use super::{Dispatcher, State, Stream, Watcher};
 use crate::command::Principal;
+use crate::tables::auth::rights::Reader;
 use bytes::Bytes;
 use quorate_types::error::watch_cancel;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
@@ -68,6 +69,7 @@ impl Dispatcher {
         self.streams[at] = Some(Stream {
             outbox,
             principal: Principal::default(),
+            predates_auth: false,
             ids: BTreeMap::new(),
             next_id: 0,
             parked: Vec::new(),
@@ -111,6 +113,7 @@ impl Dispatcher {
             return Created::NoStream;
         };
         let reader = history.reader(&open.principal);
+        open.predates_auth |= matches!(reader, Reader::Unlimited);
         let refused = |reason: &'static str| Created::Refused(Response::refused(revision, reason.into()));
         if request.start_revision < 0 {
             return refused(watch_cancel::COMPACTED);

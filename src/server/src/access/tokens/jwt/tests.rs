@@ -11,6 +11,7 @@ use crate::config::SignMethod;
 
 const LOGIN: Login<'_> = Login {
     user: "alice",
+    password_hash: bytes::Bytes::new(),
     password_revision: 3,
     auth_revision: 12,
 };
@@ -201,6 +202,9 @@ fn jwt_with_missing_claims_is_invalid_token() {
     for claims in [
         json!({}),
         json!([]),
+        json!(["a", 1, now + 60, 0]),
+        json!({ "username": "a", "revision": 1, "exp": null }),
+        json!({ "username": "a", "revision": 1, "nbf": null }),
         json!({ "username": "a" }),
         json!({ "revision": 1 }),
         json!({ "username": 1, "revision": 1 }),
