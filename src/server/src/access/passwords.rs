@@ -8,11 +8,13 @@
 
 mod attempts;
 mod hashes;
+mod idle;
 mod turns;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use bytes::Bytes;
@@ -23,10 +25,13 @@ use quorate_types::Error;
 use zeroize::Zeroizing;
 
 use self::attempts::Attempts;
+use self::idle::IdleTime;
 use self::turns::Turns;
 
 /// How many passwords of each kind are remembered.
 const REMEMBERED_MAX: usize = 10_000;
+/// How long a throttled check waits for idle time, for each round of bcrypt. A round takes about an eighth of it.
+const IDLE_TIMEOUT_PER_ROUND: Duration = Duration::from_micros(500);
 
 /// A password as a client sent it. It is overwritten when it is dropped, and has no `Debug`.
 #[derive(Clone)]
@@ -48,6 +53,7 @@ pub struct Passwords {
     key: hmac::Key,
     seen: Mutex<Remembered>,
     attempts: Attempts,
+    idle: IdleTime,
 }
 
 #[derive(Default)]
@@ -93,6 +99,7 @@ impl Passwords {
             key: hmac::Key::new(HMAC_SHA256, &rand::random::<[u8; 32]>()),
             seen: Mutex::default(),
             attempts: Attempts::default(),
+            idle: IdleTime::default(),
         }
     }
 
@@ -122,7 +129,7 @@ impl Passwords {
         let (passwords, account) = (self.clone(), hash.is_some().then(|| user.to_owned()));
         // The thread records the result, because the client may have left by then.
         let compare = move || {
-            let is_right = passwords.compare(hash.as_deref(), &password);
+            let is_right = passwords.compare(hash, password);
             passwords.seen.lock().note(&account.unwrap_or_default(), seen, is_right);
             if !is_right {
                 passwords.turns.count_failure();
@@ -166,13 +173,20 @@ impl Passwords {
         done.ok_or(Error::Stopped)
     }
 
-    fn compare(&self, hash: Option<&[u8]>, password: &Secret) -> bool {
-        let password = password.0.as_bytes();
-        hash.and_then(|hash| hashes::verify(password, hash)).unwrap_or_else(|| {
-            // Otherwise the time would tell which users exist.
-            std::hint::black_box(hashes::hash(password, self.cost));
-            false
-        })
+    fn compare(&self, hash: Option<Bytes>, password: Secret) -> bool {
+        let cost = self.cost;
+        let compare = move || {
+            let password = password.0.as_bytes();
+            hashes::verify(password, hash.as_deref().unwrap_or_default()).unwrap_or_else(|| {
+                // Otherwise the time would tell which users exist.
+                std::hint::black_box(hashes::hash(password, cost));
+                false
+            })
+        };
+        match self.turns.is_throttled() {
+            true => self.idle.compute(IDLE_TIMEOUT_PER_ROUND * (1 << cost), compare),
+            false => compare(),
+        }
     }
 
     fn seen(&self, user: &str, hash: Option<&[u8]>, password: &Secret) -> Seen {
