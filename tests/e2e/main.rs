@@ -47,6 +47,7 @@ mod crate_client;
 mod ctl;
 mod damage;
 mod data_dir;
+mod discovery_limits;
 mod faults;
 mod flags;
 mod founders;

@@ -125,6 +125,7 @@ const UNCHANGED: &[(&str, &[&str])] = &[
             "etcd_server_is_leader",
             "etcd_server_is_learner",
             "etcd_server_quota_backend_bytes",
+            "quorate_state_memory_quota_bytes",
             "etcd_server_version",
             "go_info",
             "os_fd_limit",
@@ -143,6 +144,7 @@ const UNCHANGED: &[(&str, &[&str])] = &[
             "etcd_server_slow_read_indexes_total",
             "quorate_log_dropped_lines_total",
             "quorate_log_sampled_out_lines_total",
+            "quorate_state_memory_refusals_total",
         ],
     ),
     (

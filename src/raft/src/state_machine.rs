@@ -6,7 +6,7 @@
 use crate::alone::SoleVoter;
 use crate::batch;
 use crate::lessor::{Lessor, Monotonic, Remainder};
-use crate::log_store::Flushed;
+use crate::log_store::{Flushed, LogStore};
 use crate::observer::Observer;
 use crate::proposer::{Proposer, ProposerId, QUEUED_BYTES};
 use crate::runtime::watch;
@@ -14,17 +14,18 @@ use crate::space::LogSpace;
 use crate::time::Time;
 use crate::types::{LogId, StoredMembership, TypeConfig, log_id, position};
 use bytes::{BufMut, Bytes, BytesMut};
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
-use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
 use openraft::storage::{Snapshot, SnapshotMeta};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use quorate_types::proto::quorate::LeaseRemainder;
 
 use quorate_store::command::{Command, Op, Outcome, Reply};
 use quorate_store::{Applied, Applier, Error, Image, Received, Store, backend};
 use std::collections::BTreeSet;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::error;
@@ -84,6 +85,9 @@ pub struct StateMachine {
     store: Store,
     listeners: Listeners,
     outcomes: Vec<Outcome>,
+    /// A snapshot was installed that only the next start loads. Until then nothing is applied, and the applied position
+    /// stays, so that no read takes the old state for the new one.
+    awaits_restart: bool,
 }
 
 impl StateMachine {
@@ -93,7 +97,20 @@ impl StateMachine {
             store,
             listeners,
             outcomes: Vec::new(),
+            awaits_restart: false,
         }
+    }
+
+    /// Applies the committed entries that the store lacks. openraft would do that too, but it reads 64 entries at a
+    /// time, whatever their size.
+    pub(crate) async fn replay(&mut self, mut log: LogStore) -> io::Result<()> {
+        let start = self.applied_state().await?.0.next_index();
+        let end = log.read_committed().await?.next_index();
+        if start >= end {
+            return Ok(());
+        }
+        let entries = log.entries_stream(start..end).await;
+        self.apply(pin!(entries.map_ok(|entry| (entry, None)))).await
     }
 
     fn apply_batch(&mut self, at: Applied, batch: &batch::Batch) -> io::Result<()> {
@@ -185,6 +202,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             self.listeners.flushed.wait(at.index).await?;
             match entry.payload {
+                _ if self.awaits_restart => {}
                 EntryPayload::Normal(batch) => self.apply_batch(at, &batch)?,
                 EntryPayload::Membership(membership) => self.apply_membership(at, entry.log_id, membership)?,
                 EntryPayload::Blank => {
@@ -226,7 +244,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             )));
         }
         let index = received.applied().index;
+        self.awaits_restart = !received.is_loaded();
         self.applier.install(received).map_err(io::Error::other)?;
+        if self.awaits_restart {
+            // No error, because the leader would send another snapshot.
+            return Ok(());
+        }
         self.listeners.applied.send_replace(index);
         self.listeners.members_changed.send_replace(());
         self.listeners

@@ -8,7 +8,7 @@
 //!
 //! The kernel kills a process that exceeds its limit, so every component that grows under load gets a share of the
 //! limit. Caches, which fill up under any load, take at most 15 % of it. Even if all shares are in use at once, at
-//! least 40 % of the limit remains for the key index, connections, the allocator's reserve and the page cache. (Both
+//! least 40 % of the limit remains for the stored state, connections, the allocator's reserve and the page cache. (Both
 //! figures hold from 64 MiB on.)
 
 use std::fmt;
@@ -95,6 +95,13 @@ fn machine_bytes(root: &Path) -> Option<u64> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub limit: Limit,
+    /// Stored state that stays in memory: the index of the v3 keys, leases, users, roles and v2 keys. Writes that would
+    /// exceed it are refused. It has no maximum.
+    pub state: usize,
+    /// The part of `state` that the v2 keys may take.
+    pub v2_keys: usize,
+    /// The last events of the v2 API. It has no maximum, because their number is limited.
+    pub v2_history: usize,
     /// Cache of values that were recently written or read.
     pub values: usize,
     /// Page cache of the store's file.
@@ -132,8 +139,14 @@ impl Plan {
             let bytes = (limit.bytes / part).clamp(least_mib * MIB, most_mib * MIB);
             usize::try_from(bytes).unwrap_or(usize::MAX)
         };
+        // Half, because the allocator needs up to half as much again for an index that grows in random order.
+        let state = (limit.bytes.saturating_sub(20 * MIB) / 2).max(4 * MIB);
+        let state = usize::try_from(state).unwrap_or(usize::MAX / 2);
         Self {
             limit,
+            state,
+            v2_keys: state / 3 * 2,
+            v2_history: share(16, 2, u64::MAX / MIB),
             values: share(32, 4, 16),
             pages: share(32, 4, 8),
             // redb buffers writes in half of the page cache. Changes beyond that are written early and read again

@@ -6,6 +6,7 @@ use crate::bootstrap::Identity;
 use crate::metrics::counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
+use crate::quota::memory::MemoryQuota;
 use quorate_raft::barrier::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::budget::Budget;
@@ -94,6 +95,7 @@ pub struct Member {
     /// Whether the gRPC health service reports "serving".
     pub serving: watch::Sender<bool>,
     pub raising_nospace: AtomicBool,
+    pub memory_quota: MemoryQuota,
 }
 
 impl Member {
@@ -134,6 +136,7 @@ impl Member {
             defragmentation: Arc::default(),
             serving,
             raising_nospace,
+            memory_quota: MemoryQuota::new(plan),
         }
     }
 
@@ -177,6 +180,7 @@ impl Member {
     /// Sends a command through the log and waits until this member has applied it. The gate ([`crate::access`]) says who
     /// the principal is.
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
+        let _reserved = self.reserve_state(command).await?;
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.

@@ -1,6 +1,10 @@
 //! Ends the alarm NOSPACE when there is room again, with `--auto-disarm-nospace`.
 //!
 //! Without the flag, the alarm stays until an operator disarms it, as in etcd. `api/v3/limits` raises it.
+//!
+//! [`memory`] is the quota of the state that stays in memory.
+
+pub mod memory;
 
 use crate::member::Member;
 use quorate_store::command::Command;

@@ -54,6 +54,8 @@ pub(crate) struct Writer {
     walk: Option<Walk>,
     unread: Option<Error>,
     failed: bool,
+    /// A snapshot that has replaced the file but is not loaded. Holding it keeps any other new file from replacing it.
+    unloaded: Option<Received>,
 }
 
 impl Applier {
@@ -73,6 +75,7 @@ impl Applier {
             walk: None,
             unread: None,
             failed: false,
+            unloaded: None,
         }));
         let worker = match background {
             true => Some(compaction::spawn(writer.clone())?),
@@ -156,6 +159,9 @@ impl Applier {
     /// power loss. Readers that began before continue on the old file. A snapshot that does not fit is refused and
     /// changes nothing. Any other error is final: after a restart the file is either the old one or the new one,
     /// complete.
+    ///
+    /// A snapshot that is [not loaded](Received::is_loaded) replaces only the file. Readers keep seeing the old state, no
+    /// more entries can be applied, and the sink is asked for a restart.
     pub fn install(&mut self, received: Received) -> Result<(), Error> {
         let mut writer = self.writer.lock();
         if !writer.failed {
@@ -221,6 +227,7 @@ impl Writer {
 
     fn follows(&self, entry: Applied) -> Result<(), Error> {
         match self.applied {
+            _ if self.unloaded.is_some() => Err(backend::Error::Replaced.into()),
             Some(applied) if entry.index <= applied.index => Err(Error::OutOfOrder {
                 index: entry.index,
                 applied: applied.index,
@@ -343,6 +350,12 @@ impl Writer {
     }
 
     fn install(&mut self, received: Received) -> Result<(), Error> {
+        if !received.is_loaded() {
+            self.root.place.adopt()?;
+            self.unloaded = Some(received);
+            self.sink.needs_restart();
+            return Ok(());
+        }
         let Restored {
             shared,
             applied,

@@ -44,13 +44,14 @@ pub use backend::Applied;
 pub use error::Error;
 pub use event::EventSink;
 pub use state::Options;
+pub use state::footprint::Footprint;
 pub use state::hashes::HashKv;
 pub use state::incoming::{Incoming, Received};
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;
 pub use store::{
-    Beside, Contents, Filling, Image, Piece, RangeAnswer, ReadPace, RestoredLease, Selection, Store, StoredVersion,
-    TxnAnswer, Unfinished, VIEW_BYTES_MAX,
+    Beside, Contents, Demand, Filling, Image, Piece, RangeAnswer, ReadPace, RestoredLease, Selection, Store,
+    StoredVersion, TxnAnswer, Unfinished, VIEW_BYTES_MAX,
 };
 pub use tables::leases::LeaseInfo;
 pub use tables::origins::Origin;

@@ -18,10 +18,12 @@
 //! * [`restored`] — loads the state of a file;
 //! * [`new_file`] — the one file that may be written beside the current one;
 //! * [`incoming`] — receives a snapshot into such a file; [`indexing`] builds its index meanwhile;
+//! * [`footprint`] — how much memory the state takes;
 //! * [`hashes`] — hashes of compacted revisions, to compare members by;
 //! * [`compaction`] — how far the removal of compacted rows is, and who waits for it.
 
 pub(crate) mod compaction;
+pub(crate) mod footprint;
 pub(crate) mod hashes;
 pub(crate) mod incoming;
 mod indexing;
@@ -54,6 +56,11 @@ pub struct Options {
     pub value_cache_bytes: usize,
     /// Memory that one sorted range may use. Default 64 MiB.
     pub range_bytes_max: usize,
+    /// Memory for the events of the v2 API. Default: no limit.
+    pub v2_history_bytes: usize,
+    /// Memory for [`crate::Footprint::total`]. The store loads and applies more than that, so its owner has to refuse
+    /// writes. But it does not load a snapshot that would exceed it together with the current state. Default: no limit.
+    pub state_bytes: usize,
     /// Whether the store has a thread that removes compacted rows. If false, the owner calls
     /// [`crate::Applier::compact_step`].
     pub background_compaction: bool,
@@ -65,6 +72,8 @@ impl Default for Options {
             backend: backend::Options::default(),
             value_cache_bytes: 64 << 20,
             range_bytes_max: 64 << 20,
+            v2_history_bytes: usize::MAX,
+            state_bytes: usize::MAX,
             background_compaction: true,
         }
     }
@@ -88,6 +97,7 @@ pub(crate) struct Shared {
     pub values: Values,
     pub reads: Arc<OpenReads>,
     pub hashes: Hashes,
+    pub footprint: footprint::Gauges,
     /// The learners in `tables`, readable without the lock, because every client request checks them.
     pub learners: ArcSwap<Vec<u64>>,
     /// The feature level in `tables`, for the same reason.

@@ -4,6 +4,7 @@
 mod answer;
 mod contents;
 mod defragment;
+mod demand;
 mod filling;
 mod history;
 mod image;
@@ -33,6 +34,7 @@ use crate::tables::v2::Tree;
 
 pub use self::answer::{Piece, RangeAnswer};
 pub use self::contents::{Contents, StoredVersion};
+pub use self::demand::Demand;
 pub use self::filling::{Beside, Filling, RestoredLease};
 pub use self::image::{Image, Pieces};
 pub use self::read::{ReadPace, Selection, TxnAnswer, Unfinished, VIEW_BYTES_MAX};

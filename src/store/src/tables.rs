@@ -27,6 +27,8 @@ pub(crate) struct Tables {
     pub members: Members,
     pub alarms: Alarms,
     pub auth: Auth,
+    /// The memory of `auth`.
+    pub auth_bytes: usize,
     pub origins: Origins,
 }
 
@@ -59,6 +61,7 @@ impl Tables {
                 }
             })?;
         }
+        tables.auth_bytes = tables.auth.bytes();
         match damaged {
             Some(name) => Err(Error::Damaged { what: "record", name }),
             None => Ok(tables),

@@ -306,6 +306,8 @@ impl Client {
             let request = self.request(&method, path, &body)?;
             let (why, was_sent) = match self.http.send(url, request, timeout).await {
                 Ok(answer) if !answer.status().is_server_error() => return judged(answer),
+                // The memory quota is full. The body says what to do.
+                Ok(answer) if answer.status().as_u16() == 507 => return judged(answer),
                 Ok(answer) => {
                     let why = match answer.status().as_u16() {
                         500 | 503 => format!("client: etcd member {url} has no leader"),

@@ -180,7 +180,8 @@ impl Node {
             members_changed: members_changed.clone(),
             flushed: log.flushed(),
         };
-        let machine = StateMachine::new(applier, store.clone(), listeners);
+        let mut machine = StateMachine::new(applier, store.clone(), listeners);
+        machine.replay(log.clone()).await.map_err(StartError::raft)?;
         let network = options.network.clone();
         let holds = Holds::default();
         let peers = Peers {

@@ -121,6 +121,9 @@ fn the_shares_leave_room_for_the_rest() {
         };
         let Plan {
             limit: _,
+            state,
+            v2_keys,
+            v2_history,
             values,
             pages,
             commit,
@@ -137,6 +140,8 @@ fn the_shares_leave_room_for_the_rest() {
         let all = caches + (commit + pending + writes + requests + answers + 2 * events) as u64;
         assert!(caches <= limit.bytes * 15 / 100, "{caches} of {mib} MiB");
         assert!(all <= limit.bytes * 6 / 10, "{all} of {mib} MiB");
+        assert!(caches + (state + v2_history) as u64 <= limit.bytes * 6 / 10);
+        assert!(v2_keys < state && v2_keys as u64 > limit.bytes / 5);
         assert!(2 * commit <= pages);
         assert!(16 * entries as u64 <= limit.bytes / 64);
         assert!(

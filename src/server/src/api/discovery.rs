@@ -80,6 +80,7 @@ pub fn router(keys: Arc<V2>) -> Router {
     Router::new()
         .route("/new", any(new_token))
         .route("/{token}", any(entries))
+        .route("/{token}/", any(entries))
         .route("/{token}/{*entry}", any(entries))
         .with_state(Arc::new(Service { keys, writes }))
 }
@@ -117,6 +118,9 @@ async fn new_token(State(service): State<Arc<Service>>, request: Request) -> Res
         (format!("/{token}/_config/size"), format!("value={size}")),
     ] {
         let answer = service.put(&target, form).await;
+        if answer.status() == StatusCode::INSUFFICIENT_STORAGE {
+            return answer;
+        }
         if !answer.status().is_success() {
             return plain_error(
                 StatusCode::SERVICE_UNAVAILABLE,

@@ -18,6 +18,8 @@ pub mod events;
 mod form;
 mod keys;
 mod members;
+mod notice;
+pub mod registry;
 mod request;
 mod stats;
 pub mod waiters;
@@ -60,6 +62,8 @@ pub struct V2 {
     pub waiters: Arc<Waiters>,
     pub counts: Arc<KeyCounts>,
     pub peers: Arc<Peers>,
+    /// Set if this member serves discovery.
+    pub registry: Option<registry::Registry>,
     started: SystemTime,
     clock: Difference,
 }
@@ -71,6 +75,7 @@ impl V2 {
             waiters,
             counts,
             peers,
+            registry: None,
             started: SystemTime::now(),
             clock: Difference::default(),
         }

@@ -63,7 +63,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         .collect();
     tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
     registry.add_source(Arc::new(metrics::tls::Certificates(certificates)));
-    let waiters = Arc::<Waiters>::default();
+    let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
     let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());
     tokio::spawn(changes.run(state.clone()));
 
@@ -114,6 +114,8 @@ fn plan_memory(config: &Config) -> Plan {
     info!(
         limit_bytes = plan.limit.bytes,
         limit_of = %plan.limit.source,
+        state_bytes = plan.state,
+        v2_keys_bytes = plan.v2_keys,
         values_bytes = plan.values,
         pages_bytes = plan.pages,
         writes_bytes = plan.writes,
@@ -134,8 +136,11 @@ fn client_http(
         state, v2_keys, peers, ..
     } = observers;
     let needs_v2 = config.enable_v2 || config.serve_discovery != ServeDiscovery::No;
-    let v2 = (needs_v2 && start::feature_level() >= v2::LEVEL)
-        .then(|| Arc::new(V2::new(state.clone(), waiters.clone(), v2_keys.clone(), peers.clone())));
+    let v2 = (needs_v2 && start::feature_level() >= v2::LEVEL).then(|| {
+        let mut v2 = V2::new(state.clone(), waiters.clone(), v2_keys.clone(), peers.clone());
+        v2.registry = (config.serve_discovery != ServeDiscovery::No).then(Default::default);
+        Arc::new(v2)
+    });
     let gateway = Gateway::new(
         state.clone(),
         rpc.clone(),

@@ -141,6 +141,8 @@ impl Starting {
         store.backend.cache_bytes = plan.pages;
         store.backend.commit_bytes = plan.commit;
         store.backend.pending_bytes_max = plan.pending;
+        store.state_bytes = plan.state;
+        store.v2_history_bytes = plan.v2_history;
         store.value_cache_bytes = plan.values;
         store.range_bytes_max = store.range_bytes_max.min(plan.answers);
         let mut log = quorate_wal::Options::new(data_dir.wal());
@@ -153,7 +155,12 @@ impl Starting {
         open::Options {
             store,
             log,
-            events: Box::new(ToHub { hub, counts, keys }),
+            events: Box::new(ToHub {
+                hub,
+                counts,
+                keys,
+                reporter: self.reporter.clone(),
+            }),
             // Only with `auto` does a member go on when this finds damage.
             verify: config.initial_cluster_state == ClusterState::Auto,
         }
@@ -322,12 +329,24 @@ fn defragment(store: &Store, threshold: ByteSize) {
 /// Passes applied events on to the hub. Events from before the hub's start are not lost, because watchers read them
 /// from history.
 struct ToHub {
+    reporter: Reporter,
     hub: Arc<OnceLock<Hub>>,
     counts: Arc<Counts>,
     keys: KeyEvents,
 }
 
 impl EventSink for ToHub {
+    fn needs_restart(&self) {
+        /// The leader must get the response first, or it sends another snapshot.
+        const DELAY: Duration = Duration::from_millis(250);
+        warn!("the snapshot does not fit into memory beside the current state; restarting to load it");
+        let reporter = self.reporter.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(DELAY).await;
+            reporter.report(Ended::Again);
+        });
+    }
+
     fn publish(&self, batches: Vec<Arc<EventBatch>>) {
         self.counts.applied(&batches);
         if let Some(hub) = self.hub.get() {

@@ -70,6 +70,7 @@ impl Writer {
                 let floor = floor(&shared, mvcc.compacted);
                 walk.floor = walk.floor.min(floor);
                 walk.from = mvcc.index.compact(from, floor, keys_max, &mut removed);
+                shared.footprint.set_index(&mvcc.index);
                 drop(mvcc);
                 slice.index_took = index_begun.elapsed();
                 removed.iter().for_each(|id| shared.values.remove(*id));

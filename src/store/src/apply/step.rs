@@ -102,8 +102,11 @@ impl<'s> Step<'s> {
         debug_assert!(self.events.is_empty(), "every command ends its transaction");
         let v2 = self.v2.as_mut().map_or_else(Vec::new, |v2| {
             v2.take_records(&mut self.system);
+            self.shared.footprint.set_v2(v2);
             v2.take_changes()
         });
+        self.shared.footprint.set_index(&self.mvcc.index);
+        self.shared.footprint.set_tables(&self.tables);
         Done {
             revision: self.revision,
             compacted: self.mvcc.compacted,
@@ -261,7 +264,8 @@ impl<'s> Step<'s> {
             Command::V2Write(write) => Ok(Reply::V2(write.kind(), self.v2().run(&write))),
             Command::AuthWrite(write) => {
                 if let Some(change) = write.change {
-                    self.tables.auth.run(change, &mut self.system)?;
+                    let Tables { auth, auth_bytes, .. } = &mut *self.tables;
+                    auth.run_counted(&change, &mut self.system, auth_bytes)?;
                     self.note_users();
                 }
                 Ok(Reply::Done)
@@ -314,7 +318,11 @@ impl<'s> Step<'s> {
             return Ok(Reply::Done);
         }
         let keys = self.tables.leases.revoke(id, &mut self.system);
-        for (nth, key) in keys.ok_or(Answer::LeaseNotFound)?.into_iter().enumerate() {
+        let keys = keys.ok_or(Answer::LeaseNotFound)?;
+        // Growing step by step would need twice the memory.
+        self.rows.reserve(keys.len());
+        self.events.reserve_exact(keys.len());
+        for (nth, key) in keys.into_iter().enumerate() {
             self.delete(&KeyRange::single(key.into_vec().into()), false);
             if (nth + 1) % APPLY_SLICE_KEYS == 0 {
                 self.yield_locks();

@@ -185,11 +185,21 @@ impl View {
     }
 
     /// Reads all durable records of one system table, ascending by key.
-    pub fn scan_system(&self, table: SystemTable, mut each: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
-        let from = [table as u8];
+    pub fn scan_system(&self, table: SystemTable, each: impl FnMut(&[u8], &[u8])) -> Result<(), Error> {
+        self.scan_system_from(table, b"", each)
+    }
+
+    /// Like [`View::scan_system`], from the key `first` on.
+    pub fn scan_system_from(
+        &self,
+        table: SystemTable,
+        first: &[u8],
+        mut each: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), Error> {
+        let from = format::system_key(table, first);
         for record in self.file("scan table system", self.published.tables.system.range(&from[..]..))? {
             let (key, bytes) = self.file("scan table system", record)?;
-            let Some(name) = key.value().strip_prefix(&from) else {
+            let Some(name) = key.value().strip_prefix(&[table as u8]) else {
                 break;
             };
             each(name, format::decode_record(key.value(), bytes.value())?);

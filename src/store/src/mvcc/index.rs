@@ -40,6 +40,8 @@ pub struct Index {
     leaves: BTreeMap<Box<[u8]>, Leaf>,
     keys: usize,
     live: usize,
+    /// See [`Index::heap_bytes`].
+    bytes: usize,
 }
 
 impl Default for Index {
@@ -48,6 +50,7 @@ impl Default for Index {
             leaves: BTreeMap::from([(Box::default(), Leaf::default())]),
             keys: 0,
             live: 0,
+            bytes: slot_bytes(b""),
         }
     }
 }
@@ -135,8 +138,8 @@ impl Index {
             version: old.map_or(1, |old| old.version.saturating_add(1)),
             lease: new.lease.unwrap_or_else(|| old.map_or(0, |old| old.lease)),
         };
-        match found {
-            Some(at) => leaf.record_mut(at).push(version),
+        match found.map(|at| leaf.record_mut(at).push(version)) {
+            Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
         self.live += usize::from(old.is_none());
@@ -147,8 +150,14 @@ impl Index {
     fn insert(&mut self, key: &[u8], version: Version) {
         let leaf = self.leaf_of_mut(key);
         let at = leaf.lower_bound(key);
-        leaf.insert(at, key, Record::new(version));
-        if let Some(right) = leaf.split(at) {
+        let (before, record) = (leaf.own_bytes(), Record::new(version));
+        let record_bytes = record.heap_bytes();
+        leaf.insert(at, key, record);
+        let right = leaf.split(at);
+        let after = leaf.own_bytes() + record_bytes;
+        self.bytes = self.bytes + after - before;
+        if let Some(right) = right {
+            self.bytes += slot_bytes(right.key(0)) + right.own_bytes();
             self.leaves.insert(right.key(0).into(), right);
         }
         self.keys += 1;
@@ -159,8 +168,8 @@ impl Index {
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
         let lived = found.is_some_and(|at| !leaf.record(at).newest().is_tombstone());
-        match found {
-            Some(at) => leaf.record_mut(at).push(version),
+        match found.map(|at| leaf.record_mut(at).push(version)) {
+            Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
         self.live = self.live + usize::from(!version.is_tombstone()) - usize::from(lived);
@@ -189,7 +198,7 @@ impl Index {
                 let Some(old) = leaf.record(at).newest().live() else {
                     continue;
                 };
-                leaf.record_mut(at).push(Version::tombstone(*id));
+                self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
                 deleted(leaf.key(at), old, *id);
                 id.sub += 1;
                 self.live -= 1;
@@ -254,13 +263,15 @@ impl Index {
             let leaf = self.leaves.get_mut(&here)?;
             left = left.saturating_sub(leaf.len());
             let (mut gone, mut unfinished) = (0, false);
+            self.bytes -= leaf.heap_bytes();
             leaf.retain(|record| {
                 let end = record.compact(floor, full - removed.len(), removed);
                 gone += usize::from(end == Compacted::Gone);
                 unfinished |= end == Compacted::Unfinished;
                 end != Compacted::Gone
             });
-            let length = leaf.len();
+            let (length, leaf_bytes) = (leaf.len(), leaf.heap_bytes());
+            self.bytes += leaf_bytes;
             self.keys -= gone;
             if unfinished {
                 // Continue with the leaf that then holds this bound. Records that are done cost only a look.
@@ -268,6 +279,7 @@ impl Index {
             }
             if length == 0 && !here.is_empty() {
                 self.leaves.remove(&here);
+                self.bytes -= slot_bytes(&here) + leaf_bytes;
             } else if let Some(before) = &before
                 && length <= leaf::RECORDS_MAX / 4
             {
@@ -290,27 +302,29 @@ impl Index {
         let Some((bound, mut leaf)) = self.leaves.remove_entry(here) else {
             return;
         };
-        let absorbed = self
-            .leaves
-            .get_mut(before)
-            .is_some_and(|previous| previous.absorb(&mut leaf));
-        if !absorbed {
-            self.leaves.insert(bound, leaf);
+        if let Some(previous) = self.leaves.get_mut(before) {
+            let apart = previous.own_bytes() + leaf.own_bytes() + slot_bytes(&bound);
+            if previous.absorb(&mut leaf) {
+                self.bytes = self.bytes + previous.own_bytes() - apart;
+                return;
+            }
         }
+        self.leaves.insert(bound, leaf);
     }
 
     /// Heap memory in bytes, without the unused space in the map of leaves.
     pub fn heap_bytes(&self) -> usize {
-        let fixed = size_of::<Box<[u8]>>() + size_of::<Leaf>();
-        let leaves = self.leaves.iter();
-        leaves
-            .map(|(bound, leaf)| fixed + bound.len() + leaf.heap_bytes())
-            .sum()
+        self.bytes
     }
 
-    /// All keys and versions, for comparisons.
+    /// All keys and versions, for comparisons. Also checks the count of bytes.
     #[cfg(test)]
     pub fn dump(&self) -> Vec<(Vec<u8>, Vec<Version>)> {
+        let bytes = self
+            .leaves
+            .iter()
+            .map(|(bound, leaf)| slot_bytes(bound) + leaf.heap_bytes());
+        assert_eq!(self.bytes, bytes.sum::<usize>());
         let mut all = Vec::new();
         for leaf in self.leaves.values() {
             for at in 0..leaf.len() {
@@ -319,6 +333,11 @@ impl Index {
         }
         all
     }
+}
+
+/// What a leaf takes in the map of leaves.
+fn slot_bytes(bound: &[u8]) -> usize {
+    size_of::<Box<[u8]>>() + size_of::<Leaf>() + bound.len()
 }
 
 fn start_of<'a>(range: &'a KeyRange, from: &'a Resume) -> &'a [u8] {

@@ -155,11 +155,15 @@ impl Leaf {
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         let records: usize = self.records.iter().map(Record::heap_bytes).sum();
+        self.own_bytes() + records
+    }
+
+    /// Bytes on the heap, without the older versions of the keys.
+    pub fn own_bytes(&self) -> usize {
         self.keys.capacity()
             + self.ends.capacity() * size_of::<u32>()
             + self.tags.capacity()
             + self.records.capacity() * size_of::<Record>()
-            + records
     }
 }
 

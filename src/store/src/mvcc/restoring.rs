@@ -8,9 +8,10 @@ use super::version::Version;
 use crate::backend::MetaRow;
 use crate::yielding::Yielding;
 
-/// Rows per batch, and bytes of their keys; about 15 MiB in all.
-const ROWS: usize = 128 << 10;
-const KEY_BYTES: usize = 8 << 20;
+/// Most rows per batch; about 15 MiB with their keys.
+const ROWS_MAX: usize = 128 << 10;
+/// A batch also ends when its keys take this much for each row that it may have.
+const KEY_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub struct IndexBuilder {
@@ -29,13 +30,17 @@ struct Row {
     version: Version,
 }
 
-impl Default for IndexBuilder {
-    fn default() -> Self {
-        Self::in_batches(ROWS)
-    }
-}
-
 impl IndexBuilder {
+    /// For a state that may take `state_bytes_max`. A batch takes about a sixteenth of that.
+    pub fn new(state_bytes_max: usize) -> Self {
+        Self::in_batches((state_bytes_max / 16 / (size_of::<Row>() + KEY_BYTES)).clamp(1, ROWS_MAX))
+    }
+
+    /// The memory of the index so far.
+    pub fn heap_bytes(&self) -> usize {
+        self.index.heap_bytes()
+    }
+
     fn in_batches(batch_rows: usize) -> Self {
         Self {
             index: Index::default(),
@@ -54,7 +59,7 @@ impl IndexBuilder {
             version: Version::of(row),
         });
         self.keys.extend_from_slice(row.key);
-        if self.rows.len() >= self.batch_rows || self.keys.len() >= KEY_BYTES {
+        if self.rows.len() >= self.batch_rows || self.keys.len() >= self.batch_rows.saturating_mul(KEY_BYTES) {
             self.take_in();
         }
     }

@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 
 use crate::backend::{MetaRow, RowId};
 
+/// The number of versions of one key from which a copy of them matters.
+const LONG_HISTORY: usize = 100_000;
+
 /// One version of a key, or the tombstone that ends a generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
@@ -157,13 +160,13 @@ impl Record {
         own.filter_map(Version::live).last()
     }
 
-    /// Adds a newer version.
-    pub fn push(&mut self, newest: Version) {
+    /// Adds a newer version. Returns by how much [`Record::heap_bytes`] has grown.
+    pub fn push(&mut self, newest: Version) -> usize {
         debug_assert!(
             (self.main, self.sub) < (newest.main, newest.sub),
             "versions of a key ascend"
         );
-        let last = self.newest();
+        let (last, before) = (self.newest(), self.heap_bytes());
         let more = self.more.get_or_insert_default();
         if more.older.len() == more.older.capacity() {
             // Doubling from four, as Vec would, costs 160 bytes for the first old version of each key.
@@ -181,6 +184,7 @@ impl Record {
         } = newest;
         (self.main, self.sub, self.value_len) = (main, sub, value_len);
         (self.create, self.version) = (create, version);
+        self.heap_bytes() - before
     }
 
     /// Removes what compaction at `floor` takes: all versions before `floor`, except the one that is visible at
@@ -230,10 +234,11 @@ impl Record {
         Compacted::Gone
     }
 
-    /// Bytes on the heap.
+    /// Bytes on the heap. A very long history counts twice, because it exists twice while it grows or shrinks.
     pub fn heap_bytes(&self) -> usize {
         self.more.as_ref().map_or(0, |more| {
-            size_of::<More>() + more.older.capacity() * size_of::<Version>()
+            let copied = more.older.len().saturating_sub(LONG_HISTORY);
+            size_of::<More>() + (more.older.capacity() + copied) * size_of::<Version>()
         })
     }
 }
@@ -277,7 +282,7 @@ mod tests {
                 all.push(one);
             }
             let mut record = Record::new(all[0]);
-            all[1..].iter().for_each(|one| record.push(*one));
+            for one in &all[1..] { record.push(*one); }
             let before = record.clone();
             prop_assert_eq!(before.versions_from(0).collect::<Vec<_>>(), all.clone());
             for at in 0..main + 2 {

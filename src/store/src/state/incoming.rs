@@ -9,6 +9,9 @@
 //!
 //! Everything that can be wrong with a stream is found in [`Incoming`]. An error there costs only the transfer, because
 //! the store still runs on its old file. The install itself only renames a file and replaces a pointer.
+//!
+//! If the old and the new state don't fit into memory together, the new one is not loaded. Then the install only renames
+//! the file, and the process has to restart.
 
 use std::sync::Arc;
 
@@ -16,7 +19,7 @@ use bytes::Bytes;
 
 use super::indexing::IndexThread;
 use super::new_file::Slot;
-use super::restored::Restored;
+use super::restored::{Restored, expected_bytes};
 use super::{Root, Shared};
 use crate::backend::{Applied, Backend, Import};
 use crate::error::Error;
@@ -28,6 +31,8 @@ pub struct Incoming {
     import: Import,
     indexing: IndexThread,
     slot: Slot,
+    /// The memory that the new state may take beside the current one.
+    room: usize,
 }
 
 impl Incoming {
@@ -37,9 +42,24 @@ impl Incoming {
         let backend = &root.options.backend;
         let disk = root.place.incoming()?;
         let indexing = IndexThread::default();
-        let on_rows = indexing.clone().takes();
-        let import = Import::new(disk, backend.cache_bytes, backend.commit_bytes, on_rows)?;
-        Ok(Self { import, indexing, slot })
+        let (limit, used) = (root.options.state_bytes, root.current.load().footprint.get().total());
+        // A restart would gain nothing if the current state is small.
+        let room = if used < limit / 16 {
+            usize::MAX
+        } else {
+            limit.saturating_sub(used)
+        };
+        let on_rows = indexing.clone().takes(limit, room);
+        // Rows take several times their size until they are indexed, and several commits are under way.
+        let commit_bytes = backend.commit_bytes.min(limit / 128);
+        let cache_bytes = backend.cache_bytes.min(limit / 16);
+        let import = Import::new(disk, cache_bytes, commit_bytes, on_rows)?;
+        Ok(Self {
+            import,
+            indexing,
+            slot,
+            room,
+        })
     }
 
     /// Takes the next bytes of the stream, which may be cut anywhere. After an error it accepts no more.
@@ -50,14 +70,28 @@ impl Incoming {
     /// Call this at the end of the stream. Checks that the stream was complete, makes the file durable, and loads its
     /// state into memory from what the disk then returns.
     pub fn finish(self) -> Result<Received, Error> {
-        let Self { import, indexing, slot } = self;
+        let Self {
+            import,
+            indexing,
+            slot,
+            room,
+        } = self;
         let disk = import.finish()?;
         let index = indexing.finish()?;
         let options = &slot.root.options;
         let opened = Backend::open_aside(disk, options.backend.clone(), slot.root.on_work.clone())?;
         let compaction = slot.root.current.load().compaction.clone();
+        let is_loaded = match &index {
+            Some(index) => room == usize::MAX || expected_bytes(&opened.0.view()?, index)? <= room,
+            None => false,
+        };
+        let index = index.filter(|_| is_loaded);
         let restored = Restored::with(opened, index, options, compaction)?;
-        Ok(Received { restored, slot })
+        Ok(Received {
+            restored,
+            slot,
+            is_loaded,
+        })
     }
 }
 
@@ -71,9 +105,15 @@ impl std::fmt::Debug for Incoming {
 pub struct Received {
     restored: Restored,
     slot: Slot,
+    is_loaded: bool,
 }
 
 impl Received {
+    /// False if its state does not fit into memory beside the current one. See [`crate::Applier::install`].
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
     /// The last entry whose effects are in the snapshot.
     pub fn applied(&self) -> Applied {
         self.restored.applied.unwrap_or_default()
@@ -104,7 +144,7 @@ impl Received {
 
     /// Renames the file to the store's name. The rename is durable when this returns.
     pub(crate) fn take_place(self) -> Result<Restored, Error> {
-        let Self { restored, slot } = self;
+        let Self { restored, slot, .. } = self;
         slot.root.place.adopt()?;
         restored.shared.backend.activate();
         Ok(restored)

@@ -20,11 +20,12 @@ pub(super) struct IndexThread(Arc<Mutex<Option<Worker>>>);
 
 struct Worker {
     rows: SyncSender<Vec<StreamRow>>,
-    thread: JoinHandle<Result<Index, Error>>,
+    thread: JoinHandle<Result<Option<Index>, Error>>,
 }
 
 impl IndexThread {
-    pub fn takes(self) -> OnRows {
+    /// The thread gives up when the index takes more than `room` bytes.
+    pub fn takes(self, state_bytes: usize, room: usize) -> OnRows {
         Box::new(move |rows| {
             if rows.is_empty() {
                 return Ok(());
@@ -32,18 +33,18 @@ impl IndexThread {
             let mut worker = self.0.lock();
             let worker = match &mut *worker {
                 Some(worker) => worker,
-                none => none.insert(Worker::start()?),
+                none => none.insert(Worker::start(IndexBuilder::new(state_bytes), room)?),
             };
-            // Sending fails only if the worker has stopped with an error. `finish` returns that error.
+            // Sending fails only if the worker has given up or failed. `finish` reports that.
             let _ = worker.rows.send(rows);
             Ok(())
         })
     }
 
-    /// Call this after the last rows.
-    pub fn finish(self) -> Result<Index, Error> {
+    /// Call this after the last rows. `None`: the index does not fit.
+    pub fn finish(self) -> Result<Option<Index>, Error> {
         let Some(Worker { rows, thread }) = self.0.lock().take() else {
-            return Ok(Index::default());
+            return Ok(Some(Index::default()));
         };
         drop(rows);
         match thread.join() {
@@ -54,14 +55,16 @@ impl IndexThread {
 }
 
 impl Worker {
-    fn start() -> Result<Self, Error> {
+    fn start(mut index: IndexBuilder, room: usize) -> Result<Self, Error> {
         let (rows, brought) = sync_channel::<Vec<StreamRow>>(COMMITS);
         let work = move || {
-            let mut index = IndexBuilder::default();
             for row in brought.iter().flatten() {
                 index.add(&decode_meta(row.id, &row.meta)?);
+                if index.heap_bytes() > room {
+                    return Ok(None);
+                }
             }
-            Ok(index.finish())
+            Ok(Some(index.finish()))
         };
         let thread = std::thread::Builder::new().name("index".into()).spawn(work);
         let thread = thread.map_err(|source| Error::Disk {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::compaction::Compaction;
+use super::footprint::Gauges;
 use super::hashes::Hashes;
 use super::{Mvcc, Options, Shared};
 use crate::backend::{Applied, Backend, Recovered, SystemTable, View};
@@ -17,10 +18,14 @@ use crate::mvcc::reads::OpenReads;
 use crate::mvcc::restoring::IndexBuilder;
 use crate::mvcc::values::Values;
 use crate::tables::Tables;
+use crate::tables::leases::{LEASE_BYTES, attachment_bytes};
 use crate::tables::v2::Tree;
 
 /// Name of the record in which raft's membership is stored.
 pub(crate) const RAFT_MEMBERSHIP_RECORD: &[u8] = b"raft-membership";
+
+/// The tables that clients can fill.
+const LARGE_TABLES: [SystemTable; 3] = [SystemTable::Lease, SystemTable::Auth, SystemTable::Secret];
 
 /// The state of a file, loaded into memory.
 pub(crate) struct Restored {
@@ -31,21 +36,28 @@ pub(crate) struct Restored {
 
 impl Restored {
     pub fn of(opened: (Backend, Recovered), options: &Options, compaction: Arc<Compaction>) -> Result<Self, Error> {
-        let index = restore_index(&opened.0.view()?)?;
-        Self::with(opened, index, options, compaction)
+        let index = restore_index(&opened.0.view()?, options)?;
+        Self::with(opened, Some(index), options, compaction)
     }
 
-    /// Like [`Restored::of`], with an index that was already built from the rows of the file.
+    /// Like [`Restored::of`], with an index that was already built from the rows of the file. Without an index,
+    /// it loads only what describes the cluster: no keys, leases or users.
     pub fn with(
         (backend, recovered): (Backend, Recovered),
-        index: Index,
+        index: Option<Index>,
         options: &Options,
         compaction: Arc<Compaction>,
     ) -> Result<Self, Error> {
         let view = backend.view()?;
-        let mut tables = Tables::restore(|table, each| view.scan_system(table, each))?;
+        let mut tables = Tables::restore(|table, each| match index.is_none() && LARGE_TABLES.contains(&table) {
+            true => Ok(()),
+            false => view.scan_system(table, each),
+        })?;
+        let (index, v2) = match index {
+            Some(index) => (index, Tree::restore(&view, options.v2_history_bytes)?),
+            None => Default::default(),
+        };
         index.each_newest(|key, newest| tables.leases.attach(key, newest.lease));
-        let v2 = Tree::restore(&view)?;
         let level = AtomicU32::new(tables.members.level());
         let auth = AtomicU64::new(tables.auth_in_force());
         let v2_users = AtomicU64::new(tables.auth.v2.in_force());
@@ -63,6 +75,7 @@ impl Restored {
         let applied = (!fresh).then_some(recovered.applied);
         let learners = ArcSwap::from_pointee(tables.members.learners());
         let shared = Arc::new(Shared {
+            footprint: Gauges::of(&index, &tables, &v2),
             mvcc: RwLock::new(Mvcc { index, compacted }),
             tables: RwLock::new(tables),
             v2: RwLock::new(v2),
@@ -93,8 +106,22 @@ impl Restored {
     }
 }
 
-fn restore_index(view: &View) -> Result<Index, Error> {
-    let mut index = IndexBuilder::default();
+/// Roughly the memory that the state of a file will take, of which only the index is loaded yet.
+pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error> {
+    let mut bytes = index.heap_bytes() + Tree::stored_bytes(view)?;
+    for table in LARGE_TABLES {
+        view.scan_system(table, |name, value| bytes += LEASE_BYTES + name.len() + value.len())?;
+    }
+    index.each_newest(|key, newest| {
+        if newest.lease != 0 {
+            bytes += attachment_bytes(key);
+        }
+    });
+    Ok(bytes)
+}
+
+fn restore_index(view: &View, options: &Options) -> Result<Index, Error> {
+    let mut index = IndexBuilder::new(options.state_bytes);
     view.scan_meta(|row| index.add(&row))?;
     Ok(index.finish())
 }

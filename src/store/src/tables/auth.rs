@@ -21,6 +21,7 @@
 //! Invariant: each change of users, roles and their permissions increases the revision. So rights that were computed at
 //! the present revision are right, and a password has another revision each time it is set.
 
+pub(crate) mod footprint;
 pub(crate) mod permit;
 pub mod ranges;
 pub mod rights;

@@ -50,9 +50,24 @@ pub struct LeaseInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leases {
     by_id: BTreeMap<i64, Lease>,
+    /// The sum of [`attachment_bytes`] over all attached keys.
+    attached_bytes: usize,
+}
+
+/// The memory of a lease: its entry here, its deadline at the leader, and its checkpoint.
+pub(crate) const LEASE_BYTES: usize = 256;
+
+/// The memory of an attached key. It includes what the key's deletion needs, because an expiry can't be refused.
+pub(crate) fn attachment_bytes(key: &[u8]) -> usize {
+    256 + key.len()
 }
 
 impl Leases {
+    /// The memory of all leases and attachments.
+    pub fn bytes(&self) -> usize {
+        self.len() * LEASE_BYTES + self.attached_bytes
+    }
+
     pub fn get(&self, id: LeaseId) -> Option<LeaseInfo> {
         self.by_id.get(&id.0).map(|lease| info(id.0, lease))
     }
@@ -121,6 +136,7 @@ impl Leases {
     pub fn revoke(&mut self, id: i64, system: &mut Vec<SystemWrite>) -> Option<BTreeSet<Box<[u8]>>> {
         let lease = self.by_id.remove(&id)?;
         system.push((SystemTable::Lease, key(id), None));
+        self.attached_bytes -= lease.keys.iter().map(|key| attachment_bytes(key)).sum::<usize>();
         Some(lease.keys)
     }
 
@@ -137,15 +153,19 @@ impl Leases {
         if from == to {
             return;
         }
-        if let Some(lease) = self.by_id.get_mut(&from) {
-            lease.keys.remove(key);
+        if let Some(lease) = self.by_id.get_mut(&from)
+            && lease.keys.remove(key)
+        {
+            self.attached_bytes -= attachment_bytes(key);
         }
         self.attach(key, to);
     }
 
     pub fn attach(&mut self, key: &[u8], id: i64) {
-        if let Some(lease) = self.by_id.get_mut(&id) {
-            lease.keys.insert(key.into());
+        if let Some(lease) = self.by_id.get_mut(&id)
+            && lease.keys.insert(key.into())
+        {
+            self.attached_bytes += attachment_bytes(key);
         }
     }
 

@@ -13,28 +13,33 @@
 //! * [`event`] — writes and refusals; [`history`] — the last events;
 //! * [`listing`] — answers to reads; [`json`] — how etcd writes all of them;
 //! * [`write`] — runs the command that the log carries; [`records`] — how the tree is stored;
+//! * [`footprint`] — the memory of the nodes; [`readers`] — the memory that listings keep alive;
 //! * [`import`] — builds a tree from etcd's.
 
+mod children;
 mod encode;
 pub mod event;
+pub mod footprint;
 pub mod history;
 pub mod import;
 pub mod json;
 pub mod listing;
 mod node;
 pub mod path;
+mod readers;
 pub mod records;
 #[cfg(test)]
 mod tests;
 pub mod write;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::event::{Action, Change, Error, ErrorCode, Event, NodeView};
 use self::history::History;
 use self::listing::Listing;
-use self::node::{Children, Content, Name, Node};
+use self::node::{Children, Content, Node};
+use self::readers::Readers;
 use self::records::EventRecord;
 
 /// A value, shared with the answers and events that show it.
@@ -71,14 +76,17 @@ pub struct Tree {
     /// The ends of all nodes with a TTL, and their paths.
     ends: BTreeSet<(i64, Box<[u8]>)>,
     history: History,
+    /// See [`footprint`].
+    bytes: usize,
+    readers: Readers,
     /// The writes since [`Tree::take_changes`].
     changes: Vec<Change>,
     /// The events since [`Tree::take_records`] that wrote a node. It is stored as they show it.
     written: Vec<Arc<Event>>,
     /// Paths of other nodes that were created, changed or removed since then.
     touched: Vec<Path>,
-    /// All events since then.
-    unsaved: Vec<EventRecord>,
+    /// The events since then that have to be stored.
+    unsaved: VecDeque<EventRecord>,
     /// Empty. Events are encoded here for their checksums.
     encoded: Vec<u8>,
 }
@@ -90,6 +98,13 @@ impl Tree {
             index,
             ..Self::default()
         }
+    }
+
+    /// Limits the memory of the events. Open listings may keep twice as much of old nodes alive. Neither changes what
+    /// a write does or stores.
+    pub fn limit_history(&mut self, bytes: usize) {
+        self.history.bytes_max = Some(bytes);
+        self.readers.bytes_max = bytes.checked_mul(2);
     }
 
     pub fn index(&self) -> u64 {
@@ -121,7 +136,7 @@ impl Tree {
         let path = path::clean(path);
         if *path != *b"/" {
             let node = self.find(&path)?.clone();
-            return Ok(Listing::new(&path, node, recursive, now));
+            return Ok(self.list(&path, node, recursive, now));
         }
         let root = Node {
             content: Content::Directory(self.root.clone()),
@@ -129,7 +144,16 @@ impl Tree {
             modified: 0,
             end: None,
         };
-        Ok(Listing::new(b"", root, recursive, now))
+        Ok(self.list(b"", root, recursive, now))
+    }
+
+    fn list(&self, path: &[u8], node: Node, recursive: bool, now: i64) -> Listing {
+        let is_small = node.value().is_some_and(|value| value.len() <= listing::SLICE_BYTES);
+        let listing = Listing::new(path, node, recursive, now);
+        if !is_small {
+            self.readers.track(&listing, self.index);
+        }
+        listing
     }
 
     /// The value of the file at a clean path.
@@ -143,18 +167,20 @@ impl Tree {
         let (parent, name) = path::split(&path);
         let (index, clock) = (self.index + 1, self.clock);
         let end = write.ttl.map(|ttl| self.end_of(ttl));
-        let Some(children) = self.directory(parent).map(Arc::make_mut) else {
+        let copied = &mut self.readers.retired;
+        let Some(children) = directory(&mut self.root, parent, copied) else {
             match self.find(&path) {
                 Err(error) if error.code != ErrorCode::KeyNotFound || write.refresh => return Err(error),
                 _ => return Ok(self.insert(Action::Set, &path, write)),
             }
         };
-        let (node, before) = match children.get_mut(name) {
+        let (node, before) = match children.get_mut(name, copied) {
             None if write.refresh => return Err(self.refuse(ErrorCode::KeyNotFound, &path)),
             None => {
                 let node = Node::new(write.value, index, end);
                 let view = NodeView::of(&path, &node, clock);
-                children.insert(Name::from_slice(name), node);
+                self.bytes += footprint::of_node(path.len(), &node);
+                children.insert(name, node, copied);
                 (view, None)
             }
             Some(node) if node.is_dir() => return Err(self.refuse(ErrorCode::NotAFile, &path)),
@@ -278,17 +304,8 @@ impl Tree {
     /// The node at a path that exists, to change it.
     fn find_mut(&mut self, path: &[u8]) -> Option<&mut Node> {
         let (parent, name) = path::split(path);
-        Arc::make_mut(self.directory(parent)?).get_mut(name)
-    }
-
-    /// The directory at a path that exists, to change it.
-    fn directory(&mut self, path: &[u8]) -> Option<&mut Children> {
-        path::names(path).try_fold(&mut self.root, |children, name| {
-            match &mut Arc::make_mut(children).get_mut(name)?.content {
-                Content::Directory(below) => Some(below),
-                Content::File(_) => None,
-            }
-        })
+        let copied = &mut self.readers.retired;
+        directory(&mut self.root, parent, copied)?.get_mut(name, copied)
     }
 
     /// Fails unless a file is at `path` and `condition` holds.
@@ -331,20 +348,22 @@ impl Tree {
     fn place(&mut self, path: &[u8], node: Node, made: u64) {
         let (parent, name) = path::split(path);
         let mut children = &mut self.root;
+        let copied = &mut self.readers.retired;
         let mut end = 0;
         for name in path::names(parent) {
             end += 1 + name.len();
-            let here = Arc::make_mut(children);
-            if !here.contains_key(name) {
-                here.insert(Name::from_slice(name), Node::new(None, made, None));
+            if children.get(name).is_none() {
+                children.insert(name, Node::new(None, made, None), copied);
+                self.bytes += footprint::cost(end, 0);
                 self.touched.push(path[..end].into());
             }
-            let Some(Content::Directory(below)) = here.get_mut(name).map(|node| &mut node.content) else {
+            let Some(Content::Directory(below)) = children.get_mut(name, copied).map(|node| &mut node.content) else {
                 unreachable!("the caller has looked for files on the way");
             };
             children = below;
         }
-        Arc::make_mut(children).insert(Name::from_slice(name), node);
+        self.bytes += footprint::of_node(path.len(), &node);
+        children.insert(name, node, copied);
     }
 
     /// Changes the node at `path`, which exists. A directory keeps its index and has no value.
@@ -382,11 +401,12 @@ impl Tree {
     /// Removes the node at `path`, which exists, with everything below it.
     fn remove(&mut self, action: Action, path: &Path) -> Arc<Event> {
         let (parent, name) = path::split(path);
-        let children = self.directory(parent).map(Arc::make_mut);
-        let node = children.and_then(|children| children.remove(name));
+        let copied = &mut self.readers.retired;
+        let children = directory(&mut self.root, parent, copied);
+        let node = children.and_then(|children| children.remove(name, copied));
         let node = node.expect("the caller has found the node");
         let before = NodeView::of(path, &node, self.clock);
-        let mut removed = Vec::new();
+        let mut removed = Vec::with_capacity(1);
         self.forget(path, &node, &mut removed);
         let after = NodeView {
             value: None,
@@ -404,13 +424,20 @@ impl Tree {
     /// Drops the ends of a removed node and of those below it, and notes their paths.
     fn forget(&mut self, path: &Path, node: &Node, removed: &mut Vec<Path>) {
         if let Content::Directory(children) = &node.content {
-            for (name, child) in &**children {
+            for (name, child) in children.iter() {
                 self.forget(&[&**path, b"/", name].concat().into(), child, removed);
             }
         }
+        self.release(node.modified, footprint::of_node(path.len(), node));
         self.ends_at(path, node.end, None);
         self.touched.push(path.clone());
         removed.push(path.clone());
+    }
+
+    /// Accounts for a node that is replaced or removed.
+    fn release(&mut self, modified: u64, bytes: usize) {
+        self.bytes -= bytes;
+        self.readers.retire(modified, bytes);
     }
 
     fn ends_at(&mut self, path: &[u8], before: Option<i64>, now: Option<i64>) {
@@ -429,6 +456,11 @@ impl Tree {
 
     /// Ends a write after which the node is stored as `node` shows it.
     fn write(&mut self, action: Action, node: NodeView, before: Option<NodeView>, is_refresh: bool) -> Arc<Event> {
+        if let Some(before) = &before {
+            let cost = |view: &NodeView| footprint::cost(view.path.len(), view.value.as_deref().map_or(0, <[u8]>::len));
+            self.bytes += cost(&node);
+            self.release(before.modified, cost(before));
+        }
         let event = self.record(action, node, before, is_refresh);
         self.written.push(event.clone());
         event
@@ -437,6 +469,7 @@ impl Tree {
     /// Ends a write: takes the next index and keeps the event.
     fn record(&mut self, action: Action, node: NodeView, before: Option<NodeView>, is_refresh: bool) -> Arc<Event> {
         self.index += 1;
+        self.readers.cancel_slow();
         let event = Arc::new(Event {
             action,
             index: self.index,
@@ -451,4 +484,14 @@ impl Tree {
         });
         event
     }
+}
+
+/// The directory at a path, to change it. See [`Children`] for `copied`.
+fn directory<'t>(root: &'t mut Children, path: &[u8], copied: &mut usize) -> Option<&'t mut Children> {
+    path::names(path).try_fold(root, |children, name| {
+        match &mut children.get_mut(name, copied)?.content {
+            Content::Directory(below) => Some(below),
+            Content::File(_) => None,
+        }
+    })
 }

@@ -98,7 +98,7 @@ pub fn picture(store: &Store) -> Picture {
     for path in ["/", "/_c"] {
         let mut keys = String::new();
         if let Ok(mut listing) = store.v2(|tree| tree.get(path.as_bytes(), true, 0)) {
-            listing.write(&mut keys, usize::MAX, &|end| end.to_string());
+            listing.write(&mut keys, usize::MAX, &|end| end.to_string()).unwrap();
         }
         note("v2 keys", &keys);
     }

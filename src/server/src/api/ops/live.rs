@@ -28,6 +28,9 @@ impl Source for Live {
         self.server(page);
         self.store(page);
         self.watch(page);
+        if let Some(member) = member {
+            member.memory_quota.write_metrics(&member.store, page);
+        }
     }
 }
 

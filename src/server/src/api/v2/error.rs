@@ -7,6 +7,7 @@ use quorate_types::{Code, Error as ApiError, Status};
 
 use super::answer;
 use crate::access::v2::Refused;
+use crate::quota::memory::is_v2_full;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $message:literal;)*) => {
@@ -60,6 +61,14 @@ impl KeyError {
         }
     }
 
+    /// A write for which there is no room. The status is not 500, because etcd's client reports that as "no leader".
+    pub fn full(cause: impl Into<Vec<u8>>) -> Self {
+        Self {
+            status: 507,
+            ..Self::new(Refusal::Internal, cause)
+        }
+    }
+
     pub fn answer(&self) -> Response {
         let mut body = String::new();
         json::error(&mut body, self.number, self.message, &self.cause, self.index);
@@ -93,6 +102,9 @@ impl From<Refused> for KeyError {
 
 impl From<Status> for KeyError {
     fn from(status: Status) -> Self {
+        if is_v2_full(&status) {
+            return Self::full(status.message.into_owned());
+        }
         // etcd's v2 API has no error for a missing leader.
         let text = match status.code {
             Code::DeadlineExceeded => ApiError::Timeout.text().to_owned(),

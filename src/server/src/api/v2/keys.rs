@@ -16,15 +16,17 @@ use quorate_runtime::budget::Reserved;
 use quorate_store::command::{Command, Reply};
 use quorate_store::tables::v2::event::Action;
 use quorate_store::tables::v2::json;
-use quorate_store::tables::v2::listing::Listing;
+use quorate_store::tables::v2::listing::{Cancelled, Listing};
 use quorate_types::Error;
 
 use super::answer::{self, number};
 use super::clock::TimeOfDay;
 use super::error::{KeyError, Refusal};
 use super::form::{Form, is_form};
+use super::notice::Notice;
+use super::registry;
 use super::request::KeyRequest;
-use super::waiters::{Notice, Ticket, Wanted};
+use super::waiters::{Ticket, Wanted};
 use super::{LEVEL, V2, of_cluster};
 use crate::access::v2::{Basis, Granted, V2Caller, V2Needs};
 use crate::access::{ATTEMPTS_MAX, Access};
@@ -105,6 +107,9 @@ impl V2 {
             return Err(Error::NotCapable.into());
         }
         for _ in 0..ATTEMPTS_MAX {
+            if let Some(registry) = &self.registry {
+                Box::pin(registry.check_read(member, caller, &asked.path)).await?;
+            }
             let answer = match asked.wait && !(asked.quorum && *method == Method::GET) {
                 true => self.wait(member, &asked),
                 false => self.read(member, method, &asked).await,
@@ -130,6 +135,10 @@ impl V2 {
             return Err(Error::NotCapable.into());
         }
         member.check_quota(if write.grows { write.bytes as u64 + 1 } else { 0 })?;
+        let _turn = match &self.registry {
+            Some(registry) => Box::pin(registry.check_write(member, &write.command)).await?,
+            None => None,
+        };
         write.judged_by(&granted);
         let mut attempts = 1;
         let reply = loop {
@@ -178,16 +187,14 @@ impl V2 {
         };
         let mut first = String::with_capacity(FIRST_BYTES);
         first.push_str(r#"{"action":"get","node":"#);
-        rest.fill(&mut first);
+        rest.fill(&mut first)
+            .map_err(|error| KeyError::new(Refusal::Internal, error.to_string()))?;
         let body = match rest.ended {
             true => Body::from(first),
             false => {
-                let parts = stream::iter([first.into()]);
+                let parts = stream::iter([Ok(first.into())]);
                 let more = stream::unfold(rest, |mut rest| async { rest.next().map(|part| (part, rest)) });
-                Body::from_stream(stream::StreamExt::map(
-                    stream::StreamExt::chain(parts, more),
-                    Ok::<Bytes, Error>,
-                ))
+                Body::from_stream(stream::StreamExt::chain(parts, more))
             }
         };
         Ok(headed(answer::json(200, body), member, index))
@@ -211,7 +218,10 @@ impl V2 {
                     break;
                 };
                 since = event.index + 1;
-                missed.push_back(Arc::new(Notice::new(event.clone())));
+                if self.registry.is_some() && registry::hides(&wanted.path, event) {
+                    continue;
+                }
+                missed.push_back(self.waiters.backlog.notice(event));
                 if !wanted.stream {
                     return Ok((keys.index(), missed, None));
                 }
@@ -344,20 +354,20 @@ struct Rest<T> {
 }
 
 impl<T: Fn(i64) -> String> Rest<T> {
-    fn next(&mut self) -> Option<Bytes> {
+    fn next(&mut self) -> Option<Result<Bytes, Cancelled>> {
         if self.ended {
             return None;
         }
         let mut part = String::with_capacity(PART_BYTES + 1024);
-        self.fill(&mut part);
-        Some(part.into())
+        Some(self.fill(&mut part).map(|()| part.into()))
     }
 
-    fn fill(&mut self, part: &mut String) {
-        self.ended = self.listing.write(part, PART_BYTES, &self.time);
+    fn fill(&mut self, part: &mut String) -> Result<(), Cancelled> {
+        self.ended = self.listing.write(part, PART_BYTES, &self.time)?;
         if self.ended {
             part.push_str("}\n");
         }
+        Ok(())
     }
 }
 
@@ -381,7 +391,7 @@ impl<T: Fn(i64) -> String> Waited<T> {
         if !self.stream {
             self.ticket = None;
         }
-        Some(notice.text(&self.time))
+        notice.text(&self.time)
     }
 }
 

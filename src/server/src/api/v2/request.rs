@@ -13,6 +13,9 @@ use super::form::Form;
 /// stored with its whole path.
 const DEPTH_MAX: usize = 128;
 
+/// Most bytes in the paths of all directories above a key together, for the same reason.
+const DIRECTORY_BYTES_MAX: usize = 256 << 10;
+
 #[derive(Debug)]
 pub struct KeyRequest {
     /// Clean.
@@ -84,6 +87,13 @@ impl KeyRequest {
         let writes = method == Method::PUT || method == Method::POST;
         if writes && path::names(&path).count() > DEPTH_MAX {
             let cause = format!("a key may have {DEPTH_MAX} names at most");
+            return Err(refuse(Refusal::InvalidForm, &cause));
+        }
+        if writes && path::above(&path).map(<[u8]>::len).sum::<usize>() > DIRECTORY_BYTES_MAX {
+            let cause = format!(
+                "the paths of the directories above a key may have {DIRECTORY_BYTES_MAX} bytes together; use fewer or \
+                 shorter names"
+            );
             return Err(refuse(Refusal::InvalidForm, &cause));
         }
         Ok(Self {

@@ -8,43 +8,18 @@
 //! once. An event is encoded once, for all of its waiters.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_store::tables::v2::event::{Change, Event};
-use quorate_store::tables::v2::{Tree, json, path};
+use quorate_store::tables::v2::event::Change;
+use quorate_store::tables::v2::{Tree, path};
 use tokio::sync::mpsc;
+
+use super::notice::{Backlog, Notice};
+use super::registry;
 
 /// Events that wait for a client that reads slowly. With one more, its connection is closed; etcd's value.
 const BEHIND_MAX: usize = 100;
-
-/// An event on the way to its waiters.
-#[derive(Debug)]
-pub struct Notice {
-    pub event: Arc<Event>,
-    text: OnceLock<Bytes>,
-}
-
-impl Notice {
-    pub fn new(event: Arc<Event>) -> Self {
-        Self {
-            event,
-            text: OnceLock::new(),
-        }
-    }
-
-    /// The event as a line of JSON.
-    pub fn text(&self, time: json::TimeOfDay<'_>) -> Bytes {
-        let encode = || {
-            let mut text = String::new();
-            json::event(&mut text, &self.event, time);
-            text.push('\n');
-            text.into()
-        };
-        self.text.get_or_init(encode).clone()
-    }
-}
 
 /// What a client waits for.
 #[derive(Clone, Debug)]
@@ -69,10 +44,10 @@ struct Waiter {
 impl Waiter {
     /// Returns false if the waiter is to be removed.
     fn tell(&mut self, notice: &Arc<Notice>) -> bool {
-        if notice.event.index < self.since {
+        if notice.index < self.since {
             return true;
         }
-        self.since = notice.event.index + 1;
+        self.since = notice.index + 1;
         self.to.try_send(notice.clone()).is_ok() && self.stream
     }
 }
@@ -86,8 +61,9 @@ struct Waiting {
 }
 
 /// All waiters of this member.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Waiters {
+    pub(super) backlog: Backlog,
     waiting: Mutex<Waiting>,
 }
 
@@ -121,8 +97,8 @@ impl Waiting {
         }
     }
 
-    fn tell(&mut self, change: &Change) {
-        let notice = Arc::new(Notice::new(change.event.clone()));
+    fn tell(&mut self, change: &Change, backlog: &Backlog) {
+        let notice = backlog.notice(&change.event);
         let changed = &change.event.node.path;
         for above in path::above(changed) {
             let hides = path::hides(above, changed);
@@ -137,14 +113,15 @@ impl Waiting {
 
     /// Catches up with what a snapshot has replaced. A waiter that the history can't tell what it missed is removed:
     /// its client asks again, and learns that from the answer.
-    fn resume(&mut self, keys: &Tree) {
+    fn resume(&mut self, keys: &Tree, backlog: &Backlog) {
         let paths: Vec<_> = self.by_path.keys().cloned().collect();
         for path in paths {
             self.keep(&path, |waiter| {
                 loop {
                     match keys.history().first_since(&path, waiter.recursive, waiter.since) {
                         Ok(None) => return true,
-                        Ok(Some(event)) if waiter.tell(&Arc::new(Notice::new(event.clone()))) => {}
+                        Ok(Some(event)) if registry::hides(&path, event) => waiter.since = event.index + 1,
+                        Ok(Some(event)) if waiter.tell(&backlog.notice(event)) => {}
                         Ok(Some(_)) | Err(_) => return false,
                     }
                 }
@@ -154,6 +131,14 @@ impl Waiting {
 }
 
 impl Waiters {
+    /// `bytes_max` limits the events that clients have yet to read.
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            backlog: Backlog::new(bytes_max),
+            waiting: Mutex::default(),
+        }
+    }
+
     /// Adds a waiter for events from index `since` on. Call this while the keys can't change. `None`: this member is
     /// stopping.
     pub fn add(self: &Arc<Self>, wanted: &Wanted, since: u64) -> Option<Ticket> {
@@ -189,12 +174,12 @@ impl Waiters {
         let mut waiting = self.waiting.lock();
         if waiting.count > 0 {
             let seen = changes.iter().filter(|change| !change.event.is_refresh);
-            seen.for_each(|change| waiting.tell(change));
+            seen.for_each(|change| waiting.tell(change, &self.backlog));
         }
     }
 
     pub fn resume(&self, keys: &Tree) {
-        self.waiting.lock().resume(keys);
+        self.waiting.lock().resume(keys, &self.backlog);
     }
 
     /// Ends all answers, because their clients may have lost their rights. Clients ask again after an empty answer.
@@ -237,13 +222,13 @@ mod tests {
 
     fn heard(ticket: &mut Ticket) -> Vec<u64> {
         std::iter::from_fn(|| ticket.notices.try_recv().ok())
-            .map(|notice| notice.event.index)
+            .map(|notice| notice.index)
             .collect()
     }
 
     #[test]
     fn each_waiter_hears_what_concerns_it() {
-        let waiters = Arc::new(Waiters::default());
+        let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
         let add = |path, recursive, stream| waiters.add(&wanted(path, recursive, stream), 2).unwrap();
         let mut all = add("/", true, true);
@@ -270,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_client_that_does_not_read_is_dropped_alone() {
-        let waiters = Arc::new(Waiters::default());
+        let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
         let mut slow = waiters.add(&wanted("/", true, true), 1).unwrap();
         let mut quick = waiters.add(&wanted("/", true, true), 1).unwrap();
@@ -289,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_hides_nothing_from_a_waiter() {
-        let waiters = Arc::new(Waiters::default());
+        let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
         let mut stream = waiters.add(&wanted("/a", false, true), 1).unwrap();
         let mut once = waiters.add(&wanted("/b", false, false), 1).unwrap();

@@ -1,9 +1,12 @@
 //! The last events. A client that waits from an index in the past gets the first event after it from here.
+//!
+//! Every member stores the last [`EVENTS_MAX`] events and knows their checksums. In memory it keeps only the newest ones
+//! that fit its own limit. So the limit affects neither the file nor the comparison of members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::event::{Action, Error, ErrorCode, Event};
+use super::event::{Action, Error, ErrorCode, Event, NodeView};
 use super::path;
 
 /// etcd keeps as many.
@@ -12,48 +15,70 @@ pub(super) const EVENTS_MAX: usize = 1000;
 /// The events of successive indexes, without gaps.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
-    events: VecDeque<Kept>,
+    events: VecDeque<Arc<Event>>,
+    /// For each stored event, the checksum of it and all before it.
+    sums: VecDeque<u32>,
+    bytes: usize,
+    /// `None`: no limit. The newest event is kept in any case.
+    pub(super) bytes_max: Option<usize>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-struct Kept {
-    event: Arc<Event>,
-    /// Checksum of this event and all before it.
-    sum: u32,
+impl Event {
+    /// Its memory, if it shares no value with the tree or with another event.
+    pub fn bytes(&self) -> usize {
+        let view = |view: &NodeView| view.path.len() + view.value.as_ref().map_or(0, |value| value.len());
+        size_of::<Self>() + view(&self.node) + self.before.as_ref().map_or(0, view)
+    }
 }
 
 impl History {
     pub(super) fn push(&mut self, event: Arc<Event>, sum: u32) {
-        if self.events.len() == EVENTS_MAX {
-            self.events.pop_front();
+        if self.sums.len() == EVENTS_MAX {
+            self.sums.pop_front();
         }
-        self.events.push_back(Kept { event, sum });
+        self.sums.push_back(sum);
+        self.bytes += event.bytes();
+        while (self.events.len() == EVENTS_MAX || self.bytes_max.is_some_and(|max| self.bytes > max))
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+        }
+        self.events.push_back(event);
+    }
+
+    /// The memory of the events that are kept.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn into_events(self) -> impl Iterator<Item = Arc<Event>> {
-        self.events.into_iter().map(|kept| kept.event)
+        assert_eq!(
+            self.events.len(),
+            self.sums.len(),
+            "a store that is copied has no memory limit"
+        );
+        self.events.into_iter()
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
-        self.events.iter().map(|kept| &*kept.event)
+        self.events.iter().map(|event| &**event)
     }
 
     /// The checksum over all events up to the last one. Members that have applied the same writes have the same one.
     pub(super) fn last_sum(&self) -> u32 {
-        self.events.back().map_or(0, |kept| kept.sum)
+        self.sums.back().copied().unwrap_or(0)
     }
 
-    /// The checksum over all events up to `index`. `None` if that event is not kept.
+    /// The checksum over all events up to `index`. `None` if that event is not stored.
     pub fn sum_at(&self, index: u64) -> Option<u32> {
-        let back = self.events.back()?.event.index.checked_sub(index)?;
-        let at = self.events.len().checked_sub(1 + usize::try_from(back).ok()?)?;
-        Some(self.events[at].sum)
+        let back = self.events.back()?.index.checked_sub(index)?;
+        self.sums.iter().nth_back(usize::try_from(back).ok()?).copied()
     }
 
     /// The first event from `index` on that a client sees which waits at `path`, which is clean. `None`: it has not
     /// happened yet. The error has index 0; the caller puts in the index of the tree.
     pub fn first_since(&self, path: &[u8], recursive: bool, index: u64) -> Result<Option<&Arc<Event>>, Error> {
-        let oldest = self.events.front().map_or(0, |kept| kept.event.index);
+        let oldest = self.events.front().map_or(0, |event| event.index);
         if index < oldest {
             return Err(Error {
                 code: ErrorCode::HistoryCleared,
@@ -61,10 +86,8 @@ impl History {
                 index: 0,
             });
         }
-        let later = self.events.iter().skip((index - oldest) as usize);
-        Ok(later
-            .map(|kept| &kept.event)
-            .find(|event| !event.is_refresh && concerns(event, path, recursive)))
+        let mut later = self.events.iter().skip((index - oldest) as usize);
+        Ok(later.find(|event| !event.is_refresh && concerns(event, path, recursive)))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::event::{Action, Event, Life, NodeView};
 use super::history::EVENTS_MAX;
 use super::node::{Children, Content, Node};
-use super::{Tree, Value, path};
+use super::{Tree, Value, directory, footprint, path};
 
 /// A node as another store had it.
 #[derive(Clone, Debug)]
@@ -96,7 +96,7 @@ impl Tree {
     /// what its clock shows. What has ended by then expires at the first entry of the log.
     pub fn below(mut self, root: &[u8], now: i64) -> Self {
         let mut tree = Self {
-            root: self.directory(root).cloned().unwrap_or_default(),
+            root: directory(&mut self.root, root, &mut 0).cloned().unwrap_or_default(),
             index: self.index,
             clock: now.max(self.clock),
             ..Self::default()
@@ -104,6 +104,7 @@ impl Tree {
         let mut paths = Vec::new();
         walk(&tree.root, &mut Vec::new(), &mut paths);
         for (path, end) in paths {
+            tree.bytes += tree.find(&path).map_or(0, |node| footprint::of_node(path.len(), node));
             tree.ends_at(&path, None, end);
             tree.touched.push(path.into());
         }
@@ -134,7 +135,7 @@ impl Tree {
 }
 
 fn walk(children: &Children, at: &mut Vec<u8>, found: &mut Vec<(Vec<u8>, Option<i64>)>) {
-    for (name, node) in &**children {
+    for (name, node) in children.iter() {
         let parent = at.len();
         at.push(b'/');
         at.extend_from_slice(name);

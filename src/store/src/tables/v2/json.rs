@@ -66,6 +66,10 @@ pub(super) fn open(
         field(out, "dir");
         out.push_str("true");
     }
+    expiry(out, life, time);
+}
+
+pub(super) fn expiry(out: &mut String, life: Option<Life>, time: TimeOfDay<'_>) {
     if let Some(life) = life {
         field(out, "expiration");
         let _ = write!(out, r#""{}""#, time(life.end));
@@ -105,11 +109,15 @@ pub(super) fn comma(out: &mut String) {
 /// for each byte that is not UTF-8.
 pub fn text(out: &mut String, bytes: &[u8]) {
     out.push('"');
+    unquoted(out, bytes);
+    out.push('"');
+}
+
+pub(super) fn unquoted(out: &mut String, bytes: &[u8]) {
     if is_plain(bytes)
         && let Ok(text) = std::str::from_utf8(bytes)
     {
         out.push_str(text);
-        out.push('"');
         return;
     }
     for chunk in bytes.utf8_chunks() {
@@ -121,7 +129,6 @@ pub fn text(out: &mut String, bytes: &[u8]) {
         out.push_str(rest);
         chunk.invalid().iter().for_each(|_| out.push_str("\\ufffd"));
     }
-    out.push('"');
 }
 
 /// Whether all bytes are ASCII and are written as they are. Looks at whole blocks without a branch, and names each byte

@@ -1,16 +1,35 @@
 //! The answer to a read: a node with its children, or with all nodes below it.
 //!
 //! It shows one moment of the tree, however long its client takes to read it, and writes do not wait for it. So a large
-//! answer is written piece by piece, and only one piece is in memory.
+//! answer is written piece by piece, and only one piece is in memory. [`super::readers`] cancels it if it keeps too many
+//! old nodes alive.
 
-use std::ops::Bound;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::event::Life;
 use super::json::{self, TimeOfDay};
 use super::node::{Children, Content, Name, Node};
 
+/// A longer value is written in slices of this size.
+pub(super) const SLICE_BYTES: usize = 8 << 10;
+
 #[derive(Debug)]
 pub struct Listing {
+    /// `None` after the tree has cancelled the listing.
+    pub(super) cursor: Arc<Mutex<Option<Cursor>>>,
+}
+
+/// The client read so slowly that the listing kept too much memory. The response must be aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("too many keys changed while the client read the response")]
+pub struct Cancelled;
+
+#[derive(Debug)]
+pub(super) struct Cursor {
+    /// A file with a long value, and how much of the value is written.
+    file: Option<(Node, usize)>,
     /// The node at the top, until it is written.
     top: Option<Node>,
     /// The path of the innermost open directory. Empty for the root.
@@ -35,29 +54,44 @@ struct Directory {
 impl Listing {
     /// `path` is clean, and empty for the root.
     pub(super) fn new(path: &[u8], top: Node, recursive: bool, clock: i64) -> Self {
-        Self {
+        let cursor = Cursor {
+            file: None,
             top: Some(top),
             path: path.to_owned(),
             open: Vec::new(),
             recursive,
             clock,
+        };
+        Self {
+            cursor: Arc::new(Mutex::new(Some(cursor))),
         }
     }
 
     /// Appends the next part as JSON, until `out` has about `full` bytes, at least 1. Returns true at the end.
-    pub fn write(&mut self, out: &mut String, full: usize, time: TimeOfDay<'_>) -> bool {
+    pub fn write(&mut self, out: &mut String, full: usize, time: TimeOfDay<'_>) -> Result<bool, Cancelled> {
+        Ok(self.cursor.lock().as_mut().ok_or(Cancelled)?.write(out, full, time))
+    }
+}
+
+impl Cursor {
+    fn write(&mut self, out: &mut String, full: usize, time: TimeOfDay<'_>) -> bool {
         if let Some(top) = self.top.take() {
-            self.begin(out, &top, time);
-            match top.content {
-                Content::Directory(children) => self.open.push(Directory {
-                    children,
-                    last: None,
-                    modified: top.modified,
-                    created: top.created,
-                    above: 0,
-                }),
-                Content::File(_) => json::close(out, top.modified, top.created),
+            match &top.content {
+                Content::Directory(children) => {
+                    self.begin(out, &top, time);
+                    self.open.push(Directory {
+                        children: children.clone(),
+                        last: None,
+                        modified: top.modified,
+                        created: top.created,
+                        above: 0,
+                    });
+                }
+                Content::File(_) => self.leaf(out, &top, time),
             }
+        }
+        if !self.continue_file(out, full, time) {
+            return false;
         }
         while let Some(mut directory) = self.open.pop() {
             match self.list(&mut directory, out, full, time) {
@@ -81,11 +115,11 @@ impl Listing {
     /// Writes children until there is no more, until one has children of its own that are wanted, or until `out` is
     /// full.
     fn list(&mut self, directory: &mut Directory, out: &mut String, full: usize, time: TimeOfDay<'_>) -> Next {
-        let from = directory.last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let from = directory.last.as_deref().unwrap_or_default();
         let above = self.path.len();
         let mut last = None;
         let mut next = Next::End;
-        for (name, child) in directory.children.range::<[u8], _>((from, Bound::Unbounded)) {
+        for (name, child) in directory.children.after(from) {
             // Below the node that was asked for, these names are hidden.
             if name.starts_with(b"_") {
                 continue;
@@ -104,9 +138,9 @@ impl Listing {
             last = Some(name);
             self.path.push(b'/');
             self.path.extend_from_slice(name);
-            self.begin(out, child, time);
             match &child.content {
                 Content::Directory(children) if self.recursive => {
+                    self.begin(out, child, time);
                     next = Next::Below(Directory {
                         children: children.clone(),
                         last: None,
@@ -116,14 +150,51 @@ impl Listing {
                     });
                     break;
                 }
-                _ => json::close(out, child.modified, child.created),
+                _ => self.leaf(out, child, time),
             }
             self.path.truncate(above);
+            if !self.continue_file(out, full, time) {
+                next = Next::Full;
+                break;
+            }
         }
         if let Some(name) = last {
             directory.last = Some(Name::from_slice(name));
         }
         next
+    }
+
+    /// Writes a node without children. Of a file with a long value, it writes only what comes before the value.
+    fn leaf(&mut self, out: &mut String, node: &Node, time: TimeOfDay<'_>) {
+        if node.value().is_some_and(|value| value.len() > SLICE_BYTES) {
+            json::open(out, &self.path, None, false, None, time);
+            json::field(out, "value");
+            out.push('"');
+            self.file = Some((node.clone(), 0));
+        } else {
+            self.begin(out, node, time);
+            json::close(out, node.modified, node.created);
+        }
+    }
+
+    /// Writes the rest of a file with a long value. Returns false if `out` is full before its end.
+    fn continue_file(&mut self, out: &mut String, full: usize, time: TimeOfDay<'_>) -> bool {
+        let Some((node, written)) = &mut self.file else {
+            return true;
+        };
+        while let Some(value) = node.value().filter(|value| *written < value.len()) {
+            if out.len() >= full {
+                return false;
+            }
+            let slice = first_slice(&value[*written..]);
+            json::unquoted(out, slice);
+            *written += slice.len();
+        }
+        out.push('"');
+        json::expiry(out, node.end.map(|end| Life::of(end, self.clock)), time);
+        json::close(out, node.modified, node.created);
+        self.file = None;
+        true
     }
 
     fn begin(&self, out: &mut String, node: &Node, time: TimeOfDay<'_>) {
@@ -137,6 +208,15 @@ impl Listing {
             time,
         );
     }
+}
+
+/// About [`SLICE_BYTES`] of a value, without cutting a UTF-8 character.
+fn first_slice(value: &[u8]) -> &[u8] {
+    let Some(rest) = value.get(SLICE_BYTES..) else {
+        return value;
+    };
+    let continuations = rest.iter().take(3).take_while(|byte| **byte & 0xc0 == 0x80);
+    &value[..SLICE_BYTES + continuations.count()]
 }
 
 enum Next {

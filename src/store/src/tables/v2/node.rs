@@ -1,18 +1,12 @@
 //! A file or a directory of the tree. Its name is the key under which its directory keeps it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use smallvec::SmallVec;
 
 use super::Value;
+pub use super::children::Children;
 
 /// Most names are short enough to lie in the map itself, so that a search does not load each name from elsewhere.
 pub type Name = SmallVec<[u8; 16]>;
-
-/// Shared with the answers that are being sent. A write copies the directories on its path if an answer still needs
-/// them.
-pub type Children = Arc<BTreeMap<Name, Node>>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {

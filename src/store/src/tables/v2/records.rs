@@ -6,7 +6,6 @@
 //!  s                         V2State
 //! ```
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,9 +13,9 @@ use prost::Message;
 use quorate_types::proto::quorate::{V2Event, V2Node, V2State};
 
 use super::event::{Action, Event, Life, NodeView};
-use super::history::{EVENTS_MAX, History};
+use super::history::EVENTS_MAX;
 use super::node::{Children, Content, Node};
-use super::{Path, Tree, encode};
+use super::{Path, Tree, encode, footprint};
 use crate::backend::{Encode, Record, SystemTable, SystemWrite, View};
 use crate::error::Error;
 
@@ -41,6 +40,7 @@ impl Tree {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
         touched.dedup();
+        system.reserve(touched.len() + self.unsaved.len() + 1);
         for path in touched {
             let node = self.find(&path).ok();
             let record = node.map(|node| encode::node(&NodeView::of(&path, node, self.clock)).into());
@@ -76,42 +76,55 @@ impl Tree {
         let bytes = self.encoded.len() + SUM_BYTES;
         self.encoded.clear();
         self.history.push(event.clone(), sum);
-        self.unsaved.push(EventRecord { event, sum, bytes });
+        // The new event takes the slot of that one.
+        if self.unsaved.len() == EVENTS_MAX {
+            self.unsaved.pop_front();
+        }
+        self.unsaved.push_back(EventRecord { event, sum, bytes });
     }
 
-    /// Reads the tree from the file.
-    pub fn restore(view: &View) -> Result<Self, Error> {
+    /// Reads the tree from the file. See [`Tree::limit_history`] for the limit.
+    pub fn restore(view: &View, history_bytes_max: usize) -> Result<Self, Error> {
         let mut tree = Self::default();
-        let mut events = BTreeMap::new();
+        tree.limit_history(history_bytes_max);
         let mut damaged = None;
-        view.scan_system(SystemTable::V2, |name, value| {
-            if tree.restore_record(name, value, &mut events).is_none() {
+        // The events sort first. They are read below, in the order of their indexes.
+        view.scan_system_from(SystemTable::V2, &[EVENT + 1], |name, value| {
+            if tree.restore_record(name, value).is_none() {
                 damaged = Some(format!("V2 {}", name.escape_ascii()));
             }
         })?;
-        let missing = |index: &u64| !events.contains_key(index);
-        let first = tree.index.saturating_sub(EVENTS_MAX as u64) + 1;
-        if let Some(index) = (first..=tree.index).find(missing) {
-            damaged = Some(format!("V2 event {index}"));
-        }
         if let Some(name) = damaged {
             return Err(Error::Damaged { what: "record", name });
         }
-        let mut history = History::default();
-        for (event, sum) in events.into_values() {
-            history.push(event, sum);
+        for index in tree.index.saturating_sub(EVENTS_MAX as u64) + 1..=tree.index {
+            let record = view.system(SystemTable::V2, &slot(index))?;
+            if record.and_then(|record| tree.restore_event(index, record)).is_none() {
+                let name = format!("V2 event {index}");
+                return Err(Error::Damaged { what: "record", name });
+            }
         }
-        tree.history = history;
         tree.touched = Vec::new();
         Ok(tree)
     }
 
-    fn restore_record(
-        &mut self,
-        name: &[u8],
-        value: &[u8],
-        events: &mut BTreeMap<u64, (Arc<Event>, u32)>,
-    ) -> Option<()> {
+    /// Roughly the [`Tree::bytes`] of the tree in a file, without loading it.
+    pub(crate) fn stored_bytes(view: &View) -> Result<usize, Error> {
+        let mut bytes = 0;
+        view.scan_system_from(SystemTable::V2, &[NODE], |name, value| {
+            bytes += footprint::cost(name.len(), value.len())
+        })?;
+        Ok(bytes)
+    }
+
+    fn restore_event(&mut self, index: u64, record: Bytes) -> Option<()> {
+        let event = V2Event::decode(record).ok().filter(|event| event.index == index)?;
+        let sum = event.sum;
+        self.history.push(Arc::new(restored_event(event)?), sum);
+        Some(())
+    }
+
+    fn restore_record(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let (kind, path) = name.split_first()?;
         match *kind {
             NODE => {
@@ -121,12 +134,6 @@ impl Tree {
                 }
                 // Directories come before what is in them, because their paths are shorter.
                 self.place(path, node, 0);
-            }
-            EVENT => {
-                let event = V2Event::decode(value).ok()?;
-                let sum = event.sum;
-                let event = restored_event(event)?;
-                events.insert(event.index, (Arc::new(event), sum));
             }
             STATE => {
                 let V2State { index, clock } = V2State::decode(value).ok()?;

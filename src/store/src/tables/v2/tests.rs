@@ -65,7 +65,7 @@ fn read(mut listing: Listing, full: usize) -> String {
     let mut text = String::new();
     loop {
         let mut part = String::new();
-        let ended = listing.write(&mut part, full, &|end| format!("at {end}"));
+        let ended = listing.write(&mut part, full, &|end| format!("at {end}")).unwrap();
         text += &part;
         if ended {
             return text;
@@ -274,4 +274,57 @@ fn a_listing_is_the_same_in_parts() {
             assert_eq!(read(listing, full), whole, "{path} in parts of {full}");
         }
     }
+}
+
+#[test]
+fn a_long_value_is_written_in_parts_without_cutting_characters() {
+    let mut tree = Tree::new(0);
+    let event = tree.set(b"/a/long", for_secs(9, write(&"é\u{2028}😀<[".repeat(9000))));
+    let node = shown(event).replace(r#"{"action":"set","node":"#, "");
+    let node = node.strip_suffix('}').unwrap();
+    tree.set(b"/a/next", write("1")).unwrap();
+    for path in ["/a/long", "/"] {
+        let listing = || tree.get(path.as_bytes(), true, 0).unwrap();
+        let whole = got(&tree, path, true);
+        assert!(whole.contains(node) && read(listing(), 100) == whole);
+        let mut part = String::new();
+        assert_eq!(listing().write(&mut part, 1000, &|_| String::new()), Ok(false));
+        assert!(part.len() < 20_000);
+    }
+}
+
+#[test]
+fn a_limit_shortens_the_history_but_changes_no_record_or_checksum() {
+    let (mut small, mut large) = (Tree::new(0), Tree::new(0));
+    small.limit_history(100_000);
+    let [ours, theirs] = [&mut small, &mut large].map(|tree| {
+        for _ in 0..1200 {
+            tree.set(b"/a", write(&"v".repeat(1000))).unwrap();
+        }
+        let mut records = Vec::new();
+        tree.take_records(&mut records);
+        let records = records
+            .into_iter()
+            .map(|(_, name, record)| (name, record.unwrap().encode()));
+        let sums = (0..1202).map(|index| tree.history().sum_at(index));
+        (records.collect::<Vec<_>>(), sums.collect::<Vec<_>>())
+    });
+    assert!(ours == theirs);
+    assert!(small.history().bytes() <= 100_000);
+    let has = |tree: &Tree, index| tree.history().first_since(b"/a", false, index).is_ok();
+    assert!(has(&large, 201) && !has(&small, 1100) && has(&small, 1170));
+}
+
+#[test]
+fn a_listing_is_cancelled_only_when_it_keeps_too_many_old_nodes() {
+    let mut tree = Tree::new(0);
+    tree.limit_history(100_000);
+    let set = |tree: &mut Tree, key| drop(tree.set(format!("/{key}").as_bytes(), write("1")).unwrap());
+    (0..10_000).for_each(|key| set(&mut tree, key));
+    let mut listing = tree.get(b"/", true, 0).unwrap();
+    let mut goes_on = || listing.write(&mut String::new(), 100, &|_| String::new()).is_ok();
+    (0..10_000).for_each(|_| set(&mut tree, 7));
+    assert!(goes_on(), "it keeps one old node");
+    (0..10_000).for_each(|key| set(&mut tree, key));
+    assert!(!goes_on());
 }

@@ -1,0 +1,204 @@
+//! Refuses a write before it is proposed if the state would no longer fit into this member's memory.
+//!
+//! Apply can't refuse it, because members have different limits. A committed entry that exceeds the limit would kill the
+//! member at every start. No alarm is raised, so writes succeed again as soon as there is room.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_runtime::memory::Plan;
+use quorate_runtime::metrics::{Kind, Page, labels};
+use quorate_store::command::Command;
+use quorate_store::{Demand, Store};
+use quorate_types::{Code, Error, Status};
+use tracing::warn;
+
+use crate::member::Member;
+
+/// An upper bound up to this size is reserved as it is, which saves a look at the keys.
+const ROUGH_BYTES: usize = 8 << 10;
+
+/// A deletion up to this size is accepted on a state of any size, because nothing else can shrink the state.
+const SMALL_DELETION_BYTES: usize = 2 << 20;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Begins the message for a refused write of a v2 key.
+const V2_FULL: &str = "etcdserver: mvcc: database space exceeded: no memory for more v2 keys";
+
+pub struct MemoryQuota {
+    state_bytes: usize,
+    v2_bytes: usize,
+    /// What the commands need that are admitted and not applied yet.
+    growing: AtomicUsize,
+    deleting: AtomicUsize,
+    refusals: AtomicU64,
+    warned: Mutex<Option<Instant>>,
+}
+
+/// Must be held until the command is applied.
+pub struct Reservation<'q> {
+    quota: &'q MemoryQuota,
+    demand: Demand,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.quota.growing.fetch_sub(self.demand.growth, Ordering::AcqRel);
+        self.quota.deleting.fetch_sub(self.demand.deletion, Ordering::AcqRel);
+    }
+}
+
+/// What has no room.
+#[derive(Clone, Copy)]
+enum Full {
+    State,
+    V2Keys,
+    Deletion,
+}
+
+impl Member {
+    /// Reserves the memory that the state needs for a command.
+    pub(crate) async fn reserve_state(&self, command: &Command) -> Result<Reservation<'_>, Status> {
+        let (quota, store) = (&self.memory_quota, &self.store);
+        if let Ok(reservation) = quota.reserve(store, command) {
+            return Ok(reservation);
+        }
+        // The client may just have made room through another member. Boxed, because few writes get here.
+        Box::pin(self.linearize()).await?;
+        quota.reserve(store, command).map_err(|full| quota.refuse(store, full))
+    }
+}
+
+/// Whether this is the refusal of a v2 write.
+pub fn is_v2_full(status: &Status) -> bool {
+    status.message.starts_with(V2_FULL)
+}
+
+impl MemoryQuota {
+    pub fn new(plan: &Plan) -> Self {
+        Self {
+            state_bytes: plan.state,
+            v2_bytes: plan.v2_keys,
+            growing: AtomicUsize::new(0),
+            deleting: AtomicUsize::new(0),
+            refusals: AtomicU64::new(0),
+            warned: Mutex::default(),
+        }
+    }
+
+    pub fn v2_bytes(&self) -> usize {
+        self.v2_bytes
+    }
+
+    /// What the state and the running deletions may take together. It is more than the quota, so that a full member can
+    /// delete.
+    fn ceiling(&self) -> usize {
+        self.state_bytes + self.state_bytes / 4
+    }
+
+    fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation<'_>, Full> {
+        let rough = store.demand_max(command);
+        if rough.growth + rough.deletion <= ROUGH_BYTES
+            && let Ok(reservation) = self.take(store, command, rough)
+        {
+            return Ok(reservation);
+        }
+        self.take(store, command, store.demand(command, self.ceiling()))
+    }
+
+    fn take(&self, store: &Store, command: &Command, demand: Demand) -> Result<Reservation<'_>, Full> {
+        // In this order, a command that is applied meanwhile may count twice, but is never missed.
+        let growing = self.growing.fetch_add(demand.growth, Ordering::AcqRel) + demand.growth;
+        let deleting = self.deleting.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion;
+        let reservation = Reservation { quota: self, demand };
+        let used = store.footprint();
+        let total = used.total() + growing;
+        let is_v2 = matches!(command, Command::V2Write(_));
+        if demand.growth > 0 && (total > self.state_bytes || is_v2 && used.v2_keys + growing > self.v2_bytes) {
+            return Err(if is_v2 { Full::V2Keys } else { Full::State });
+        }
+        // Tombstones grow the index until a compaction removes them.
+        if demand.deletion > 0
+            && total + deleting > self.ceiling()
+            && deleting + store.tombstone_bytes() > SMALL_DELETION_BYTES
+        {
+            return Err(Full::Deletion);
+        }
+        Ok(reservation)
+    }
+
+    fn refuse(&self, store: &Store, full: Full) -> Status {
+        self.refusals.fetch_add(1, Ordering::Relaxed);
+        self.warn(store);
+        let used = store.footprint();
+        let message = match full {
+            // etcd's clients recognise this error by its exact text.
+            Full::State => return Error::NoSpace.into(),
+            Full::V2Keys => format!(
+                "{V2_FULL} (they use {} of {} bytes, all stored state uses {} of {}); delete keys or raise the \
+                 member's memory limit",
+                used.v2_keys,
+                self.v2_bytes,
+                used.total(),
+                self.state_bytes,
+            ),
+            Full::Deletion => "etcdserver: not enough memory to delete these keys at once; delete smaller ranges and \
+                               compact between them, or raise the member's memory limit"
+                .to_owned(),
+        };
+        Status::new(Code::ResourceExhausted, message)
+    }
+
+    fn warn(&self, store: &Store) {
+        let mut warned = self.warned.lock();
+        if warned.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        *warned = Some(Instant::now());
+        let used = store.footprint();
+        warn!(
+            quota_bytes = self.state_bytes,
+            v2_quota_bytes = self.v2_bytes,
+            index_bytes = used.index,
+            leases_bytes = used.leases,
+            auth_bytes = used.auth,
+            v2_keys_bytes = used.v2_keys,
+            "refused a write that exceeds the memory quota; delete keys and compact, or raise the memory limit"
+        );
+    }
+
+    pub fn write_metrics(&self, store: &Store, page: &mut Page) {
+        let mut gauges = |name, help, parts: &[(&str, usize)]| {
+            let mut family = page.family(name, help, Kind::Gauge);
+            for (part, bytes) in parts {
+                family.sample(&labels(&[("part", part)]), *bytes as f64);
+            }
+        };
+        let used = store.footprint();
+        gauges(
+            "quorate_state_memory_bytes",
+            "Memory that the stored state takes. The total leaves out the v2 history.",
+            &[
+                ("total", used.total()),
+                ("index", used.index),
+                ("leases", used.leases),
+                ("auth", used.auth),
+                ("v2_keys", used.v2_keys),
+                ("v2_history", used.v2_history),
+            ],
+        );
+        gauges(
+            "quorate_state_memory_quota_bytes",
+            "Memory that the stored state may take.",
+            &[("total", self.state_bytes), ("v2_keys", self.v2_bytes)],
+        );
+        page.single(
+            "quorate_state_memory_refusals_total",
+            "Writes that the memory quota refused.",
+            Kind::Counter,
+            self.refusals.load(Ordering::Relaxed) as f64,
+        );
+    }
+}
