@@ -326,3 +326,40 @@ fn a_downgrade_lowers_the_version_until_it_is_cancelled() {
     assert_eq!(ask(r#"{"action":"CANCEL"}"#), said(200, "3.7"));
     assert_eq!(shown(), (false, String::new(), false));
 }
+
+#[test]
+fn a_watch_ends_with_an_error_line_when_its_member_stops() {
+    let mut own = start();
+    let mut watch = Exchange::post(own.node.address(), "/v3/watch");
+    watch.send(r#"{"create_request":{"key":"YQ=="}}"#);
+    watch.finish();
+    assert_eq!(watch.head().0, 200);
+    assert!(watch.line().unwrap().contains(r#""created":true"#));
+    own.node.terminate();
+    let stopped = r#"{"error":{"code":14,"message":"etcdserver: server stopped"}}"#;
+    assert_eq!(watch.line().unwrap().trim_end(), stopped);
+    assert_eq!(watch.line(), None);
+}
+
+/// A line is in memory as a whole, so watchers of large events take turns. Those that read nothing lose their turn.
+#[test]
+fn large_events_reach_a_reader_beside_watchers_that_read_nothing() {
+    let _turn = alone();
+    let own = start_with(|config| config.flag("--memory-limit=64MiB"));
+    let watch = |_| {
+        let mut watch = Exchange::post(own.node.address(), "/v3/watch");
+        watch.send(r#"{"create_request":{"key":"YQ=="}}"#);
+        assert_eq!(watch.head().0, 200);
+        assert!(watch.line().unwrap().contains(r#""created":true"#));
+        watch.wait_up_to(Duration::from_secs(60));
+        watch
+    };
+    let mut watches: Vec<_> = (0..12).map(watch).collect();
+    for version in 1..=8 {
+        let rpc = own.node.rpc();
+        background::wait_for(async move { put_at(&rpc, "a", vec![b'v'; 1_000_000]).await });
+        let event: Value = serde_json::from_str(&watches[0].line().unwrap()).unwrap();
+        assert_eq!(event["result"]["events"][0]["kv"]["version"], version.to_string());
+        assert!(own.node.anonymous_bytes() < 64 << 20);
+    }
+}

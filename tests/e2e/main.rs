@@ -72,6 +72,7 @@ mod older;
 mod operator;
 mod pauses;
 mod pki;
+mod pressure;
 mod quoratectl;
 mod recovery;
 mod report;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_kit::{Binary, Config, Node, Rpc};
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tonic::Status;
 
@@ -146,4 +147,18 @@ pub fn from_env<T: std::str::FromStr>(name: &str, default: T) -> T {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")),
         Err(_) => default,
     }
+}
+
+/// How many files this process may open, after it has raised its limit as far as it may.
+pub fn raise_file_limit() -> usize {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    let limit = match setrlimit(Resource::Nofile, raised) {
+        Ok(()) => maximum,
+        Err(_) => current,
+    };
+    limit.map_or(usize::MAX, |limit| limit as usize)
 }

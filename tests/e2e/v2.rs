@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use quorate_kit::http::{Answer, request};
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Cluster, Config, Load, Node};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::support::binary;
 use crate::turn;
@@ -201,20 +200,6 @@ fn waiting_clients_miss_nothing_when_members_die() {
     });
 }
 
-/// How many files this process may open, after it has raised its limit as far as it may.
-fn files_to_open() -> usize {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    let limit = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => maximum,
-        Err(_) => current,
-    };
-    limit.map_or(usize::MAX, |limit| limit as usize)
-}
-
 fn begin_wait(address: SocketAddr, query: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
@@ -230,7 +215,7 @@ fn begin_wait(address: SocketAddr, query: &str) -> TcpStream {
 /// complete although it is sent in parts.
 #[test]
 fn many_clients_wait_and_read() {
-    let waiting = files_to_open().min(20_000) / 2;
+    let waiting = crate::support::raise_file_limit().min(20_000) / 2;
     let _turn = turn::shared();
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Config::new(binary(), dir.path()));

@@ -21,6 +21,16 @@ pub fn give_back_soon() {
     }
 }
 
+/// Returns the free memory of the calling thread to the kernel, including what other threads have freed. Otherwise mimalloc
+/// does that only after thousands of further allocations.
+pub fn collect() {
+    // SAFETY: the call has no preconditions, and releases only free memory.
+    #[allow(unsafe_code)]
+    unsafe {
+        libmimalloc_sys::mi_collect(true);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

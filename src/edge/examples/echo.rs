@@ -24,6 +24,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Echo;
 
 impl Api for Echo {
+    async fn authenticate(&self, _: Method, _: &CallContext) -> Result<(), Status> {
+        Ok(())
+    }
+
     async fn unary(&self, method: Method, _: &CallContext, message: Bytes) -> Result<Reply, Status> {
         // A put waits for others, as a real one does for its batch.
         if method == Method::KvPut {

@@ -2,11 +2,12 @@
 //! handlers are handed in.
 //!
 //! ```text
-//! listen ─┬─► rpc ──┬─► http ─► remote, stop, parting, rewind
+//! listen ─┬─► rpc ──┬─► http ─► admission, remote, stop, parting, rewind
 //!         └─────────┘
 //! ```
 //!
 //! * [`listen`] — ports, and a connection until its protocol is known;
+//! * [`admission`] — memory, limits and deadlines for the connections and requests of every protocol;
 //! * [`rpc`] — gRPC over HTTP/2;
 //! * [`http`] — answers to requests that are not gRPC, and HTTP/1.1 connections;
 //! * [`remote`] — the other end of a connection;
@@ -16,6 +17,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod admission;
 pub mod http;
 pub mod listen;
 pub mod remote;

@@ -2,7 +2,7 @@
 //! limits cannot differ between ports.
 //!
 //! ```text
-//! accept ── slot ──► gate ──► half-open permit ──► first byte ─┬─ TLS handshake ─┐
+//! accept ── slot ──► gate ──► first byte ──► half-open permit ─┬─ TLS handshake ─┐
 //!  (one task a port)  (not ready yet: no answer)               └─ plaintext ─────┴─► preface or request line
 //!                                                                                   ├─► rpc::connection (HTTP/2)
 //!                                                                                   └─► http::serve (HTTP/1.1)
@@ -48,6 +48,7 @@ pub use self::url::{ListenUrl, Scheme, UrlError};
 
 use self::limits::HalfOpen;
 use self::slots::Slots;
+use crate::admission::Admission;
 use crate::http::HttpService;
 use crate::remote::PeerInfo;
 use crate::rpc::{Api, CallContext, Incoming, Method, Outgoing, Reply, Rpc};
@@ -233,6 +234,10 @@ impl Service<NoApi> {
 pub struct NoApi;
 
 impl Api for NoApi {
+    async fn authenticate(&self, _: Method, _: &CallContext) -> Result<(), Status> {
+        Err(ApiError::Stopped.into())
+    }
+
     async fn unary(&self, _: Method, _: &CallContext, _: Bytes) -> Result<Reply, Status> {
         Err(ApiError::Stopped.into())
     }
@@ -247,6 +252,7 @@ pub struct Server {
     limits: ListenLimits,
     half_open: Arc<HalfOpen>,
     slots: Arc<Slots>,
+    admission: Arc<Admission>,
     stop: Stop,
 }
 
@@ -255,9 +261,14 @@ impl Server {
         Self {
             half_open: Arc::new(HalfOpen::new(&limits)),
             slots: Arc::new(Slots::new(&limits)),
+            admission: Admission::new(limits.admission.clone()),
             limits,
             stop: Stop::default(),
         }
+    }
+
+    pub fn admission(&self) -> &Arc<Admission> {
+        &self.admission
     }
 
     /// A second group of ports that shares the limits of this one but stops separately.
@@ -266,6 +277,7 @@ impl Server {
             limits: self.limits.clone(),
             half_open: Arc::clone(&self.half_open),
             slots: Arc::clone(&self.slots),
+            admission: Arc::clone(&self.admission),
             stop: Stop::default(),
         }
     }
@@ -281,6 +293,7 @@ impl Server {
             limits: self.limits.clone(),
             half_open: Arc::clone(&self.half_open),
             slots: Arc::clone(&self.slots),
+            admission: Arc::clone(&self.admission),
             stop: self.stop.clone(),
             service,
         });

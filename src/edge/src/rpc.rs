@@ -20,7 +20,7 @@
 //! * [`observe`] — hooks for metrics;
 //! * `connection`, `conn`, `guard`, `unary`, `send`, `trailers`, `payload` — calls and their answers;
 //! * `not_grpc` — the other requests on the same connections;
-//! * `framing`, `gzip`, `memory` — request messages, and the memory that incomplete ones may take;
+//! * `framing`, `gzip` — request messages;
 //! * `cork`, `frames`, `authority`, `keepalive`, `resets` — bytes to and from the socket, and protection against abuse.
 //!
 //! Invariants: when a client abandons a call, its handler is dropped. A message that is too long is refused by its
@@ -45,7 +45,6 @@ mod framing;
 mod guard;
 mod gzip;
 mod keepalive;
-mod memory;
 mod not_grpc;
 mod payload;
 mod resets;
@@ -58,6 +57,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_types::Status;
+
+use crate::admission::Ticket;
 
 pub use call::CallContext;
 pub use caller::{Caller, ClientApi, Token};
@@ -76,6 +77,10 @@ pub trait Api: Send + Sync + 'static {
     fn offers(&self, method: Method) -> bool {
         !method.is_reflection()
     }
+
+    /// Recognises the caller from the headers and the certificate, before a message is read. `Ok` also means that no login
+    /// is needed. An error does not end the call: it runs within the limits for anonymous callers.
+    fn authenticate(&self, method: Method, call: &CallContext) -> impl Future<Output = Result<(), Status>> + Send;
 
     /// Answers a call of kind [`Kind::Unary`]. It runs inside the connection's task, so it must not block or compute
     /// for long: that would delay all other calls of the connection.
@@ -96,6 +101,22 @@ pub trait Api: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
+/// Authenticates a call of any transport, and admits it as long-lived if it is. Such a call holds `open_bytes`.
+async fn admit(
+    api: &impl Api,
+    method: Method,
+    call: &CallContext,
+    ticket: &Ticket,
+    open_bytes: usize,
+) -> Result<(), Status> {
+    ticket.authenticate(api.authenticate(method, call).await);
+    // One anonymous connection could otherwise open calls until the memory for short requests is full.
+    if method.is_long_lived() || ticket.is_anonymous() && ticket.is_concurrent() {
+        Box::pin(ticket.keep_open(open_bytes)).await?;
+    }
+    Ok(())
+}
+
 /// How much memory one client may occupy, and for how long.
 #[derive(Clone, Debug)]
 pub struct Limits {
@@ -105,12 +126,8 @@ pub struct Limits {
     pub concurrent_streams_max: u32,
     /// Reply bytes of one connection that HTTP/2 holds and has not yet written to the socket.
     pub unwritten_bytes_max: usize,
-    /// Request messages that have arrived in part or are being inflated, in all connections together. Further messages
-    /// wait.
-    pub partial_bytes_max: usize,
-    /// Longest time from the first byte of a request message to its last. For calls with a single request message it
-    /// starts with the call's headers. It also limits a single HTTP/2 frame and a header block.
-    pub message_deadline: Duration,
+    /// Longest time from the first byte of an HTTP/2 frame, or of a header block, to its last.
+    pub frame_deadline: Duration,
     /// How long an answer that is produced while the client reads it may make no progress. Such an answer keeps its
     /// revision readable, so a client that never reads would hold back compaction for ever.
     pub stall_deadline: Duration,
@@ -145,8 +162,7 @@ impl Default for Limits {
             message_bytes_max: 1_572_864 + 524_288,
             concurrent_streams_max: u32::MAX,
             unwritten_bytes_max: 512 * 1024,
-            partial_bytes_max: 256 * 1024 * 1024,
-            message_deadline: Duration::from_secs(60),
+            frame_deadline: Duration::from_secs(60),
             stall_deadline: Duration::from_secs(300),
             body_bytes_per_sec_min: 32 * 1024,
             header_bytes_max: 64 * 1024,

@@ -15,6 +15,10 @@ use quorate_types::Status;
 struct Idle(AtomicUsize);
 
 impl Api for Idle {
+    async fn authenticate(&self, _: Method, _: &CallContext) -> Result<(), Status> {
+        Ok(())
+    }
+
     async fn unary(&self, _: Method, _: &CallContext, message: Bytes) -> Result<Reply, Status> {
         Ok(Reply::Message(message))
     }

@@ -16,7 +16,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Budget {
     units: Arc<Semaphore>,
-    unit_bytes: usize,
     /// In units.
     total: usize,
     patience: Duration,
@@ -31,19 +30,13 @@ pub struct Reserved {
 impl Budget {
     /// Counts in KiB, and rounds reservations up.
     pub fn new(bytes: usize) -> Self {
-        Self::with(bytes, UNIT_BYTES, PATIENCE)
+        Self::with(bytes, PATIENCE)
     }
 
-    /// Counts single bytes, for small reservations. The budget is 4 GiB at most.
-    pub fn in_bytes(bytes: usize) -> Self {
-        Self::with(bytes, 1, PATIENCE)
-    }
-
-    fn with(bytes: usize, unit_bytes: usize, patience: Duration) -> Self {
-        let total = (bytes / unit_bytes).clamp(1, u32::MAX as usize);
+    fn with(bytes: usize, patience: Duration) -> Self {
+        let total = (bytes / UNIT_BYTES).clamp(1, u32::MAX as usize);
         Self {
             units: Arc::new(Semaphore::new(total)),
-            unit_bytes,
             total,
             patience,
         }
@@ -51,13 +44,13 @@ impl Budget {
 
     /// A request for more than the whole budget takes all of it, so it is granted when no other memory is in use.
     fn permits(&self, bytes: usize) -> u32 {
-        bytes.div_ceil(self.unit_bytes).min(self.total) as u32
+        bytes.div_ceil(UNIT_BYTES).min(self.total) as u32
     }
 
     /// Reserves `bytes`, and waits while others hold them. Returns ResourceExhausted at once if `bytes` exceeds the
     /// whole budget, and after `PATIENCE` if the memory did not become free.
     pub async fn reserve(&self, bytes: usize) -> Result<Reserved, Status> {
-        if bytes.div_ceil(self.unit_bytes) > self.total {
+        if bytes.div_ceil(UNIT_BYTES) > self.total {
             return Err(self.exhausted(bytes));
         }
         let permit = self.units.clone().acquire_many_owned(self.permits(bytes));
@@ -65,12 +58,6 @@ impl Budget {
             Ok(Ok(permit)) => Ok(Reserved { _permit: permit }),
             _ => Err(self.exhausted(bytes)),
         }
-    }
-
-    /// Reserves `bytes` if they are free and no earlier request waits.
-    pub fn try_take(&self, bytes: usize) -> Option<Reserved> {
-        let permit = self.units.clone().try_acquire_many_owned(self.permits(bytes));
-        permit.ok().map(|permit| Reserved { _permit: permit })
     }
 
     /// Reserves `bytes`, waiting without limit. A request larger than the whole budget reserves all of it. `None` never
@@ -81,7 +68,7 @@ impl Budget {
     }
 
     fn exhausted(&self, bytes: usize) -> Status {
-        let all = self.total * self.unit_bytes;
+        let all = self.total * UNIT_BYTES;
         Status::new(
             Code::ResourceExhausted,
             format!("the response needs {bytes} bytes of memory, all requests share {all}: set a limit in the request"),
@@ -95,7 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_given_back_can_be_had_again() {
-        let budget = Budget::with(10 << 10, UNIT_BYTES, Duration::from_millis(10));
+        let budget = Budget::with(10 << 10, Duration::from_millis(10));
         let first = budget.reserve(8 << 10).await.unwrap();
         assert_eq!(budget.reserve(4 << 10).await.unwrap_err().code, Code::ResourceExhausted);
         drop(first);
@@ -105,7 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_takes_waits_and_is_never_refused() {
-        let budget = Budget::with(10 << 10, UNIT_BYTES, Duration::ZERO);
+        let budget = Budget::with(10 << 10, Duration::ZERO);
         let held = budget.take(9 << 10).await;
         let mut large = std::pin::pin!(budget.take(1 << 20));
         let early = tokio::time::timeout(Duration::from_millis(10), &mut large).await;

@@ -82,9 +82,18 @@ impl Limit {
 }
 
 fn machine_bytes(root: &Path) -> Option<u64> {
-    let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    read_size(&root.join("proc/meminfo"), "MemTotal:")
+}
+
+/// The resident memory of this process that the kernel can't reclaim.
+pub fn anonymous_bytes() -> Option<u64> {
+    read_size(Path::new("/proc/self/status"), "RssAnon:")
+}
+
+fn read_size(file: &Path, label: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    let size = text.lines().find_map(|line| line.strip_prefix(label))?;
+    let kib: u64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
 
@@ -118,13 +127,13 @@ pub struct Plan {
     pub entries: usize,
     /// Writes that have arrived and are not answered yet. At this limit, further writes wait before they are proposed.
     pub writes: usize,
-    /// Requests that have arrived only in part.
+    /// Bodies of requests, from their first byte to their response.
     pub requests: usize,
     /// Answers that are being built.
     pub answers: usize,
     /// Watch events queued for all clients together. The watch hub's own input queue has the same limit.
     pub events: usize,
-    /// Number of connections of clients and peers, not bytes. Further connections wait.
+    /// Number of connections with one request each, not bytes.
     pub connections: usize,
 }
 
@@ -165,6 +174,11 @@ impl Plan {
                 .unwrap_or(usize::MAX)
                 .max(200),
         }
+    }
+
+    /// Memory for connections and their open requests.
+    pub fn connection_bytes(&self) -> usize {
+        self.connections.saturating_mul(CONNECTION_BYTES as usize)
     }
 }
 

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! * [`users`] — who makes a request; [`tokens`], [`passwords`], [`sessions`];
+//! * `authentication` — whether a caller is known, before its request is read;
 //! * [`recovery`] — logins without a quorum;
 //! * `needs` — what each method needs, in one table;
 //! * `keys` — the key ranges that a request reads and writes;
@@ -19,6 +20,7 @@
 //! * A read is judged again if users or roles have changed by the time it has its data, see [`recheck`].
 //! * A refusal counts only after this member has caught up, see [`is_final`] and [`admit`].
 
+mod authentication;
 mod keys;
 mod needs;
 mod passwords;
@@ -41,6 +43,7 @@ use self::needs::Needs;
 use self::sessions::Identity;
 use crate::member::Member;
 
+pub use self::authentication::authenticate;
 pub use self::keys::Access;
 pub use self::needs::Request;
 pub use self::passwords::Secret;

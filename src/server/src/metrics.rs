@@ -14,6 +14,7 @@
 //!   zero.
 
 pub mod absent;
+pub mod admission;
 pub mod applied;
 pub mod counts;
 pub mod disk;

@@ -38,6 +38,7 @@ mod observers;
 mod open;
 mod opening;
 mod ports;
+mod reclaim;
 mod serve;
 mod shutdown;
 mod start;
@@ -126,8 +127,10 @@ fn exit_by_signal(signal: i32) -> ExitCode {
 }
 
 fn run(config: &Config, telemetry: &Telemetry, opening: &Arc<Opening>, asked: &Asked) -> Result<Ended, Failure> {
+    let limit = quorate_runtime::memory::Limit::find(config.memory_limit.map(|limit| limit.0));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("serve")
+        .on_thread_park(move || reclaim::when_idle(limit))
         .enable_all()
         .build()
         .context("start the runtime")?;

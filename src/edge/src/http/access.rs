@@ -59,21 +59,6 @@ pub(crate) fn allow_headers(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
 }
 
-/// Appends the same headers as they are sent.
-pub(crate) fn write_allow_headers(out: &mut Vec<u8>, origin: &HeaderValue) {
-    for part in [
-        b"Access-Control-Allow-Methods: ",
-        ALLOWED_METHODS.as_bytes(),
-        b"\r\nAccess-Control-Allow-Origin: ",
-        origin.as_bytes(),
-        b"\r\nAccess-Control-Allow-Headers: ",
-        ALLOWED_HEADERS.as_bytes(),
-        b"\r\n",
-    ] {
-        out.extend_from_slice(part);
-    }
-}
-
 /// `--host-whitelist`: the host names that plaintext HTTP requests may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HostWhitelist {

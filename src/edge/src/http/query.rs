@@ -2,13 +2,21 @@
 
 use http::Uri;
 
+/// Further fields are ignored, because each takes much more memory than its text. No endpoint reads more than a few.
+const FIELDS_MAX: usize = 256;
+
 /// The decoded query of a request.
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
     pub fn of(uri: &Uri) -> Self {
         let raw = uri.query().unwrap_or_default();
-        Self(url::form_urlencoded::parse(raw.as_bytes()).into_owned().collect())
+        Self(
+            url::form_urlencoded::parse(raw.as_bytes())
+                .into_owned()
+                .take(FIELDS_MAX)
+                .collect(),
+        )
     }
 
     pub fn has(&self, name: &str) -> bool {

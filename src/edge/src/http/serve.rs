@@ -1,4 +1,4 @@
-//! Serves HTTP/1.1 connections: ordinary requests with [`quick`], and with the library from the first unusual one on.
+//! Serves HTTP/1.1 connections.
 //!
 //! The head of a request must arrive within a deadline that starts with its first byte. Between requests a connection
 //! may be idle. The deadline that the library offers also runs while the connection is idle, which would disconnect
@@ -6,242 +6,231 @@
 //!
 //! A connection that becomes a WebSocket keeps its task, so it still counts for the limits, and a shutdown ends it.
 
+mod socket;
+mod target;
+#[cfg(test)]
+mod tests;
+
 use std::convert::Infallible;
-use std::future::Future;
-use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::header::CONNECTION;
-use http::{HeaderValue, Request};
+use http::header::{CONNECTION, EXPECT, UPGRADE};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_runtime::pause;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Sleep, timeout};
 
-use super::HttpService;
-use super::quick::{self, Ended};
-use super::websocket::{Socket, Upgrade};
+use self::socket::{Phase, Socket, State};
+use super::body::ResponseBody;
+use super::service::header_bytes;
+use super::websocket::{self, Upgrade};
+use super::{HttpService, RequestBody};
+use crate::admission::Connection;
 use crate::listen::Gate;
 use crate::remote::PeerInfo;
-use crate::rewind::Rewind;
 use crate::stop::Stop;
 
 /// Most bytes of a request's head.
-pub(super) const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// How much of a body that the handler has not read is discarded to keep the connection; Go's value.
+const DRAIN_BYTES_MAX: usize = 256 * 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-const IDLE: u8 = 0;
-const HEAD: u8 = 1;
-const BUSY: u8 = 2;
-
-/// Whether a connection is idle, receives the head of a request, or serves a request.
-#[derive(Debug)]
-struct Phase(AtomicU8);
-
-impl Phase {
-    fn is_head(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == HEAD
-    }
-
-    fn bytes_arrived(&self) {
-        // Bytes that arrive while a request is served belong to its body or to the next request, which is read later.
-        let _ = self
-            .0
-            .compare_exchange(IDLE, HEAD, Ordering::Relaxed, Ordering::Relaxed);
-    }
-
-    fn set(&self, phase: u8) {
-        self.0.store(phase, Ordering::Relaxed);
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Library(#[from] hyper::Error),
-}
-
-/// Serves one connection until it ends, a request's head misses its deadline, or `stop` asks for its end.
-pub(crate) async fn serve<S>(
-    service: HttpService,
-    mut gate: Gate,
-    io: S,
-    peer: Arc<PeerInfo>,
-    header_deadline: Duration,
-    stop: Stop,
-) -> Result<(), Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    match quick::serve(&service, &mut gate, io, &peer, header_deadline, &stop).await? {
-        Ended::Closed => Ok(()),
-        Ended::Unusual { io, unread } => {
-            // Boxed, because other connections would otherwise keep the memory of the library.
-            let served = Box::pin(serve_all(
-                service,
-                gate,
-                Rewind::new(unread, io),
-                peer,
-                header_deadline,
-                stop,
-            ));
-            Ok(served.await?)
-        }
-    }
-}
-
-/// Leaves all requests to the library.
-async fn serve_all<S>(
+/// What the requests of one connection share.
+pub(crate) struct Http1 {
     service: HttpService,
     gate: Gate,
-    io: S,
     peer: Arc<PeerInfo>,
-    header_deadline: Duration,
-    stop: Stop,
-) -> Result<(), hyper::Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    // The caller has already read the first bytes of the first request.
-    let phase = Arc::new(Phase(AtomicU8::new(HEAD)));
-    let io = TokioIo::new(Watched {
-        io,
-        phase: Arc::clone(&phase),
-    });
-    let upgrade = Mutex::new(None);
-    let answer = service_fn(|mut request: Request<Incoming>| {
-        phase.set(BUSY);
-        let busy = Busy(Arc::clone(&phase));
-        let (service, mut gate) = (service.clone(), gate.clone());
-        let upgrade = &upgrade;
-        let peer = &peer;
-        let upgraded = hyper::upgrade::on(&mut request);
-        async move {
-            if !service.is_early(&request) {
-                gate.pass().await;
-            }
-            let mut response = service.call(request.map(Body::new), peer).await;
-            if let Some(accepted) = response.extensions_mut().remove::<Upgrade>() {
-                *upgrade.lock() = Some((upgraded, accepted));
-            } else if pause::is_stale() {
-                response
-                    .headers_mut()
-                    .insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            Ok::<_, Infallible>(response.map(|body| TrackedBody { body, _busy: busy }))
-        }
-    });
-    let mut connection = pin!(
-        http1::Builder::new()
-            .title_case_headers(true)
-            .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(io, answer)
-            .with_upgrades()
-    );
-    let mut drain = pin!(stop.drain.cancelled());
-    let mut draining = false;
-    let mut timer: Pin<&mut Option<Sleep>> = pin!(None);
-    std::future::poll_fn(|cx| {
-        if !draining && drain.as_mut().poll(cx).is_ready() {
-            if !gate.is_open() {
-                return Poll::Ready(Ok(()));
-            }
-            draining = true;
-            connection.as_mut().graceful_shutdown();
-        }
-        if let Poll::Ready(result) = connection.as_mut().poll(cx) {
-            return Poll::Ready(result);
-        }
-        if !phase.is_head() {
-            timer.set(None);
-            return Poll::Pending;
-        }
-        if timer.is_none() {
-            timer.set(Some(tokio::time::sleep(header_deadline)));
-        }
-        match timer.as_mut().as_pin_mut() {
-            Some(timer) => timer.poll(cx).map(|()| {
-                tracing::debug!("request head did not arrive in time");
-                Ok(())
-            }),
-            None => Poll::Pending,
-        }
-    })
-    .await?;
-    let upgrade = upgrade.lock().take();
-    if let Some((upgraded, accepted)) = upgrade {
-        accepted.serve(Socket::new(TokioIo::new(upgraded.await?))).await;
-    }
-    Ok(())
+    connection: Arc<Connection>,
+    state: Arc<Mutex<State>>,
+    upgrade: Mutex<Option<(OnUpgrade, Upgrade)>>,
 }
 
-/// Notifies the phase when bytes arrive.
-struct Watched<S> {
-    io: S,
-    phase: Arc<Phase>,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
-        if buf.filled().len() > before {
-            self.phase.bytes_arrived();
+impl Http1 {
+    pub fn new(service: HttpService, gate: Gate, peer: Arc<PeerInfo>, connection: Arc<Connection>) -> Self {
+        Self {
+            service,
+            gate,
+            peer,
+            connection,
+            state: Arc::default(),
+            upgrade: Mutex::default(),
         }
-        Poll::Ready(Ok(()))
+    }
+
+    /// Serves the connection until it ends, a request's head misses its deadline, or `stop` asks for its end.
+    pub async fn serve<S>(self, io: S, header_deadline: Duration, stop: Stop) -> Result<(), hyper::Error>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        self.serve_requests(io, header_deadline, stop).await?;
+        let upgrade = self.upgrade.lock().take();
+        if let Some((upgraded, accepted)) = upgrade {
+            {
+                let mut state = self.state.lock();
+                state.phase = Phase::Busy {
+                    allows_half_close: false,
+                };
+                state.lingers = true;
+            }
+            accepted
+                .serve(websocket::Socket::new(TokioIo::new(upgraded.await?)))
+                .await;
+        }
+        Ok(())
+    }
+
+    async fn serve_requests<S>(&self, io: S, header_deadline: Duration, stop: Stop) -> Result<(), hyper::Error>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let socket = Socket::new(io, Arc::clone(&self.state), Arc::clone(&self.connection));
+        let respond = service_fn(|request| self.respond(self.begin(&request), request));
+        let mut served = pin!(
+            http1::Builder::new()
+                .title_case_headers(true)
+                .max_buf_size(HEAD_BYTES_MAX)
+                // Otherwise the library may copy large responses into a buffer that it keeps.
+                .writev(true)
+                .serve_connection(TokioIo::new(socket), respond)
+                .with_upgrades()
+        );
+        let mut drain = pin!(stop.drain.cancelled());
+        let mut draining = false;
+        let mut timer: Pin<&mut Option<Sleep>> = pin!(None);
+        std::future::poll_fn(|cx| {
+            if !draining && drain.as_mut().poll(cx).is_ready() {
+                if !self.gate.is_open() {
+                    return Poll::Ready(Ok(()));
+                }
+                // The library closes an idle connection at once. A request in the socket gets its response first.
+                if let Poll::Ready(result) = served.as_mut().poll(cx) {
+                    return Poll::Ready(result);
+                }
+                draining = true;
+                served.as_mut().graceful_shutdown();
+            }
+            if let Poll::Ready(result) = served.as_mut().poll(cx) {
+                return Poll::Ready(result);
+            }
+            let mut state = self.state.lock();
+            if state.has_hidden_end && !state.hides_end(&self.connection) {
+                state.has_hidden_end = false;
+                cx.waker().wake_by_ref();
+            }
+            if !matches!(state.phase, Phase::Head(_)) {
+                timer.set(None);
+            } else if timer.is_none() {
+                timer.set(Some(tokio::time::sleep(header_deadline)));
+            }
+            match timer.as_mut().as_pin_mut() {
+                Some(timer) => timer.poll(cx).map(|()| {
+                    tracing::debug!("request head did not arrive in time");
+                    Ok(())
+                }),
+                None => Poll::Pending,
+            }
+        })
+        .await
+    }
+
+    /// Tells the socket of a request. This can't wait for the first poll of `respond`, because the library reads on.
+    fn begin(&self, request: &Request<Incoming>) -> Busy {
+        let len = request.body().size_hint().exact();
+        let allows_half_close = self.service.allows_half_close(request.uri().path()) && self.gate.is_open();
+        let mut state = self.state.lock();
+        state
+            .position
+            .begin_body(len.filter(|_| !request.headers().contains_key(UPGRADE)));
+        state.phase = Phase::Busy { allows_half_close };
+        Busy(Arc::clone(&self.state))
+    }
+
+    async fn respond(&self, busy: Busy, mut request: Request<Incoming>) -> Result<Response<TrackedBody>, Infallible> {
+        if !self.gate.is_open() && !self.service.is_early(&request) {
+            Box::pin(self.gate.clone().pass()).await;
+        }
+        let upgraded = request.extensions_mut().remove::<OnUpgrade>();
+        let expects_continue = request.headers().contains_key(EXPECT);
+        let admitted = self.connection.admit(header_bytes(&request));
+        let (mut response, rest) = match &admitted {
+            Ok(ticket) => {
+                let mut request = request.map(|body| RequestBody::new(ticket.clone(), Body::new(body)));
+                let rest = request.body_mut().return_rest();
+                let response = self.service.call(request, &self.peer).await;
+                (response, rest.and_then(|mut rest| rest.try_recv().ok()))
+            }
+            Err(refusal) => {
+                let response = self.service.refuse(request.uri().path(), refusal.clone());
+                (response, Some(Body::new(request.into_body())))
+            }
+        };
+        // A refusal for lack of memory frees the memory of the connection, too.
+        let is_overloaded = response.status() == StatusCode::TOO_MANY_REQUESTS;
+        let is_unread = match rest {
+            // Reading would ask the client to send a body that is refused.
+            Some(_) if is_overloaded || expects_continue && !response.status().is_success() => true,
+            Some(rest) => !Box::pin(drain(rest)).await,
+            None => false,
+        };
+        self.state.lock().lingers = is_unread;
+        if let Some(upgrade) = upgraded.zip(response.extensions_mut().remove::<Upgrade>()) {
+            *self.upgrade.lock() = Some(upgrade);
+        } else if is_unread || is_overloaded || pause::is_stale() {
+            response
+                .headers_mut()
+                .insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        Ok(response.map(|body| TrackedBody {
+            body: ResponseBody::new(body, admitted.ok()),
+            _busy: busy,
+        }))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf)
+/// Discards the rest of a body, such as the last chunk after a JSON text. Returns whether the body has ended, so that the
+/// connection can carry another request.
+async fn drain(body: Body) -> bool {
+    if body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
+        return false;
     }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
-    }
+    let mut body = Limited::new(body, DRAIN_BYTES_MAX);
+    let ends = async {
+        while let Some(frame) = body.frame().await {
+            if frame.is_err() {
+                return false;
+            }
+        }
+        true
+    };
+    timeout(DRAIN_TIMEOUT, ends).await.unwrap_or(false)
 }
 
 /// Marks the connection as busy until this is dropped.
-struct Busy(Arc<Phase>);
+struct Busy(Arc<Mutex<State>>);
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        self.0.set(IDLE);
+        self.0.lock().phase = Phase::Idle;
     }
 }
 
 /// A response body that keeps the connection marked as busy until it has been sent.
 struct TrackedBody {
-    body: Body,
+    body: ResponseBody,
     _busy: Busy,
 }
 
@@ -249,10 +238,7 @@ impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
@@ -264,6 +250,3 @@ impl HttpBody for TrackedBody {
         self.body.size_hint()
     }
 }
-
-#[cfg(test)]
-mod tests;

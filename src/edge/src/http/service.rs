@@ -10,15 +10,15 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use http::header::CONTENT_LENGTH;
 use http::{HeaderValue, Method, StatusCode};
-use http_body_util::Limited;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use quorate_types::Status;
 
 use super::access::{Cors, CorsVerdict, HostWhitelist, allow_headers, misdirected_text};
 use super::answer::{not_found, plain_error};
-use super::paths;
+use super::{RequestBody, paths};
+use crate::admission::Refusal;
 use crate::remote::PeerInfo;
 
 /// Rules of the client port that other ports don't have.
@@ -41,13 +41,23 @@ pub struct HttpService {
 /// What [`Handler::answer`] returns.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
 
-/// Answers all requests below a path itself: it also redirects, and limits their bodies.
+/// An entry point: it answers all requests below a path itself, and also redirects.
+///
+/// Each request has been admitted. Its caller is anonymous until the handler calls
+/// [`Ticket::authenticate`](crate::admission::Ticket::authenticate).
 pub trait Handler: Send + Sync {
-    fn answer<'a>(&'a self, request: Request, peer: &'a Arc<PeerInfo>) -> Answer<'a>;
+    fn answer<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a>;
+
+    /// The response to a request that admission has refused, in the form that this entry point's clients can read.
+    fn refuse(&self, refusal: Refusal) -> Response;
+
+    /// Whether a short request is served after its client has closed its side. Otherwise that cancels the request.
+    fn allows_half_close(&self) -> bool;
 }
 
 impl HttpService {
     /// Serves the paths of `router`, and answers all others with 404. Request bodies may have `body_bytes_max` bytes.
+    /// A route gets its body complete, and the [`Ticket`](crate::admission::Ticket) as an extension.
     pub fn new(router: Router, body_bytes_max: usize) -> Self {
         Self {
             router: router.fallback(not_found),
@@ -83,6 +93,17 @@ impl HttpService {
         self.handler(path).is_some()
     }
 
+    pub(crate) fn allows_half_close(&self, path: &str) -> bool {
+        self.handler(path).is_none_or(|handler| handler.allows_half_close())
+    }
+
+    pub(crate) fn refuse(&self, path: &str, refusal: Refusal) -> Response {
+        match self.handler(path) {
+            Some(handler) => handler.refuse(refusal),
+            None => plain_error(refusal.http_status(), &Status::from(refusal).message),
+        }
+    }
+
     fn handler(&self, path: &str) -> Option<&Arc<dyn Handler>> {
         let found = self.handlers.iter().find(|(below, _)| path.starts_with(below));
         found.map(|(_, handler)| handler)
@@ -95,7 +116,7 @@ impl HttpService {
     }
 
     /// Answers one request. Without TLS the host name is checked.
-    pub(crate) fn call<'a>(&'a self, request: Request, peer: &'a Arc<PeerInfo>) -> Call<'a> {
+    pub(crate) fn call<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Call<'a> {
         let refused = |response| Call {
             answer: Box::pin(ready(response)),
             allows: None,
@@ -129,14 +150,14 @@ impl HttpService {
         Call { answer, allows }
     }
 
-    fn route<'a>(&'a self, request: Request, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn route<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
         match self.handler(request.uri().path()) {
             Some(handler) => handler.answer(request, peer),
             None => Box::pin(self.ask_router(request, peer)),
         }
     }
 
-    async fn ask_router(&self, mut request: Request, peer: &Arc<PeerInfo>) -> Response {
+    async fn ask_router(&self, mut request: Request<RequestBody>, peer: &Arc<PeerInfo>) -> Response {
         request.extensions_mut().insert(Arc::clone(peer));
         if let Some(redirect) = paths::redirect(request.method(), request.uri()) {
             return redirect;
@@ -144,21 +165,27 @@ impl HttpService {
         if let Some(uri) = paths::without_needless_escapes(request.uri()) {
             *request.uri_mut() = uri;
         }
-        let announced = request
-            .headers()
-            .get(CONTENT_LENGTH)
-            .and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-        let limit = self.body_bytes_max;
-        if announced.is_some_and(|bytes| bytes > limit as u64) {
-            return plain_error(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                &format!("request body is larger than the {limit} bytes allowed"),
-            );
-        }
-        let request = request.map(|body| Body::new(Limited::new(body, limit)));
+        let (mut head, body) = request.into_parts();
+        head.extensions.insert(body.ticket().clone());
+        let received = match body.collect(self.body_bytes_max).await {
+            Ok(received) => received,
+            Err(refusal) => return self.refuse(head.uri.path(), refusal),
+        };
+        let request = Request::from_parts(head, Body::from(received.bytes.clone()));
         let answer: Result<Response, Infallible> = TowerToHyperService::new(self.router.clone()).call(request).await;
         answer.unwrap_or_else(|never| match never {})
     }
+}
+
+/// The memory of a request's target and headers.
+pub(crate) fn header_bytes<B>(request: &http::Request<B>) -> usize {
+    /// HTTP/2's estimate of an entry's overhead (RFC 9113, §6.5.2).
+    const ENTRY_BYTES: usize = 32;
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let headers = request.headers().iter();
+    headers.fold(target, |sum, (name, value)| {
+        sum + ENTRY_BYTES + name.as_str().len() + value.len()
+    })
 }
 
 /// The answer to a request, with the headers for browsers.
@@ -168,20 +195,12 @@ pub(crate) struct Call<'a> {
     allows: Option<HeaderValue>,
 }
 
-impl Call<'_> {
-    /// Returns the answer without the headers for browsers, and the origin that they have to name.
-    pub(crate) fn poll_bare(&mut self, cx: &mut Context<'_>) -> Poll<(Response, Option<HeaderValue>)> {
-        let allows = &mut self.allows;
-        self.answer.as_mut().poll(cx).map(|response| (response, allows.take()))
-    }
-}
-
 impl Future for Call<'_> {
     type Output = Response;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
-        self.poll_bare(cx).map(|(mut response, origin)| {
-            if let Some(origin) = origin {
+        self.answer.as_mut().poll(cx).map(|mut response| {
+            if let Some(origin) = self.allows.take() {
                 allow_headers(response.headers_mut(), origin);
             }
             response

@@ -16,7 +16,7 @@ use axum::body::Body;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::header::{
     CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
@@ -34,7 +34,9 @@ const VERSION: &str = "13";
 /// The protocol's constant for the answer to a client's key.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Bytes read from the socket at a time.
-const READ_BYTES: usize = 16 * 1024;
+const READ_BYTES: usize = 8 * 1024;
+/// Bytes read between two frames. An idle connection keeps this buffer.
+const IDLE_READ_BYTES: usize = 256;
 /// Largest payload of a ping or a close.
 const CONTROL_BYTES_MAX: u64 = 125;
 
@@ -47,10 +49,23 @@ const PONG: u8 = 0xA;
 
 /// Why a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u16)]
-pub enum Closing {
-    Normal = 1000,
-    ProtocolError = 1002,
+pub struct Closing(u16);
+
+impl Closing {
+    pub const NORMAL: Self = Self(1000);
+    pub const PROTOCOL_ERROR: Self = Self(1002);
+
+    /// Reads the payload of a close frame (RFC 6455, §7.4).
+    fn read(payload: &[u8]) -> Result<Self, ReadError> {
+        match payload
+            .split_first_chunk()
+            .map(|(code, reason)| (u16::from_be_bytes(*code), str::from_utf8(reason)))
+        {
+            None if payload.is_empty() => Ok(Self::NORMAL),
+            Some((code @ (1000..=1003 | 1007..=1014 | 3000..=4999), Ok(_))) => Ok(Self(code)),
+            _ => Err(ReadError::Protocol("the close frame has an invalid code or reason")),
+        }
+    }
 }
 
 /// Whether the client wants to turn its connection into a WebSocket.
@@ -156,14 +171,14 @@ pub enum Received {
     /// To be answered with [`Writer::pong`].
     Ping(Bytes),
     /// The client sends nothing more. To be answered with [`Writer::close`].
-    Close,
+    Close(Closing),
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("the connection has ended")]
     Ended(#[from] io::Error),
-    /// The client has to be told with [`Closing::ProtocolError`].
+    /// The client has to be told with [`Closing::PROTOCOL_ERROR`].
     #[error("{0}")]
     Protocol(&'static str),
 }
@@ -244,6 +259,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 .iter()
                 .fold(0, |len, byte| len << 8 | u64::from(*byte)),
         };
+        if left > i64::MAX as u64 {
+            return Err(ReadError::Protocol("the length of the frame has its top bit set"));
+        }
         let mut mask = [0; 4];
         mask.copy_from_slice(&head[2 + more..]);
         match kind {
@@ -266,7 +284,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let mut payload = self.buffer.split_to(len);
         unmask(&mut payload, &mut mask);
         Ok(match kind {
-            CLOSE => Some(Received::Close),
+            CLOSE => Some(Received::Close(Closing::read(&payload)?)),
             PING => Some(Received::Ping(payload.freeze())),
             _ => None,
         })
@@ -275,7 +293,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// Reads until at least this many bytes are there.
     async fn fill(&mut self, len: usize) -> Result<(), ReadError> {
         while self.buffer.len() < len {
-            self.buffer.reserve(READ_BYTES);
+            if self.buffer.is_empty() {
+                self.buffer = BytesMut::new();
+            }
+            self.buffer.reserve(if self.frame.is_some() {
+                READ_BYTES
+            } else {
+                IDLE_READ_BYTES
+            });
             if self.io.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
@@ -318,12 +343,12 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
     /// Says that nothing more comes, and closes the connection.
     pub async fn close(&mut self, why: Closing) -> io::Result<()> {
-        self.frame(CLOSE, true, &(why as u16).to_be_bytes()).await?;
+        self.frame(CLOSE, true, &why.0.to_be_bytes()).await?;
         self.io.shutdown().await
     }
 
     async fn frame(&mut self, kind: u8, is_last: bool, payload: &[u8]) -> io::Result<()> {
-        let mut frame = BytesMut::with_capacity(10 + payload.len());
+        let mut frame = BytesMut::with_capacity(10);
         frame.put_u8(if is_last { 0x80 } else { 0 } | kind);
         match payload.len() {
             short @ 0..=125 => frame.put_u8(short as u8),
@@ -336,8 +361,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
                 frame.put_u64(longer as u64);
             }
         }
-        frame.put_slice(payload);
-        self.io.write_all(&frame).await?;
+        self.io.write_all_buf(&mut Buf::chain(frame, payload)).await?;
         self.io.flush().await
     }
 }
@@ -400,7 +424,7 @@ mod tests {
                 part(&long),
                 Received::End,
                 Received::End,
-                Received::Close
+                Received::Close(Closing::NORMAL)
             ]
         );
         assert!(matches!(end, ReadError::Ended(_)));
@@ -419,6 +443,9 @@ mod tests {
                 [frame(TEXT, b"a"), frame(TEXT, b"b")].concat(),
             ),
             ("an unknown kind", frame(0x80 | 0x3, b"a")),
+            ("a reserved close code", frame(0x80 | CLOSE, &1005_u16.to_be_bytes())),
+            ("half a close code", frame(0x80 | CLOSE, &[3])),
+            ("a negative length", [&[0x80 | TEXT][..], &[0xff; 13]].concat()),
             ("a ping in parts", frame(PING, b"a")),
             ("a long ping", frame(0x80 | PING, &[0; 126])),
         ] {
@@ -433,7 +460,7 @@ mod tests {
         writer.text(b"", true).await.unwrap();
         writer.text(&[b'c'; 126], true).await.unwrap();
         writer.pong(b"p").await.unwrap();
-        writer.close(Closing::Normal).await.unwrap();
+        writer.close(Closing::NORMAL).await.unwrap();
         let expected = [
             &[TEXT, 2, b'a', b'b'][..],
             &[0x80 | CONTINUATION, 0],

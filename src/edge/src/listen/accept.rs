@@ -12,6 +12,7 @@ use super::cohort::Cohort;
 use super::limits::{HalfOpen, ListenLimits};
 use super::slots::Slots;
 use super::{Audience, Binding, Service, connection};
+use crate::admission::{Admission, Connection};
 use crate::rpc::Api;
 use crate::stop::Stop;
 
@@ -27,8 +28,18 @@ pub(super) struct Listener<A> {
     pub(super) limits: ListenLimits,
     pub(super) half_open: Arc<HalfOpen>,
     pub(super) slots: Arc<Slots>,
+    pub(super) admission: Arc<Admission>,
     pub(super) stop: Stop,
     pub(super) service: Service<A>,
+}
+
+impl<A> Listener<A> {
+    async fn admit(&self) -> Arc<Connection> {
+        match self.service.audience {
+            Audience::Peer => self.admission.connect_peer(),
+            Audience::Client | Audience::Metrics => self.admission.connect().await,
+        }
+    }
 }
 
 /// Accepts connections until shutdown. After an error it tries again, because an error of a single connection does not
@@ -55,10 +66,17 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                 backoff = BACKOFF_MIN;
                 cohort.count_accepted();
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
-                let slot = tokio::select! {
+                let admit = async {
+                    let admitted = listener.admit().await;
+                    (
+                        admitted,
+                        listener.slots.enter(address.map(|address| address.ip())).await,
+                    )
+                };
+                let (admitted, slot) = tokio::select! {
                     biased;
                     () = drain.cancelled() => return,
-                    slot = listener.slots.enter(address.map(|address| address.ip())) => slot,
+                    admitted = admit => admitted,
                 };
                 let Some(slot) = slot else {
                     if is_due(&mut crowded) {
@@ -68,7 +86,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                 };
                 let (listener, stop) = (Arc::clone(&listener), cohort.stop.child());
                 cohort.stop.tasks.spawn(pause::scope(cohort.epoch.clone(), async move {
-                    connection::run(&listener, socket, address, &stop).await;
+                    connection::run(&listener, socket, address, &admitted, &stop).await;
                     drop(slot);
                 }));
             }

@@ -16,13 +16,14 @@ use tracing::{debug, warn};
 use super::accept::Listener;
 use super::socket::Socket;
 use super::{Audience, Traffic};
+use crate::admission::Connection;
 use crate::http::HttpService;
+use crate::http::serve::Http1;
 use crate::parting::close_gracefully;
 use crate::remote::{PeerInfo, TlsPeer};
 use crate::rewind::Rewind;
-use crate::rpc::Api;
+use crate::rpc::{self, Api};
 use crate::stop::Stop;
-use crate::{http, rpc};
 
 /// The first bytes of an HTTP/2 client.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -79,11 +80,18 @@ enum Protocol {
     Http2,
 }
 
-pub(super) async fn run<A: Api>(listener: &Listener<A>, socket: Socket, address: Option<SocketAddr>, stop: &Stop) {
+pub(super) async fn run<A: Api>(
+    listener: &Listener<A>,
+    socket: Socket,
+    address: Option<SocketAddr>,
+    admitted: &Arc<Connection>,
+    stop: &Stop,
+) {
     let result = tokio::select! {
         biased;
-        result = serve(listener, socket, address, stop) => result,
+        result = serve(listener, socket, address, admitted, stop) => result,
         () = stop.kill.cancelled() => return,
+        () = admitted.evicted() => return,
     };
     let Err(rejected) = result else { return };
     let remote = address.map_or_else(|| "@".to_owned(), |address| address.to_string());
@@ -120,6 +128,7 @@ async fn serve<A: Api>(
     listener: &Listener<A>,
     mut socket: Socket,
     address: Option<SocketAddr>,
+    admitted: &Arc<Connection>,
     stop: &Stop,
 ) -> Result<(), Rejected> {
     let mut gate = listener.service.gate.clone();
@@ -139,6 +148,7 @@ async fn serve<A: Api>(
         // Shutdown has begun, so don't start to serve.
         () = stop.drain.cancelled() => return Ok(()),
     };
+    admitted.touch();
     let (Opened::Plain(_, protocol) | Opened::Tls(_, protocol, _)) = &opened;
     if *protocol == Protocol::Http2 {
         tokio::select! {
@@ -153,14 +163,30 @@ async fn serve<A: Api>(
                 addr: address,
                 tls: None,
             };
-            Box::pin(dispatch(listener, io, protocol, peer, stop.clone())).await
+            Box::pin(dispatch(
+                listener,
+                io,
+                protocol,
+                peer,
+                Arc::clone(admitted),
+                stop.clone(),
+            ))
+            .await
         }
         Opened::Tls(io, protocol, tls) => {
             let peer = PeerInfo {
                 addr: address,
                 tls: Some(tls),
             };
-            Box::pin(dispatch(listener, io, protocol, peer, stop.clone())).await
+            Box::pin(dispatch(
+                listener,
+                io,
+                protocol,
+                peer,
+                Arc::clone(admitted),
+                stop.clone(),
+            ))
+            .await
         }
     }
 }
@@ -171,7 +197,7 @@ enum Opened {
 }
 
 /// Takes a connection to the point where its protocol and its TLS identity are known. All steps have deadlines, and the
-/// connection counts as half-open meanwhile. `first`: its first bytes, if they were read already.
+/// connection counts as half-open from its first byte on. `first`: its first bytes, if they were read already.
 async fn open<A: Api>(
     listener: &Listener<A>,
     mut socket: Socket,
@@ -179,14 +205,15 @@ async fn open<A: Api>(
     address: Option<SocketAddr>,
 ) -> Result<Opened, Rejected> {
     let limits = &listener.limits;
-    let _turn = within(limits.handshake_deadline, "a free handshake slot", async {
-        Ok(listener.half_open.enter(address.map(|address| address.ip())).await)
-    })
-    .await?;
     let first = match first {
         Some(first) => first,
         None => within(limits.handshake_deadline, "the first byte", first_bytes(&mut socket)).await?,
     };
+    // Silent connections take no permit, so they do not delay other clients at their address.
+    let _turn = within(limits.handshake_deadline, "a free handshake slot", async {
+        Ok(listener.half_open.enter(address.map(|address| address.ip())).await)
+    })
+    .await?;
     let starts_tls = first.first() == Some(&TLS_HANDSHAKE);
     match &listener.tls {
         Some(tls) if starts_tls => {
@@ -336,6 +363,7 @@ async fn dispatch<A, S>(
     io: S,
     protocol: Protocol,
     peer: PeerInfo,
+    admitted: Arc<Connection>,
     stop: Stop,
 ) -> Result<(), Rejected>
 where
@@ -349,7 +377,7 @@ where
         (Protocol::Http2, Some(api), http) => {
             // As in etcd, HTTP/2 without TLS serves gRPC only.
             let http = http.clone().filter(|_| is_tls);
-            if let Err(error) = rpc::connection::serve(Arc::clone(api), io, peer, http, stop).await {
+            if let Err(error) = rpc::connection::serve(Arc::clone(api), io, peer, admitted, http, stop).await {
                 debug!(%error, "http/2 connection ended");
             }
             Ok(())
@@ -365,7 +393,8 @@ where
         }
         (Protocol::Http1, _, Some(http)) => {
             let deadline = listener.limits.header_deadline;
-            if let Err(error) = http::serve::serve(http.clone(), service.gate.clone(), io, peer, deadline, stop).await {
+            let http1 = Http1::new(http.clone(), service.gate.clone(), peer, admitted);
+            if let Err(error) = http1.serve(io, deadline, stop).await {
                 debug!(%error, "http/1 connection ended");
             }
             Ok(())

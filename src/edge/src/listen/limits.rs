@@ -1,5 +1,5 @@
-//! Deadlines and caps of connections. Most are for those that have not sent a request yet. The size of a message is
-//! limited in [`crate::rpc`], the size of a request by the server.
+//! Deadlines and caps of connections. Most are for those that have not sent a request yet. Their memory is
+//! limited in [`crate::admission`].
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,6 +9,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_runtime::pause::Detector;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::admission;
 
 /// Deadlines and caps of listeners. They are the same for every port.
 #[derive(Clone, Debug)]
@@ -29,6 +31,7 @@ pub struct ListenLimits {
     /// take all slots with idle connections. Three quarters are more than a correct client needs, and enough for a
     /// proxy or NAT that connects for many clients.
     pub connections_per_address: usize,
+    pub admission: admission::Limits,
     /// After a long pause of the process, the connections of client ports are stale and get drained.
     pub pauses: Option<Arc<Detector>>,
 }
@@ -42,6 +45,7 @@ impl Default for ListenLimits {
             half_open_max: 4096,
             connections_max: 65_536 - 150,
             connections_per_address: (65_536 - 150) / 4 * 3,
+            admission: admission::Limits::default(),
             pauses: None,
         }
     }

@@ -8,11 +8,11 @@ use http::Request;
 use http::uri::PathAndQuery;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::framing::ReadLimits;
-use super::memory::MemoryShare;
 use super::pace::PaceLimits;
 use super::resets::Resets;
 use super::{Limits, RpcObserver};
+use crate::admission::{Connection, Refusal, Ticket};
+use crate::http::service::header_bytes;
 use crate::remote::PeerInfo;
 
 /// How many reply bodies of one connection may have a piece in memory at a time.
@@ -26,7 +26,8 @@ const HTTP_STREAMS_MAX: usize = 256;
 pub(crate) struct Conn {
     pub(crate) observer: Arc<dyn RpcObserver>,
     pub(crate) peer: Arc<PeerInfo>,
-    pub(crate) read_limits: Arc<ReadLimits>,
+    pub(crate) admitted: Arc<Connection>,
+    pub(crate) message_bytes_max: usize,
     /// Reply bytes that may still be passed to HTTP/2. A permit returns when its byte is written.
     unwritten: Arc<Semaphore>,
     unwritten_max: usize,
@@ -54,12 +55,7 @@ pub(crate) struct HeaderCharge {
 impl HeaderCharge {
     /// `None` when the headers of all open calls of this connection exceed the limit.
     pub(super) fn new(conn: &Arc<Conn>, request: &Request<RecvStream>) -> Option<Self> {
-        /// HTTP/2's estimate of an entry's overhead (RFC 9113, §6.5.2).
-        const ENTRY_BYTES: usize = 32;
-        let headers = request.headers().iter();
-        let bytes = headers.fold(path(request).len(), |sum, (name, value)| {
-            sum + ENTRY_BYTES + name.as_str().len() + value.len()
-        });
+        let bytes = header_bytes(request);
         let before = conn.header_bytes.fetch_add(bytes, Ordering::Relaxed);
         let charge = Self {
             conn: Arc::clone(conn),
@@ -67,6 +63,11 @@ impl HeaderCharge {
         };
         // Above the limit the charge is dropped here, which subtracts its bytes again.
         (before + bytes <= conn.header_bytes_max).then_some(charge)
+    }
+
+    /// Admits the call with these headers.
+    pub(super) fn admit(&self) -> Result<Ticket, Refusal> {
+        self.conn.admitted.admit(self.bytes)
     }
 }
 
@@ -77,21 +78,17 @@ impl Drop for HeaderCharge {
 }
 
 impl Conn {
-    /// `memory` is this connection's share for incomplete request messages.
     pub(super) fn new(
         observer: Arc<dyn RpcObserver>,
         peer: Arc<PeerInfo>,
         limits: &Limits,
-        memory: MemoryShare,
+        admitted: Arc<Connection>,
     ) -> Arc<Self> {
         Arc::new(Self {
             observer,
             peer,
-            read_limits: Arc::new(ReadLimits {
-                message_bytes_max: limits.message_bytes_max,
-                message_deadline: limits.message_deadline,
-                memory,
-            }),
+            admitted,
+            message_bytes_max: limits.message_bytes_max,
             unwritten: Arc::new(Semaphore::new(limits.unwritten_bytes_max)),
             unwritten_max: limits.unwritten_bytes_max,
             bodies: Semaphore::new(BODIES_MAX),

@@ -29,10 +29,11 @@ use tokio::time::{Instant, Sleep};
 use super::conn::{Conn, HeaderCharge, path};
 use super::cork::{Cork, cork};
 use super::frames::FrameWatch;
+use super::framing::MessageReader;
 use super::keepalive::{Keepalive, PingWatch, TOO_MANY_PINGS};
-use super::memory::{MessageMemory, WAITING_MAX};
 use super::payload::Payload;
 use super::{Api, CallContext, Kind, Limits, Method, RpcObserver, call, not_grpc, stream, trailers, unary};
+use crate::admission::{Connection, WAITING_MAX};
 use crate::http::HttpService;
 use crate::parting::close_gracefully;
 use crate::remote::PeerInfo;
@@ -60,18 +61,11 @@ pub struct Rpc<A> {
     pub(crate) api: Arc<A>,
     pub(super) observer: Arc<dyn RpcObserver>,
     pub(super) limits: Limits,
-    memory: MessageMemory,
 }
 
 impl<A: Api> Rpc<A> {
     pub fn new(api: Arc<A>, observer: Arc<dyn RpcObserver>, limits: Limits) -> Arc<Self> {
-        let memory = MessageMemory::new(limits.partial_bytes_max);
-        Arc::new(Self {
-            api,
-            observer,
-            limits,
-            memory,
-        })
+        Arc::new(Self { api, observer, limits })
     }
 
     fn builder(&self) -> h2::server::Builder {
@@ -173,6 +167,7 @@ pub(crate) async fn serve<A, S>(
     rpc: Arc<Rpc<A>>,
     io: S,
     peer: Arc<PeerInfo>,
+    admitted: Arc<Connection>,
     http: Option<HttpService>,
     stop: Stop,
 ) -> Result<(), h2::Error>
@@ -180,7 +175,7 @@ where
     A: Api,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let conn = Conn::new(Arc::clone(&rpc.observer), peer, &rpc.limits, rpc.memory.share());
+    let conn = Conn::new(Arc::clone(&rpc.observer), peer, &rpc.limits, admitted);
     let pings = PingWatch::new(rpc.limits.ping_interval_min);
     let (io, cork) = cork(io, FrameWatch::new(pings));
     let mut h2 = rpc.builder().handshake::<_, Payload>(io).await?;
@@ -192,7 +187,7 @@ where
     let mut calls = FuturesUnordered::new();
     let mut drain = pin!(stop.drain.cancelled());
     let mut draining = false;
-    let mut stall = Stall::new(rpc.limits.message_deadline);
+    let mut stall = Stall::new(rpc.limits.frame_deadline);
     // Header bytes received by the last time when no call waited to be accepted.
     let mut taken_up = 0;
     let ended = std::future::poll_fn(|cx| {
@@ -237,10 +232,13 @@ where
                             refuse(respond, too_many_calls());
                             continue;
                         };
-                        match route(&mut request, &conn, &*rpc.api, http.is_some()) {
-                            Route::Grpc(method, call) => {
+                        match (route(&mut request, &conn, &*rpc.api, http.is_some()), headers.admit()) {
+                            (Route::Grpc(..), Err(refusal)) => {
+                                refuse(respond, trailers::only(StatusCode::OK, &refusal.into()));
+                            }
+                            (Route::Grpc(method, call), Ok(ticket)) => {
                                 let (api, conn) = (Arc::clone(&rpc.api), Arc::clone(&conn));
-                                let body = request.into_body();
+                                let body = MessageReader::new(request.into_body(), ticket, method, &call, &conn);
                                 match method.kind() {
                                     Kind::Unary => {
                                         calls.push(unary::serve(api, conn, method, call, body, respond, headers));
@@ -252,14 +250,14 @@ where
                                     }
                                 }
                             }
-                            Route::Http => {
+                            (Route::Http, admitted) => {
                                 if let Some(http) = http.clone() {
                                     let conn = Arc::clone(&conn);
-                                    let serve = not_grpc::serve(http, conn, request, respond, headers);
+                                    let serve = not_grpc::serve(http, conn, admitted, request, respond, headers);
                                     stop.tasks.spawn(pause::inherit(serve));
                                 }
                             }
-                            Route::Refuse(response) => refuse(respond, *response),
+                            (Route::Refuse(response), _) => refuse(respond, *response),
                         }
                     }
                 }
@@ -277,6 +275,9 @@ where
         if conn.resets.is_spent() {
             tracing::debug!("client resets too many calls");
             return disconnect(&cork, cx, "too_many_resets");
+        }
+        if unfinished.is_some() && conn.admitted.buffer_headers(cork.held_header_bytes()).is_err() {
+            return disconnect(&cork, cx, "no memory for headers");
         }
         if stall.poll(cx, unfinished).is_ready() {
             tracing::debug!("a frame did not arrive in time");

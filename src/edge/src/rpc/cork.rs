@@ -74,6 +74,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Cork<S> {
         self.0.lock().reads
     }
 
+    /// The bytes of an incomplete header block.
+    pub(crate) fn held_header_bytes(&self) -> usize {
+        self.0.lock().authorities.waiting_bytes()
+    }
+
     /// Gives access to the state of the client's frames.
     pub(crate) fn with_frames<T>(&self, look: impl FnOnce(&mut FrameWatch) -> T) -> T {
         look(&mut self.0.lock().frames)

@@ -1,25 +1,22 @@
 //! Splits a request stream into messages.
 //!
-//! A message that lies in one DATA frame is a slice of the receive buffer. A message that spans frames is copied into
-//! an allocation of its exact size, and a compressed one is inflated into another. Both are charged to the connection's
-//! share of memory (see `memory`). A message must be complete within a deadline. Otherwise a few clients that announce
-//! long messages and never finish them would hold the node's memory.
+//! A message that lies in one DATA frame is a slice of the receive buffer. Every other one is an
+//! [upload](crate::admission): it is copied as it arrives, within a deadline.
 
-use std::future::Future;
+use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use quorate_types::error::transport;
 use quorate_types::{Code, Error, Status};
-use tokio::time::Sleep;
 
+use super::conn::Conn;
 use super::gzip::{self, Encoding, InflateError};
-use super::memory::{Charge, Charging, MemoryShare, Reservation};
 use super::payload::PREFIX_LEN;
+use super::{CallContext, Kind, Method};
+use crate::admission::{Charge, Received, Refusal, Ticket, Upload};
 
 /// Why a message could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -40,10 +37,14 @@ pub(crate) enum ReadError {
     Inflate { why: InflateError, limit: usize },
     #[error("unknown flag {0} in a message prefix")]
     BadFlag(u8),
-    #[error("no memory left for messages that arrive in parts")]
-    Busy,
-    #[error("message did not arrive in time")]
-    Slow,
+    #[error("not admitted: {0}")]
+    Refused(Status),
+}
+
+impl From<Refusal> for ReadError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
 }
 
 impl ReadError {
@@ -79,238 +80,185 @@ impl ReadError {
                 Code::Internal,
                 format!("grpc: received unexpected payload format {flag}"),
             ),
-            ReadError::Busy => Status::new(
-                Code::ResourceExhausted,
-                "too many large requests at a time, try again later",
-            ),
-            ReadError::Slow => Error::DeadlineExceeded.into(),
+            ReadError::Refused(status) => status.clone(),
         }
     }
 }
 
-/// Limits for reading one message, and the memory to charge it to.
-#[derive(Debug)]
-pub(crate) struct ReadLimits {
-    pub message_bytes_max: usize,
-    pub message_deadline: Duration,
-    pub memory: MemoryShare,
-}
-
-/// What the reader is doing.
-enum State {
-    /// Reading a prefix.
-    Prefix,
-    /// Waiting for memory. [`Step`] follows.
-    Charging(Charging, Step),
-    /// Copying a message whose bytes are still arriving.
-    Gathering {
-        message: BytesMut,
-        len: usize,
-        charge: Charge,
-    },
-}
-
-/// The step that the requested memory is for.
-enum Step {
-    /// Receive a message of this length.
-    Gather(usize),
-    /// Inflate this message, which has arrived in one piece.
-    Inflate(Bytes),
-}
+type Read = Result<Option<Received>, ReadError>;
 
 /// Reads messages from one request stream. All progress is kept in this struct, so a caller may drop a wait and poll
 /// again.
 pub(crate) struct MessageReader {
-    body: RecvStream,
-    limits: Arc<ReadLimits>,
-    encoding: Encoding,
-    chunk: Bytes,
-    head: [u8; PREFIX_LEN],
-    head_got: usize,
-    is_compressed: bool,
+    pub ticket: Ticket,
+    method: Method,
     state: State,
-    /// Whether the deadline for the next message runs before its first byte arrives: true for the only message of a
-    /// call.
-    is_due: bool,
-    /// Set when the reader first waits for a message that is due or has begun.
-    deadline: Option<Pin<Box<Sleep>>>,
-    /// The memory charged for the last message, if it was charged. It is held until the next message starts, because
-    /// the handler may still use the last one. So large writes that wait for consensus delay the reading of others.
-    held: Option<Charge>,
+    /// The memory of the last message. It is held until the handler asks for the next one, so large writes that wait for
+    /// consensus delay the reading of others.
+    held: Option<(Received, Option<Charge>)>,
+}
+
+enum State {
+    Between(Frames),
+    /// The upload owns the frames until its message is complete.
+    Uploading(Pin<Box<dyn Future<Output = (Frames, Read)> + Send>>),
+    Ended,
+}
+
+/// The DATA frames of a stream.
+struct Frames {
+    body: RecvStream,
+    /// The unread part of the last frame.
+    chunk: Bytes,
+    encoding: Encoding,
+    message_bytes_max: usize,
 }
 
 impl MessageReader {
-    /// `is_due`: the first message must arrive within its deadline, which starts now.
-    pub(crate) fn new(body: RecvStream, limits: Arc<ReadLimits>, encoding: Encoding, is_due: bool) -> Self {
-        Self {
+    pub(crate) fn new(body: RecvStream, ticket: Ticket, method: Method, call: &CallContext, conn: &Conn) -> Self {
+        let frames = Frames {
             body,
-            limits,
-            encoding,
             chunk: Bytes::new(),
-            head: [0; PREFIX_LEN],
-            head_got: 0,
-            is_compressed: false,
-            state: State::Prefix,
-            is_due,
-            deadline: None,
+            encoding: Encoding::of(call.metadata()),
+            message_bytes_max: conn.message_bytes_max,
+        };
+        Self {
+            ticket,
+            method,
+            state: State::Between(frames),
             held: None,
         }
     }
 
     /// The next message, or `None` when the client has closed its side.
     pub(crate) fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ReadError>> {
-        let result = self.poll_advance(cx);
-        if result.is_ready() {
-            self.is_due = false;
-            self.deadline = None;
-            return result;
+        self.held = None;
+        let Some(mut received) = ready!(self.poll_received(cx))? else {
+            return Poll::Ready(Ok(None));
+        };
+        if self.method.kind() != Kind::Bidi {
+            // The library then discards further frames instead of buffering them.
+            self.state = State::Ended;
         }
-        if !self.is_due && self.head_got == 0 && matches!(self.state, State::Prefix) {
-            return Poll::Pending;
-        }
-        let limit = self.limits.message_deadline;
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
-        deadline.as_mut().poll(cx).map(|()| Err(ReadError::Slow))
+        let message = std::mem::take(&mut received.bytes);
+        let decoding = self.ticket.charge_decoding(self.method, &message);
+        self.held = Some((received, decoding.map_err(ReadError::Refused)?));
+        Poll::Ready(Ok(Some(message)))
     }
 
-    fn poll_advance(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ReadError>> {
+    fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<Read> {
         loop {
-            match std::mem::replace(&mut self.state, State::Prefix) {
-                State::Prefix => {
-                    let part = self.chunk.len().min(PREFIX_LEN - self.head_got);
-                    self.head[self.head_got..self.head_got + part].copy_from_slice(&self.chunk[..part]);
-                    self.chunk.advance(part);
-                    self.head_got += part;
-                    if self.head_got == PREFIX_LEN {
-                        self.head_got = 0;
-                        if let Some(message) = self.open()? {
-                            return Poll::Ready(Ok(Some(message)));
-                        }
-                        continue;
-                    }
+            match &mut self.state {
+                State::Ended => return Poll::Ready(Ok(None)),
+                State::Uploading(upload) => {
+                    let (frames, read) = ready!(upload.as_mut().poll(cx));
+                    self.state = State::Between(frames);
+                    return Poll::Ready(read);
                 }
-                State::Charging(mut wait, step) => match wait.as_mut().poll(cx) {
-                    Poll::Ready(Some(charge)) => {
-                        if let Some(message) = self.go_on(step, charge)? {
-                            return Poll::Ready(Ok(Some(message)));
-                        }
-                        continue;
-                    }
-                    // Never happens, because the budget is never closed.
-                    Poll::Ready(None) => return Poll::Ready(Err(ReadError::Busy)),
-                    Poll::Pending => {
-                        self.state = State::Charging(wait, step);
+                State::Between(frames) => {
+                    // A stream may be silent between its messages. The only message of a call is due at once.
+                    if frames.poll_fill(cx)?.is_pending() && self.method.kind() == Kind::Bidi {
                         return Poll::Pending;
                     }
-                },
-                State::Gathering {
-                    mut message,
-                    len,
-                    charge,
-                } => {
-                    let part = self.chunk.split_to(self.chunk.len().min(len - message.len()));
-                    message.extend_from_slice(&part);
-                    if message.len() == len {
-                        let message = message.freeze();
-                        return Poll::Ready(match self.is_compressed {
-                            true => self.inflate(&message, charge).map(Some),
-                            false => {
-                                self.held = Some(charge);
-                                Ok(Some(message))
-                            }
-                        });
+                    if let Some(message) = frames.whole_message() {
+                        return Poll::Ready(Ok(Some(Received::unreserved(message))));
                     }
-                    self.state = State::Gathering { message, len, charge };
                 }
             }
-            // All received bytes are consumed.
-            match ready!(self.poll_chunk(cx)?) {
-                Some(chunk) => self.chunk = chunk,
-                None => {
-                    return Poll::Ready(match self.state {
-                        State::Prefix if self.head_got == 0 => Ok(None),
-                        State::Prefix => Err(ReadError::TruncatedPrefix),
-                        _ => Err(ReadError::Truncated),
-                    });
-                }
+            if let State::Between(mut frames) = std::mem::replace(&mut self.state, State::Ended) {
+                let upload = Upload::new(&self.ticket, frames.message_bytes_max);
+                self.state = State::Uploading(Box::pin(async move {
+                    let read = frames.upload(upload).await;
+                    (frames, read)
+                }));
             }
         }
     }
+}
 
-    /// Checks a complete prefix. Returns the message if all of it has already arrived.
-    fn open(&mut self) -> Result<Option<Bytes>, ReadError> {
-        self.held = None;
-        let [flag, a, b, c, d] = self.head;
+impl Frames {
+    /// The next message, if it is not compressed and all of it has arrived.
+    fn whole_message(&mut self) -> Option<Bytes> {
+        let [0, a, b, c, d, ref rest @ ..] = self.chunk[..] else {
+            return None;
+        };
         let len = u32::from_be_bytes([a, b, c, d]) as usize;
-        self.is_compressed = match (flag, &self.encoding) {
+        (len <= rest.len().min(self.message_bytes_max)).then(|| {
+            self.chunk.advance(PREFIX_LEN);
+            self.chunk.split_to(len)
+        })
+    }
+
+    async fn upload(&mut self, mut upload: Upload) -> Read {
+        let mut prefix = [0; PREFIX_LEN];
+        for (at, byte) in prefix.iter_mut().enumerate() {
+            match upload.receive(poll_fn(|cx| self.poll_fill(cx))).await?? {
+                true => *byte = self.chunk.get_u8(),
+                false if at == 0 => return Ok(None),
+                false => return Err(ReadError::TruncatedPrefix),
+            }
+        }
+        let (is_compressed, len) = self.check_prefix(prefix)?;
+        upload.check_length(len)?;
+        if !is_compressed {
+            upload.limit_to(len);
+        }
+        while upload.bytes().len() < len {
+            if !upload.receive(poll_fn(|cx| self.poll_fill(cx))).await?? {
+                return Err(ReadError::Truncated);
+            }
+            let part = self.chunk.split_to(self.chunk.len().min(len - upload.bytes().len()));
+            upload.append(&part).await?;
+        }
+        match is_compressed {
+            true => inflate(upload, self.message_bytes_max).await.map(Some),
+            false => Ok(Some(upload.finish().await?)),
+        }
+    }
+
+    /// Returns whether the message is compressed, and its length.
+    fn check_prefix(&self, [flag, len @ ..]: [u8; PREFIX_LEN]) -> Result<(bool, usize), ReadError> {
+        let is_compressed = match (flag, &self.encoding) {
             (0, _) => false,
             (1, Encoding::Gzip) => true,
             (1, Encoding::Identity) => return Err(ReadError::Compressed),
             (1, Encoding::Unknown(name)) => return Err(ReadError::UnknownCompression(name.clone())),
             (other, _) => return Err(ReadError::BadFlag(other)),
         };
-        if len > self.limits.message_bytes_max {
-            return Err(ReadError::TooLarge {
-                got: len,
-                limit: self.limits.message_bytes_max,
-            });
+        let (got, limit) = (u32::from_be_bytes(len) as usize, self.message_bytes_max);
+        match got > limit {
+            true => Err(ReadError::TooLarge { got, limit }),
+            false => Ok((is_compressed, got)),
         }
-        if self.chunk.len() < len {
-            // Ask for the memory to inflate the message as well. A reader that holds memory must never wait for more,
-            // because two of them could block each other.
-            let inflated = if self.is_compressed {
-                self.limits.message_bytes_max
-            } else {
-                0
+    }
+
+    /// Waits until `chunk` has bytes. Returns false at the end of the stream.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, ReadError>> {
+        while self.chunk.is_empty() {
+            let Some(chunk) = ready!(self.body.poll_data(cx)) else {
+                return Poll::Ready(Ok(false));
             };
-            return self.charge(len + inflated, Step::Gather(len));
+            self.chunk = chunk.map_err(|_| ReadError::Abandoned)?;
+            // Let the client send more. An error means that the stream has ended, which the next read reports.
+            let _ = self.body.flow_control().release_capacity(self.chunk.len());
         }
-        let message = self.chunk.split_to(len);
-        if self.is_compressed {
-            let claimed = gzip::claimed_len(&message).min(self.limits.message_bytes_max);
-            return self.charge(claimed, Step::Inflate(message));
+        Poll::Ready(Ok(true))
+    }
+}
+
+async fn inflate(mut upload: Upload, limit: usize) -> Result<Received, ReadError> {
+    let mut reserved = gzip::claimed_len(upload.bytes()).min(limit);
+    let inflated = loop {
+        upload.check_length(reserved)?;
+        upload.reserve(reserved).await?;
+        let inflated = gzip::inflate(upload.bytes(), limit).map_err(|why| ReadError::Inflate { why, limit })?;
+        if inflated.len() <= reserved {
+            break inflated;
         }
-        Ok(Some(message))
-    }
-
-    fn charge(&mut self, bytes: usize, step: Step) -> Result<Option<Bytes>, ReadError> {
-        match self.limits.memory.reserve(bytes) {
-            Reservation::Granted(charge) => self.go_on(step, charge),
-            Reservation::Refused => Err(ReadError::Busy),
-            Reservation::Wait(wait) => {
-                self.state = State::Charging(wait, step);
-                Ok(None)
-            }
-        }
-    }
-
-    fn go_on(&mut self, step: Step, charge: Charge) -> Result<Option<Bytes>, ReadError> {
-        match step {
-            Step::Gather(len) => {
-                let message = BytesMut::with_capacity(len);
-                self.state = State::Gathering { message, len, charge };
-                Ok(None)
-            }
-            Step::Inflate(message) => self.inflate(&message, charge).map(Some),
-        }
-    }
-
-    fn inflate(&mut self, message: &[u8], charge: Charge) -> Result<Bytes, ReadError> {
-        let limit = self.limits.message_bytes_max;
-        let message = gzip::inflate(message, limit).map_err(|why| ReadError::Inflate { why, limit })?;
-        self.held = Some(charge);
-        Ok(message)
-    }
-
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ReadError>> {
-        self.body.poll_data(cx).map(|next| match next {
-            Some(Ok(chunk)) => {
-                // Let the client send more. An error means that the stream has ended, which the next read reports.
-                let _ = self.body.flow_control().release_capacity(chunk.len());
-                Ok(Some(chunk))
-            }
-            Some(Err(_)) => Err(ReadError::Abandoned),
-            None => Ok(None),
-        })
-    }
+        // Bytes behind the compressed data have hidden its true length.
+        reserved = inflated.len();
+    };
+    let mut received = upload.finish().await?;
+    received.bytes = inflated;
+    Ok(received)
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::connection::Rpc;
 use super::pace::{Pace, PaceLimits};
 use super::{Api, CallContext, Incoming, Limits, Method, Outgoing, Reply, RpcObserver};
+use crate::admission::{Charge, Ticket};
 
 impl<A: Api> Rpc<A> {
     pub fn limits(&self) -> &Limits {
@@ -23,12 +24,23 @@ impl<A: Api> Rpc<A> {
         Pace::new(PaceLimits::of(&self.limits))
     }
 
-    /// Refuses a request message that is longer than a gRPC client may send.
-    pub fn check_message(&self, message: &[u8]) -> Result<(), Status> {
+    /// Authenticates and admits a call before its first message is read. A long-lived call holds `open_bytes`.
+    pub async fn admit(
+        &self,
+        method: Method,
+        call: &CallContext,
+        ticket: &Ticket,
+        open_bytes: usize,
+    ) -> Result<(), Status> {
+        super::admit(&*self.api, method, call, ticket, open_bytes).await
+    }
+
+    /// Refuses a request message that is longer than a gRPC client may send, and charges its decoding.
+    pub fn check_message(&self, method: Method, ticket: &Ticket, message: &Bytes) -> Result<Option<Charge>, Status> {
         let limit = self.limits.message_bytes_max;
         match message.len() > limit {
             true => Err(transport::message_too_large(message.len(), limit)),
-            false => Ok(()),
+            false => ticket.charge_decoding(method, message),
         }
     }
 

@@ -122,6 +122,15 @@ impl Method {
         self as usize
     }
 
+    /// Whether a call waits for as long as its client wants.
+    pub const fn is_long_lived(self) -> bool {
+        use Method::*;
+        matches!(
+            self,
+            Watch | HealthWatch | ElectionObserve | ElectionCampaign | LockLock | LeaseKeepAlive
+        ) || self.is_reflection()
+    }
+
     /// Whether this RPC tells clients which services and messages there are.
     pub const fn is_reflection(self) -> bool {
         matches!(self, Method::ReflectionV1 | Method::ReflectionV1Alpha)

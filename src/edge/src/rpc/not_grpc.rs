@@ -11,24 +11,26 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderValue, Request, Response};
-use http_body::{Body as HttpBody, Frame};
+use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
 
 use super::conn::{Conn, HeaderCharge};
 use super::payload::Payload;
-use super::send::send_pieces;
-use crate::http::HttpService;
+use super::send::{CHUNK_BYTES, send_pieces};
+use crate::admission::{Refusal, Ticket};
+use crate::http::body::ResponseBody;
+use crate::http::{HttpService, RequestBody};
 
 /// Waits for a free permit and answers one request. Errors are ignored, because they mean that the client has
 /// disconnected.
 pub(crate) async fn serve(
     service: HttpService,
     conn: Arc<Conn>,
+    admitted: Result<Ticket, Refusal>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
-    let request = request.map(|stream| Body::new(RequestBody { stream }));
     let turns = match service.has_handler(request.uri().path()) {
         true => &conn.http_streams,
         false => &conn.http,
@@ -37,7 +39,14 @@ pub(crate) async fn serve(
     let mut turn = None;
     let response = {
         let mut answer = pin!(async {
+            let ticket = match admitted.clone() {
+                Ok(ticket) => ticket,
+                Err(refusal) => return service.refuse(request.uri().path(), refusal),
+            };
             turn = turns.acquire().await.ok();
+            let announced = request.headers().get(CONTENT_LENGTH);
+            let remaining = announced.and_then(|len| len.to_str().ok()?.parse().ok());
+            let request = request.map(|stream| RequestBody::new(ticket, Body::new(Http2Body { stream, remaining })));
             service.call(request, &conn.peer).await
         });
         std::future::poll_fn(|cx| {
@@ -49,7 +58,8 @@ pub(crate) async fn serve(
         .await
     };
     let Some(response) = response else { return };
-    let (mut parts, mut body) = response.into_parts();
+    let (mut parts, body) = response.into_parts();
+    let mut body = ResponseBody::new(body, admitted.ok());
     if let Some(len) = body.size_hint().exact()
         && !parts.headers.contains_key(CONTENT_LENGTH)
     {
@@ -77,12 +87,15 @@ pub(crate) async fn serve(
         let Ok(frame) = frame else {
             return stream.send_reset(Reason::INTERNAL_ERROR);
         };
-        let Ok(data) = frame.into_data() else { continue };
-        let sending = send_pieces(&conn, &mut stream, Payload::bytes(data));
-        match tokio::time::timeout(conn.pace.stall, sending).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return,
-            Err(_) => return stream.send_reset(Reason::CANCEL),
+        let mut data = frame.into_data().unwrap_or_default();
+        while !data.is_empty() {
+            let piece = data.split_to(data.len().min(CHUNK_BYTES));
+            let sending = send_pieces(&conn, &mut stream, Payload::bytes(piece));
+            match tokio::time::timeout(conn.pace.stall, sending).await {
+                Ok(Ok(())) => conn.admitted.wrote(),
+                Ok(Err(_)) => return,
+                Err(_) => return stream.send_reset(Reason::CANCEL),
+            }
         }
     }
     let _ = stream.send_data(Payload::bytes(Bytes::new()), true);
@@ -90,11 +103,13 @@ pub(crate) async fn serve(
 }
 
 /// A request body that lets the client send more as it is read.
-struct RequestBody {
+struct Http2Body {
     stream: RecvStream,
+    /// What is missing of the announced length.
+    remaining: Option<u64>,
 }
 
-impl HttpBody for RequestBody {
+impl HttpBody for Http2Body {
     type Data = Bytes;
     type Error = h2::Error;
 
@@ -103,9 +118,14 @@ impl HttpBody for RequestBody {
             next.map(|data| {
                 let data = data?;
                 self.stream.flow_control().release_capacity(data.len())?;
+                self.remaining = self.remaining.map(|len| len.saturating_sub(data.len() as u64));
                 Ok(Frame::data(data))
             })
         })
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
     }
 
     fn is_end_stream(&self) -> bool {

@@ -75,6 +75,12 @@ pub(crate) struct Payload {
 }
 
 impl Payload {
+    /// The bytes of a payload without a prefix of its own.
+    pub(crate) fn into_segments(self) -> Vec<Bytes> {
+        debug_assert_eq!(self.prefix_left, 0);
+        std::iter::once(self.first).chain(self.rest).collect()
+    }
+
     /// A whole message with its prefix.
     pub(crate) fn message(message: Message) -> Result<Self, TooLong> {
         let prefix = prefix(message.len())?;

@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use bytes::Buf;
 use h2::server::SendResponse;
-use h2::{Reason, RecvStream, SendStream};
+use h2::{Reason, SendStream};
 use http::StatusCode;
 use quorate_types::{Code, Error, Status};
 use tokio::time::Sleep;
@@ -17,12 +17,11 @@ use tokio::time::Sleep;
 use super::conn::{Conn, HeaderCharge};
 use super::framing::{MessageReader, ReadError};
 use super::guard::CallGuard;
-use super::gzip::Encoding;
 use super::pace::Pace;
 use super::payload::Payload;
 use super::reply::{Reply, ReplyBody};
 use super::send::{Abandoned, poll_room, send_pieces};
-use super::{Api, CallContext, Method, trailers};
+use super::{Api, CallContext, Method, admit, trailers};
 
 /// Replies up to this size are passed to HTTP/2 whole if there is room for them.
 const SMALL_BYTES: usize = 16 * 1024;
@@ -42,15 +41,15 @@ pub(crate) async fn serve<A: Api>(
     conn: Arc<Conn>,
     method: Method,
     call: CallContext,
-    body: RecvStream,
+    mut reader: MessageReader,
     mut respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
     let guard = CallGuard::start(&conn, method, &call);
+    let ticket = reader.ticket.clone();
     let outcome = {
         let mut work = pin!(async {
-            let encoding = Encoding::of(call.metadata());
-            let mut reader = MessageReader::new(body, Arc::clone(&conn.read_limits), encoding, true);
+            admit(&*api, method, &call, &ticket, 0).await?;
             let message = match std::future::poll_fn(|cx| reader.poll_message(cx)).await {
                 Ok(Some(message)) => message,
                 Ok(None) => return Err(Status::new(Code::Unknown, "EOF")),
@@ -80,6 +79,8 @@ pub(crate) async fn serve<A: Api>(
         })
         .await
     };
+    // A client that is slow to read its response must not keep the memory of its request.
+    drop(reader);
     match outcome {
         Outcome::Done(Ok(reply)) => {
             let code = write(&conn, method, &call, &mut respond, reply).await;

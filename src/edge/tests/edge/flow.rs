@@ -239,50 +239,42 @@ async fn headers_of_open_calls_are_bounded() {
     assert_eq!(&answer.message()[..], b"x");
 }
 
-/// Incomplete request messages share a memory budget. When it is exhausted, further requests wait.
+/// An announced length takes no memory from other requests. Bytes that have arrived do, until their client has stalled.
 #[tokio::test]
 async fn partial_messages_are_bounded() {
-    let setup = Setup {
-        rpc: Limits {
-            partial_bytes_max: 3_000_000,
-            message_deadline: std::time::Duration::from_millis(1000),
-            ..Limits::default()
-        },
-        ..Setup::default()
-    };
+    let mut setup = Setup::default();
+    setup.listen.admission.body_bytes = 2_000_000;
     let edge = setup.start();
     let client = h2(edge.addr).await;
-    let announce = async || {
+    let large = vec![b'e'; 1_000_000];
+    let begin = async |sent: usize| {
         let mut ready = client.clone().ready().await.unwrap();
         let (response, mut stream) = ready.send_request(request(PUT), false).unwrap();
-        // Announces 1 MiB and sends a byte of it.
-        stream.send_data(Bytes::from_static(b"\0\0\x10\0\0e"), false).unwrap();
+        stream.send_data(frame(&large).slice(..sent), false).unwrap();
         (response, stream)
     };
-    let mut held = vec![announce().await, announce().await];
-    until("both to be read", || edge.seen.started.load(Ordering::SeqCst) == 2).await;
-    let large = vec![b'e'; 1_000_000];
-    let third = try_send(&client, request(PUT), frame(&large));
-    let mut third = std::pin::pin!(third);
-    let early = tokio::time::timeout(std::time::Duration::from_millis(200), &mut third).await;
-    assert!(early.is_err(), "there is no memory for it");
-    // A cancelled request frees its memory.
-    drop(held.pop());
-    assert_eq!(soon(third).await.unwrap().message().len(), 999_999);
-    // A request that does not continue is cut off, which frees its memory as well.
-    for (response, _stream) in held {
-        let answer = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
-        assert_eq!(answer.status(), (4, "context deadline exceeded".into()));
-    }
-    let larger = vec![b'e'; 2_000_000];
-    assert_eq!(call(&client, PUT, &larger).await.message().len(), 1_999_999);
+    let reserved = || edge.server.admission().reserved_bytes()[1].1;
+    let _announced = [begin(6).await, begin(6).await, begin(6).await];
+    assert_eq!(call(&client, PUT, &large).await.message().len(), 999_999);
+    assert_eq!(reserved(), 0);
+
+    let (mut first, mut second) = (begin(900_000).await, begin(900_000).await);
+    until("both to be read", || reserved() > 1_800_000).await;
+    assert_eq!(call(&client, PUT, &large).await.message().len(), 999_999);
+    let (refused, _) = soon(futures_util::future::select(&mut first.0, &mut second.0))
+        .await
+        .factor_first();
+    let (code, text) = collect(refused.unwrap()).await.unwrap().status();
+    assert!(code == 8 && text.contains("too slowly"), "{text}");
 }
 
-/// The requests exceed the connection's memory. Waiting ones must leave enough of the flow-control window for the
+/// The requests exceed their memory. Waiting ones must leave enough of the flow-control window for the
 /// others to finish.
 #[tokio::test]
 async fn a_burst_of_large_requests_is_served() {
-    let edge = start();
+    let mut setup = Setup::default();
+    setup.listen.admission.body_bytes = 4 << 20;
+    let edge = setup.start();
     let client = h2(edge.addr).await;
     let large = frame(&vec![b'f'; 1_000_000]);
     let burst = (0..100).map(|_| try_send(&client, request("/etcdserverpb.KV/DeleteRange"), large.clone()));
@@ -296,13 +288,8 @@ async fn a_burst_of_large_requests_is_served() {
 /// stay silent.
 #[tokio::test]
 async fn a_message_that_never_comes_is_not_waited_for() {
-    let setup = Setup {
-        rpc: Limits {
-            message_deadline: std::time::Duration::from_millis(200),
-            ..Limits::default()
-        },
-        ..Setup::default()
-    };
+    let mut setup = Setup::default();
+    setup.listen.admission.body_deadline = std::time::Duration::from_millis(200);
     let edge = setup.start();
     let client = h2(edge.addr).await;
     let open = async |path: &str| {

@@ -117,7 +117,7 @@ async fn resets_of_running_calls_are_bounded() {
 async fn unfinished_frames_are_cut_off() {
     let setup = Setup {
         rpc: Limits {
-            message_deadline: Duration::from_millis(300),
+            frame_deadline: Duration::from_millis(300),
             ..Limits::default()
         },
         ..Setup::default()

@@ -116,6 +116,10 @@ impl ReplyBody for Pieces {
 }
 
 impl Api for FakeApi {
+    async fn authenticate(&self, _: Method, _: &CallContext) -> Result<(), Status> {
+        Ok(())
+    }
+
     async fn unary(&self, _: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
         let mut running = Running::new(&self.0);
         let (op, rest) = message.split_first().map_or((b'e', &b""[..]), |(op, rest)| (*op, rest));

@@ -15,19 +15,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::body::{Body, HttpBody};
+use axum::extract::{Extension, Request, State};
 use axum::response::Response;
 use axum::routing::any;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, StatusCode, Uri};
-use http_body_util::Limited;
 use parking_lot::Mutex;
 use quorate_edge::PeerInfo;
-use quorate_edge::http::Query;
+use quorate_edge::admission::Ticket;
 use quorate_edge::http::answer::{only_methods, plain, plain_error};
 use quorate_edge::http::service::Handler;
+use quorate_edge::http::{Query, RequestBody};
 use quorate_edge::listen::limits::network;
+use quorate_types::Error;
 
 use super::v2::V2;
 use crate::access::v2::OwnRequest;
@@ -85,7 +86,11 @@ pub fn router(keys: Arc<V2>) -> Router {
         .with_state(Arc::new(Service { keys, writes }))
 }
 
-async fn new_token(State(service): State<Arc<Service>>, request: Request) -> Response {
+async fn new_token(
+    State(service): State<Arc<Service>>,
+    Extension(ticket): Extension<Ticket>,
+    request: Request,
+) -> Response {
     if !matches!(*request.method(), Method::GET | Method::PUT | Method::POST) {
         return only_methods("GET, PUT, POST");
     }
@@ -117,7 +122,7 @@ async fn new_token(State(service): State<Arc<Service>>, request: Request) -> Res
         (format!("/{token}?prevExist=false"), format!("dir=true&ttl={ttl}")),
         (format!("/{token}/_config/size"), format!("value={size}")),
     ] {
-        let answer = service.put(&target, form).await;
+        let answer = service.put(&ticket, &target, form).await;
         if answer.status() == StatusCode::INSUFFICIENT_STORAGE {
             return answer;
         }
@@ -131,7 +136,11 @@ async fn new_token(State(service): State<Arc<Service>>, request: Request) -> Res
     plain(StatusCode::OK, format!("{base}/{token}"))
 }
 
-async fn entries(State(service): State<Arc<Service>>, request: Request) -> Response {
+async fn entries(
+    State(service): State<Arc<Service>>,
+    Extension(ticket): Extension<Ticket>,
+    request: Request,
+) -> Response {
     let path = request.uri().path().trim_matches('/').to_owned();
     let (token, below) = path.split_once('/').unwrap_or((&path, ""));
     if token.len() != TOKEN_DIGITS || !is_hex(token) {
@@ -150,7 +159,7 @@ async fn entries(State(service): State<Arc<Service>>, request: Request) -> Respo
         _ => return only_methods("GET, HEAD"),
     }
     // Writes below a token that does not exist would make a directory that never expires.
-    if request.method() == Method::PUT && !service.exists(token).await {
+    if request.method() == Method::PUT && !service.exists(&ticket, token).await {
         return plain_error(
             StatusCode::NOT_FOUND,
             "the token is unknown or has expired; get a new one at /new?size=3",
@@ -162,8 +171,11 @@ async fn entries(State(service): State<Arc<Service>>, request: Request) -> Respo
     } else {
         format!("/{below}")
     };
-    let request = request.map(|body| Body::new(Limited::new(body, ENTRY_BYTES_MAX)));
-    service.ask(request, &format!("/{token}{below}{query}")).await
+    if request.body().size_hint().lower() > ENTRY_BYTES_MAX as u64 {
+        let text = format!("http: POST too large: an entry may have {ENTRY_BYTES_MAX} bytes");
+        return plain_error(StatusCode::BAD_REQUEST, &text);
+    }
+    service.ask(&ticket, request, &format!("/{token}{below}{query}")).await
 }
 
 fn is_hex(text: &str) -> bool {
@@ -197,21 +209,21 @@ impl Service {
         }
     }
 
-    async fn exists(&self, token: &str) -> bool {
+    async fn exists(&self, ticket: &Ticket, token: &str) -> bool {
         let target = format!("/{token}/_config/size?quorum=true");
-        self.ask(Request::new(Body::empty()), &target).await.status() == StatusCode::OK
+        self.ask(ticket, Request::new(Body::empty()), &target).await.status() == StatusCode::OK
     }
 
-    async fn put(&self, target: &str, form: String) -> Response {
+    async fn put(&self, ticket: &Ticket, target: &str, form: String) -> Response {
         let mut request = Request::new(Body::from(form));
         *request.method_mut() = Method::PUT;
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         request.headers_mut().insert(CONTENT_TYPE, kind);
-        self.ask(request, target).await
+        self.ask(ticket, request, target).await
     }
 
     /// Sends a request to the v2 keys.
-    async fn ask(&self, mut request: Request, target: &str) -> Response {
+    async fn ask(&self, ticket: &Ticket, mut request: Request, target: &str) -> Response {
         match Uri::try_from(format!("{REGISTRY}{target}")) {
             Ok(uri) => *request.uri_mut() = uri,
             Err(_) => return plain_error(StatusCode::BAD_REQUEST, "the URL is invalid"),
@@ -219,6 +231,16 @@ impl Service {
         // Founding members have no users here.
         request.extensions_mut().insert(OwnRequest);
         let peer = Arc::new(PeerInfo { addr: None, tls: None });
+        // So where users log in, founding members share the budget of anonymous callers.
+        if self
+            .keys
+            .state
+            .member()
+            .is_none_or(|member| member.store.auth_revision().is_some())
+        {
+            ticket.authenticate(Err(Error::UserEmpty.into()));
+        }
+        let request = request.map(|body| RequestBody::new(ticket.clone(), body));
         self.keys.answer(request, &peer).await
     }
 }

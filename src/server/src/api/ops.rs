@@ -27,15 +27,13 @@ use axum::routing::any;
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
+use quorate_edge::admission::ANONYMOUS_BYTES_MAX;
 use quorate_edge::http::answer::{method_not_allowed, typed};
 use quorate_edge::http::{HttpService, gzip};
 use quorate_types::version::ETCD_VERSION;
 
 use self::node::{NodeState, Probe};
 use crate::bootstrap::auto::said;
-
-/// Longest request body on ports whose endpoints read none.
-const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Produces the page of `/metrics`: its content type and its bytes.
 pub type MetricsPage = Arc<dyn Fn() -> (String, Bytes) + Send + Sync>;
@@ -51,14 +49,14 @@ pub struct Ops {
     pub fd_limit: u64,
 }
 
-/// A client port: all endpoints except `/members`, and the paths of `more`, such as those of a JSON gateway. The caller
+/// A client port: all endpoints except `/members`, and the paths of `more`, such as the discovery service. The caller
 /// adds the rules for browsers.
-pub fn client(ops: Ops, more: Router, body_bytes_max: usize) -> HttpService {
+pub fn client(ops: Ops, more: Router) -> HttpService {
     let router = probes()
         .route("/version", any(version))
         .route("/debug/vars", any(debug_vars))
         .with_state(Arc::new(ops));
-    HttpService::new(router.merge(more), body_bytes_max).with_early(report::PATH)
+    HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX).with_early(report::PATH)
 }
 
 /// A peer port: only what members ask each other before they are connected, and neither probes nor metrics.
@@ -67,12 +65,12 @@ pub fn peer(ops: Ops) -> HttpService {
         .route("/members", any(members::answer))
         .route(said::PATH, any(founding::answer))
         .route("/version", any(version));
-    HttpService::new(router.with_state(Arc::new(ops)), BODY_BYTES_MAX)
+    HttpService::new(router.with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }
 
 /// A metrics port: only probes, metrics and what the member says of itself.
 pub fn metrics(ops: Ops) -> HttpService {
-    HttpService::new(probes().with_state(Arc::new(ops)), BODY_BYTES_MAX)
+    HttpService::new(probes().with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }
 
 fn probes() -> Router<Arc<Ops>> {

@@ -11,6 +11,7 @@
 
 mod answer;
 mod auth;
+mod body;
 mod clock;
 pub mod counts;
 mod error;
@@ -34,6 +35,8 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use quorate_edge::PeerInfo;
+use quorate_edge::admission::Refusal;
+use quorate_edge::http::RequestBody;
 use quorate_edge::http::answer::{only_methods, plain, plain_error};
 use quorate_edge::http::paths::moved;
 use quorate_edge::http::service::{Answer, Handler};
@@ -87,10 +90,10 @@ impl V2 {
             return Err(bad_request());
         };
         let clean = clean(&path);
-        if clean != path
-            && let Some(redirect) = moved(&head.method, StatusCode::MOVED_PERMANENTLY, &clean, &head.uri)
-        {
-            return Err(redirect);
+        if clean != path {
+            // Never go on with this path: permissions would be checked for it, and the clean one would be used.
+            let redirect = moved(&head.method, StatusCode::MOVED_PERMANENTLY, &clean, &head.uri);
+            return Err(redirect.unwrap_or_else(bad_request));
         }
         let refused = |text| Err(plain_error(StatusCode::SERVICE_UNAVAILABLE, text));
         let Some(member) = self.state.member() else {
@@ -103,7 +106,13 @@ impl V2 {
     }
 
     /// Answers what is not about keys.
-    async fn beside_keys(&self, member: &Arc<Member>, caller: &V2Caller, path: &[u8], request: Request) -> Response {
+    async fn beside_keys(
+        &self,
+        member: &Arc<Member>,
+        caller: &V2Caller,
+        path: &[u8],
+        request: Request<RequestBody>,
+    ) -> Response {
         if let Some(rest) = below(path, b"/v2/members") {
             return members::answer(member, caller, &shown(rest), request).await;
         }
@@ -130,7 +139,7 @@ impl V2 {
 }
 
 impl Handler for V2 {
-    fn answer<'a>(&'a self, request: Request, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn answer<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
         let (head, body) = request.into_parts();
         let caller = V2Caller::of(&head, peer);
         // A block and not a function, because that would have two places for each argument. So many requests wait at a
@@ -146,6 +155,14 @@ impl Handler for V2 {
             let path = path.into_owned();
             Box::pin(self.beside_keys(member, &caller, &path, Request::from_parts(head, body))).await
         })
+    }
+
+    fn refuse(&self, refusal: Refusal) -> Response {
+        error::KeyError::from(refusal).answer()
+    }
+
+    fn allows_half_close(&self) -> bool {
+        true
     }
 }
 

@@ -82,6 +82,11 @@ impl rpc::Api for Services {
         self.has_reflection || !method.is_reflection()
     }
 
+    async fn authenticate(&self, method: Method, call: &CallContext) -> Result<(), Status> {
+        let member = self.state.started_member().ok_or(Error::Stopped)?;
+        Ok(access::authenticate(member, call.caller(), method).await?)
+    }
+
     async fn unary(&self, method: Method, call: &CallContext, mut message: Bytes) -> Result<Reply, Status> {
         if self.state.member().is_none() {
             Box::pin(self.wait_until_serving(method, call)).await?;

@@ -3,7 +3,7 @@
 
 use super::descriptors;
 use super::events::Reporter;
-use super::limits::{listen_limits, message_bytes_max, rpc_limits};
+use super::limits::{listen_limits, rpc_limits};
 use super::observers::Observers;
 use super::ports::{self, Ports};
 use super::start::{self, Starting};
@@ -17,12 +17,14 @@ use crate::api::v2::waiters::Waiters;
 use crate::api::v2::{self, V2};
 use crate::api::v3::Services;
 use crate::config::{Config, ServeDiscovery};
+use crate::metrics::admission::AdmissionMetrics;
 use crate::peer::dial::Dialer;
 use crate::peer::serve::PeerPort;
 use crate::{metrics, tls};
 use quorate_edge::http::HttpService;
 use quorate_edge::listen::{Gate, GateKey, Server};
 use quorate_edge::rpc::Rpc;
+use quorate_edge::stop::Signal;
 use quorate_raft::node::Threads;
 use quorate_runtime::memory::{Limit, Plan};
 use quorate_runtime::metrics::Registry;
@@ -39,6 +41,8 @@ pub(super) struct Frontend {
     pub gate: GateKey,
     /// The long polls of the v2 API.
     pub waiters: Arc<Waiters>,
+    /// Ends the streams of the gateway.
+    pub stopping: Signal,
 }
 
 /// The caller has entered the runtime that serves clients.
@@ -70,13 +74,15 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     let (key, gate) = Gate::closed();
     let ops = ops(config, &state, registry);
     let server = Server::new(listen_limits(config, &plan)?);
+    registry.add_source(Arc::new(AdmissionMetrics(server.admission().clone())));
+    let stopping = Signal::default();
     let services = Services::new(state.clone(), config.enable_grpc_reflection);
-    let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config, &plan));
+    let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config));
     let peers = PeerPort::new(observers.peers.clone());
     let ports = Ports {
         peer_server: server.with_shared_limits(),
         server,
-        http: client_http(config, &observers, &ops, &rpc, &waiters),
+        http: client_http(config, &observers, &ops, &rpc, &waiters, &stopping),
         rpc,
         split: !config.listen_client_http_urls.is_empty(),
         only_http: config.serve_discovery == ServeDiscovery::Only,
@@ -94,6 +100,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         state,
         gate: key,
         waiters,
+        stopping,
     };
     let starting = Starting {
         config: config.clone(),
@@ -131,6 +138,7 @@ fn client_http(
     ops: &Ops,
     rpc: &Arc<Rpc<Services>>,
     waiters: &Arc<Waiters>,
+    stopping: &Signal,
 ) -> HttpService {
     let Observers {
         state, v2_keys, peers, ..
@@ -146,8 +154,9 @@ fn client_http(
         rpc.clone(),
         config.max_concurrent_streams,
         config.client_tls.client_cert_auth,
+        stopping.clone(),
     );
-    ports::client_http(config, ops.clone(), message_bytes_max(config), v2, gateway)
+    ports::client_http(config, ops.clone(), v2, gateway)
 }
 
 fn ops(config: &Config, state: &Arc<State>, registry: &Arc<Registry>) -> Ops {

@@ -5,7 +5,7 @@ use crate::config::{Config, STOP_GRPC_SERVICE_ON_DEFRAG};
 use crate::member::Limits;
 use anyhow::Context;
 use quorate_edge::listen::ListenLimits;
-use quorate_edge::rpc;
+use quorate_edge::{admission, rpc};
 use quorate_runtime::memory::Plan;
 use quorate_runtime::pause::Detector;
 use quorate_store::validate;
@@ -41,9 +41,8 @@ pub(super) fn message_bytes_max(config: &Config) -> usize {
         .saturating_add(MESSAGE_OVERHEAD)
 }
 
-pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
+pub(super) fn rpc_limits(config: &Config) -> rpc::Limits {
     rpc::Limits {
-        partial_bytes_max: plan.requests,
         message_bytes_max: message_bytes_max(config),
         concurrent_streams_max: config.max_concurrent_streams,
         keepalive_interval: config.grpc_keepalive_interval,
@@ -57,13 +56,17 @@ pub(super) fn listen_limits(config: &Config, plan: &Plan) -> anyhow::Result<List
     let pauses = Detector::start(limits(config).request_timeout).context("start the pause detector")?;
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
-    let connections_max = descriptors.min(plan.connections);
+    let mut admission = admission::Limits::of(plan);
+    // A transaction without nesting may always have `--max-txn-ops` in each of its three lists.
+    admission.elements_max = admission.elements_max.max(config.max_txn_ops.saturating_mul(3));
+    let connections_max = descriptors.min(admission.connections_max().saturating_add(CONNECTIONS_RESERVED));
     Ok(ListenLimits {
         connections_max,
         // One address may use three quarters of the descriptors. If memory allows fewer connections than that, one
         // address may use all but `CONNECTIONS_RESERVED`, because all clients may come through one proxy.
         connections_per_address: (descriptors - descriptors / 4)
             .min(connections_max.saturating_sub(CONNECTIONS_RESERVED)),
+        admission,
         pauses: Some(pauses),
         ..Default::default()
     })

@@ -108,13 +108,7 @@ impl Ports {
 }
 
 /// The HTTP service of the client ports.
-pub(super) fn client_http(
-    config: &Config,
-    ops: Ops,
-    body_bytes_max: usize,
-    v2: Option<Arc<V2>>,
-    gateway: Gateway,
-) -> HttpService {
+pub(super) fn client_http(config: &Config, ops: Ops, v2: Option<Arc<V2>>, gateway: Gateway) -> HttpService {
     let cors = match &config.cors {
         None => Cors::Any,
         Some(only) => Cors::Only(only.iter().cloned().collect()),
@@ -127,7 +121,7 @@ pub(super) fn client_http(
         Some(v2) if config.serve_discovery != ServeDiscovery::No => discovery::router(v2.clone()),
         _ => axum::Router::new(),
     };
-    let mut http = ops::client(ops, more, body_bytes_max).with_access(cors, hosts);
+    let mut http = ops::client(ops, more).with_access(cors, hosts);
     if let Some(v2) = v2.filter(|_| config.enable_v2) {
         http = http.with_handler(v2::PREFIX, v2);
     }

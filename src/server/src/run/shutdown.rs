@@ -41,6 +41,8 @@ pub(super) fn shut_down(member: &Member, frontend: &Frontend, ended: &Ended, run
     }
     // Clients that wait for a v2 key ask another member.
     waiters.close();
+    // HTTP/1.1 has no GOAWAY, so a stream of the gateway ends with an error line instead of a broken connection.
+    frontend.stopping.cancel();
     // Pending client writes are answered when this member applies them, so its peer ports serve until consensus has
     // ended.
     runtime.block_on(ports.server.shutdown(DRAIN_TIMEOUT));

@@ -98,7 +98,7 @@ pub fn start() -> Client {
         .remove(0);
     let addr = binding.local_addr().unwrap();
     let server = Server::new(Default::default());
-    let http = ops::client(settings(&node), Default::default(), 64 * 1024);
+    let http = ops::client(settings(&node), Default::default());
     server.serve(binding, Service::client_http(http, None, Gate::open()));
     Client {
         addr,

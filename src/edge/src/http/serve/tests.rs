@@ -1,16 +1,15 @@
-//! Clients can't tell from the bytes whether their requests were served by `quick` or by the library.
+//! HTTP/1.1 connections, byte by byte and with a paused clock.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
-use axum::extract::Request as AxumRequest;
 use axum::response::Response;
 use http::header::{CONNECTION, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
-use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
+use crate::admission::{Admission, Refusal};
 use crate::http::access::{Cors, HostWhitelist};
 use crate::http::service::{Answer, Handler};
 
@@ -22,14 +21,29 @@ struct Answers {
 }
 
 impl Handler for Answers {
-    fn answer<'a>(&'a self, request: AxumRequest, _: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn refuse(&self, refusal: Refusal) -> Response {
+        crate::http::answer::plain_error(refusal.http_status(), "refused")
+    }
+
+    fn allows_half_close(&self) -> bool {
+        true
+    }
+
+    fn answer<'a>(&'a self, request: Request<RequestBody>, _: &'a Arc<PeerInfo>) -> Answer<'a> {
         Box::pin(async move {
             self.begun.fetch_add(1, Ordering::SeqCst);
             let path = request.uri().path().to_owned();
             let query = request.uri().query().unwrap_or_default().to_owned();
             let host = format!("{:?}", request.headers());
-            let body = request.into_body().collect().await;
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+            let ticket = request.body().ticket().clone();
+            ticket.authenticate(Ok(()));
+            if path == "/own/unread" {
+                return Response::default();
+            }
+            let body = match request.into_body().collect(1 << 20).await {
+                Ok(body) => body.bytes,
+                Err(refusal) => return self.refuse(refusal),
+            };
             let parts = |parts: Vec<Vec<u8>>| {
                 let parts = futures_util::stream::iter(parts.into_iter().map(Ok::<_, Infallible>));
                 Body::from_stream(futures_util::StreamExt::then(parts, async |part| {
@@ -41,7 +55,14 @@ impl Handler for Answers {
                 "/own/echo" => Body::from(format!("{query} {host} {body:?}")),
                 "/own/large" => Body::from(vec![b'x'; 300_000]),
                 "/own/parts" => parts(vec![b"one".to_vec(), Vec::new(), vec![b'y'; 70_000], b"three".to_vec()]),
-                "/own/slow" => std::future::pending().await,
+                "/own/late" => {
+                    tokio::time::sleep(DEADLINE).await;
+                    Body::from(vec![b'x'; 3 << 20])
+                }
+                "/own/slow" => {
+                    ticket.keep_open(0).await.unwrap();
+                    std::future::pending().await
+                }
                 _ => Body::empty(),
             });
             let text = HeaderValue::from_static("text/plain");
@@ -76,42 +97,33 @@ fn peer() -> Arc<PeerInfo> {
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a client gets that sends `parts` with pauses between them and then reads to the end. `whole`: all requests go
-/// to the library.
-async fn answers(parts: &[&[u8]], whole: bool) -> String {
-    let (mut client, server) = duplex(1 << 20);
-    let service = service(&Arc::default());
-    let serve = tokio::spawn(async move {
-        let stop = Stop::default();
-        match whole {
-            true => drop(serve_all(service, Gate::open(), server, peer(), DEADLINE, stop).await),
-            false => drop(serve(service, Gate::open(), server, peer(), DEADLINE, stop).await),
-        }
-    });
+/// What a client gets that sends `parts` with pauses between them and then reads to the end.
+async fn answers(parts: &[&[u8]]) -> String {
+    let (mut client, _, serve) = connect(&Stop::default());
     for part in parts {
         client.write_all(part).await.unwrap();
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let mut read = Vec::new();
     client.read_to_end(&mut read).await.unwrap();
-    serve.await.unwrap();
+    // Malformed requests end the connection with an error.
+    let _ = serve.await.unwrap();
     let text = String::from_utf8(read).unwrap();
     let lines = text.split_inclusive("\r\n");
     lines.filter(|line| !line.starts_with("Date: ")).collect()
 }
 
-async fn assert_same(parts: &[&[u8]], begins: &str) {
-    let (quick, library) = (answers(parts, false).await, answers(parts, true).await);
+async fn assert_begins(parts: &[&[u8]], begins: &str) {
+    let responses = answers(parts).await;
     let shown = String::from_utf8_lossy(&parts.concat())
         .chars()
         .take(200)
         .collect::<String>();
-    assert!(quick == library, "{shown:?}\n{quick:.600}\n{library:.600}");
-    assert!(quick.starts_with(begins), "{shown:?}\n{quick:.600}");
+    assert!(responses.starts_with(begins), "{shown:?}\n{responses:.600}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_answers_are_those_of_the_library() {
+async fn each_request_gets_its_status() {
     let last = "GET /own/last HTTP/1.1\r\nHost: h\r\n\r\n";
     for (requests, begins) in [
         (
@@ -148,7 +160,6 @@ async fn all_answers_are_those_of_the_library() {
             "HTTP/1.1 201 Created",
         ),
         ("\r\nGET /own/created HTTP/1.1\nHost: h\n\n", "HTTP/1.1 201 Created"),
-        // Unusual ones.
         ("HEAD /own/large HTTP/1.1\r\nHost: h\r\n\r\n", "HTTP/1.1 200 OK"),
         (
             // The rules for browsers answer it.
@@ -176,56 +187,57 @@ async fn all_answers_are_those_of_the_library() {
         ("GET / HTTP/1.1\r\nno header\r\n\r\n", "HTTP/1.1 400 Bad Request"),
         ("\0\0\0\0", "HTTP/1.1 400 Bad Request"),
     ] {
-        assert_same(&[[requests, last].concat().as_bytes()], begins).await;
-        assert_same(&[[last, requests].concat().as_bytes()], "HTTP/1.1 200 OK").await;
+        assert_begins(&[[requests, last].concat().as_bytes()], begins).await;
+        assert_begins(&[[last, requests].concat().as_bytes()], "HTTP/1.1 200 OK").await;
         let ordinary = "GET /own/created HTTP/1.1\r\n\r\n";
         let all = [ordinary, requests, last].concat();
-        assert_same(&[all.as_bytes()], "HTTP/1.1 201 Created").await;
+        assert_begins(&[all.as_bytes()], "HTTP/1.1 201 Created").await;
     }
     let long = |name: &str, bytes| format!("GET /{name} HTTP/1.1\r\nX: {}\r\n\r\n{last}", "x".repeat(bytes));
-    assert_same(&[long("own/echo", 30_000).as_bytes()], "HTTP/1.1 200 OK").await;
-    assert_same(&[long("own/echo", 200_000).as_bytes()], "HTTP/1.1 431").await;
-    assert_same(&[long(&"x".repeat(65_000), 1).as_bytes()], "HTTP/1.1 404").await;
-    for headers in [31, 32, 33, 100, 101] {
+    assert_begins(&[long("own/echo", 30_000).as_bytes()], "HTTP/1.1 200 OK").await;
+    assert_begins(&[long("own/echo", 200_000).as_bytes()], "HTTP/1.1 431").await;
+    assert_begins(&[long(&"x".repeat(65_000), 1).as_bytes()], "HTTP/1.1 404").await;
+    for headers in [100, 101] {
         let request = format!("GET /own/echo HTTP/1.1\r\n{}\r\n{last}", "X: y\r\n".repeat(headers));
         let begins = if headers > 100 {
             "HTTP/1.1 431"
         } else {
             "HTTP/1.1 200 OK"
         };
-        assert_same(&[request.as_bytes()], begins).await;
+        assert_begins(&[request.as_bytes()], begins).await;
     }
     for bytes in [1000, 1001, 65_536, 65_537, 200_000] {
         let body = "b".repeat(bytes);
         let request = format!("PUT /own/echo HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n{body}{last}");
-        assert_same(&[request.as_bytes()], "HTTP/1.1 200 OK").await;
+        assert_begins(&[request.as_bytes()], "HTTP/1.1 200 OK").await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_may_arrive_in_any_parts() {
     let requests = b"PUT /own/echo HTTP/1.1\r\nContent-Length: 4\r\n\r\n\r\n\r\nGET /own/last HTTP/1.1\r\nA: b\r\n\r\n";
-    let whole = answers(&[requests], true).await;
+    let whole = answers(&[requests]).await;
     for cut in 1..requests.len() {
         let (first, second) = requests.split_at(cut);
-        assert_eq!(answers(&[first, second], false).await, whole, "cut at {cut}");
+        assert_eq!(answers(&[first, second]).await, whole, "cut at {cut}");
     }
     let bytes: Vec<_> = requests.chunks(1).collect();
-    assert_eq!(answers(&bytes, false).await, whole);
+    assert_eq!(answers(&bytes).await, whole);
 }
 
 /// A connection, its handler, and the task that serves it.
-fn connect(stop: &Stop) -> (DuplexStream, Arc<Answers>, tokio::task::JoinHandle<Result<(), Error>>) {
+fn connect(
+    stop: &Stop,
+) -> (
+    DuplexStream,
+    Arc<Answers>,
+    tokio::task::JoinHandle<Result<(), hyper::Error>>,
+) {
     let (client, server) = duplex(1 << 20);
     let answers = Arc::<Answers>::default();
-    let task = tokio::spawn(serve(
-        service(&answers),
-        Gate::open(),
-        server,
-        peer(),
-        DEADLINE,
-        stop.clone(),
-    ));
+    let connection = Admission::new(Default::default()).connect_peer();
+    let http1 = Http1::new(service(&answers), Gate::open(), peer(), connection);
+    let task = tokio::spawn(http1.serve(server, DEADLINE, stop.clone()));
     (client, answers, task)
 }
 
@@ -282,4 +294,65 @@ async fn a_stop_ends_idle_connections_and_lets_others_finish() {
     let answer = read_some(&mut busy).await;
     assert!(answer.starts_with("HTTP/1.1 201") && answer.contains("Connection: close\r\n"));
     busy_task.await.unwrap().unwrap();
+}
+
+/// Targets change, and headers and bodies that look like them do not.
+#[tokio::test(start_paused = true)]
+async fn raw_characters_of_a_target_are_escaped_wherever_the_request_is_cut() {
+    let request = b"PUT /own/echo?a=\"<#\xff> HTTP/1.1\r\nX: a <b>\r\nContent-Length: 12\r\n\r\n\r\n\r\nGET /<c>";
+    let last = b"GET /own/last?<> HTTP/1.1\r\n\r\n";
+    for cut in 1..request.len() {
+        let (first, second) = request.split_at(cut);
+        let responses = answers(&[first, second, first, second, last]).await;
+        for kept in ["a=%22%3C%23%FF%3E ", "a <b>", "GET /<c>"] {
+            assert_eq!(responses.matches(kept).count(), 2, "cut at {cut}: {responses}");
+        }
+        assert_eq!(responses.matches("200 OK").count(), 3, "cut at {cut}");
+    }
+    let chunked = b"PUT /own/echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n";
+    let responses = answers(&[chunked, b"8\r\n", b"GET /<c>", b"\r\n0\r\n\r\n"]).await;
+    assert!(responses.contains("GET /<c>"), "{responses}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_has_closed_its_side_gets_its_whole_response() {
+    let (mut client, _, task) = connect(&Stop::default());
+    client
+        .write_all(b"PUT /own/late HTTP/1.1\r\nContent-Length: 1\r\n\r\nx")
+        .await
+        .unwrap();
+    client.shutdown().await.unwrap();
+    tokio::time::sleep(2 * DEADLINE).await;
+    assert!(client.read_to_end(&mut Vec::new()).await.unwrap() > 3 << 20);
+    task.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_that_leaves_at_once_is_noticed() {
+    let (mut client, _, task) = connect(&Stop::default());
+    client.write_all(b"GET /own/slow HTTP/1.1\r\n\r\n").await.unwrap();
+    drop(client);
+    timeout(DEADLINE, task).await.unwrap().unwrap().unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unread_body_is_drained_or_the_close_is_announced() {
+    let head = b"PUT /own/unread HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let responses = answers(&[head, b"2\r\n{}\r\n", b"0\r\n\r\n", b"GET /own/last HTTP/1.1\r\n\r\n"]).await;
+    assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
+    assert!(answers(&[head]).await.contains("Connection: close"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_can_send_all_of_a_refused_body_before_it_reads() {
+    let head = b"PUT /own/echo HTTP/1.1\r\nContent-Length: 40000000\r\n\r\n";
+    assert_begins(&[head, &vec![b'x'; 40_000_000]], "HTTP/1.1 413").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_body_has_a_deadline() {
+    for path in ["/own/echo", "/router"] {
+        let request = format!("PUT {path} HTTP/1.1\r\nContent-Length: 10\r\n\r\nabc");
+        assert_begins(&[request.as_bytes()], "HTTP/1.1 408").await;
+    }
 }

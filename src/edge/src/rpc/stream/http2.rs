@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes};
 use h2::server::SendResponse;
-use h2::{Reason, RecvStream, SendStream};
+use h2::{Reason, SendStream};
 use http::StatusCode;
 use parking_lot::Mutex;
 use quorate_types::{Code, Error, Status};
@@ -21,11 +21,13 @@ use super::{Incoming, Message, Outgoing};
 use crate::rpc::conn::{Conn, HeaderCharge};
 use crate::rpc::framing::MessageReader;
 use crate::rpc::guard::CallGuard;
-use crate::rpc::gzip::Encoding;
 use crate::rpc::pace::PaceLimits;
 use crate::rpc::payload::{PREFIX_LEN, Payload};
 use crate::rpc::send::{Abandoned, CHUNK_BYTES, poll_room};
-use crate::rpc::{Api, CallContext, Kind, Method, trailers};
+use crate::rpc::{Api, CallContext, Kind, Method, admit, trailers};
+
+/// Estimated memory that a stream takes beyond that of a unary call.
+const STREAM_BYTES: usize = 2 << 10;
 
 /// The frames received from the client.
 pub(super) struct Source {
@@ -293,19 +295,19 @@ pub(in crate::rpc) async fn serve<A: Api>(
     conn: Arc<Conn>,
     method: Method,
     call: CallContext,
-    body: RecvStream,
+    reader: MessageReader,
     respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
     let mut guard = CallGuard::start(&conn, method, &call);
     let half = Arc::new(SendHalf::new(respond));
+    let ticket = reader.ticket.clone();
+    if let Err(status) = admit(&*api, method, &call, &ticket, STREAM_BYTES).await {
+        half.finish(Err(&status));
+        return guard.done(status.code);
+    }
     let incoming = Source {
-        reader: MessageReader::new(
-            body,
-            Arc::clone(&conn.read_limits),
-            Encoding::of(call.metadata()),
-            method.kind() == Kind::ServerStream,
-        ),
+        reader,
         method,
         conn: Arc::clone(&conn),
         received: 0,

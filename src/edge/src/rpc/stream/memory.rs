@@ -17,7 +17,7 @@ use crate::rpc::payload::{PREFIX_LEN, Payload};
 pub struct Requests(mpsc::Sender<Bytes>);
 
 /// Yields the handler's messages. Dropping it tells the handler that the client has disconnected.
-pub struct Replies(mpsc::Receiver<Bytes>);
+pub struct Replies(mpsc::Receiver<Vec<Bytes>>);
 
 /// Both sides of one call. In each direction, up to `messages_max` messages wait for the other side.
 pub fn call(messages_max: usize, limits: &Limits) -> (Requests, Replies, Incoming, Outgoing) {
@@ -36,15 +36,18 @@ pub fn call(messages_max: usize, limits: &Limits) -> (Requests, Replies, Incomin
 }
 
 impl Requests {
-    /// Waits while the handler has no room. An error means that the handler reads no more messages.
+    /// Waits until there is room for the next message, so that the caller holds the memory of this one until then.
+    /// An error means that the handler reads no more messages.
     pub async fn send(&self, message: Bytes) -> Result<(), Status> {
-        self.0.send(message).await.map_err(|_| Error::CallerCanceled.into())
+        self.0.send(message).await.map_err(canceled)?;
+        self.0.reserve().await.map(drop).map_err(canceled)
     }
 }
 
 impl Replies {
-    /// The next message, or `None` once the handler has dropped its [`Outgoing`].
-    pub async fn message(&mut self) -> Option<Bytes> {
+    /// The segments of the next message, or `None` once the handler has dropped its [`Outgoing`]. They are not joined,
+    /// because all watchers of an event share its bytes.
+    pub async fn message(&mut self) -> Option<Vec<Bytes>> {
         self.0.recv().await
     }
 }
@@ -58,15 +61,15 @@ impl Source {
 }
 
 pub(super) struct Sink {
-    messages: mpsc::Sender<Bytes>,
+    messages: mpsc::Sender<Vec<Bytes>>,
     pace: PaceLimits,
 }
 
 impl Sink {
     pub(super) async fn send(&self, message: Message) -> Result<(), Status> {
         let message = match message {
-            Message::One(bytes) => bytes,
-            Message::Segments(segments) => segments.concat().into(),
+            Message::One(bytes) => vec![bytes],
+            Message::Segments(segments) => segments,
         };
         self.messages.send(message).await.map_err(canceled)
     }
@@ -83,7 +86,7 @@ impl Sink {
             if rest.remaining() < len {
                 return Err(cut_off());
             }
-            let message = rest.copy_to_bytes(len);
+            let message = rest.split_front(len).into_segments();
             self.messages.send(message).await.map_err(canceled)?;
         }
         Ok(())
@@ -144,7 +147,7 @@ mod tests {
         outgoing.send_framed(segments, 3).await.unwrap();
         drop(outgoing);
         for message in ["answer", "one", "", "three"] {
-            assert_eq!(replies.message().await.unwrap(), message);
+            assert_eq!(replies.message().await.unwrap().concat(), message.as_bytes());
         }
         assert_eq!(replies.message().await, None);
     }
@@ -156,7 +159,7 @@ mod tests {
         outgoing.send(Bytes::from_static(b"first")).await.unwrap();
         assert!(outgoing.ready().now_or_never().is_none());
         assert!(outgoing.send(Bytes::from_static(b"second")).now_or_never().is_none());
-        assert_eq!(replies.message().await.unwrap(), "first");
+        assert_eq!(replies.message().await.unwrap(), ["first"]);
         outgoing.ready().await.unwrap();
         drop(replies);
         assert_eq!(outgoing.ready().await.unwrap_err().code, Code::Canceled);

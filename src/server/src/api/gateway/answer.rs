@@ -32,7 +32,10 @@ pub fn json(body: impl Into<Body>) -> Response {
 
 /// The answer to a call that failed.
 pub fn refuse(status: &Status) -> Response {
-    let mut text = Vec::new();
+    // etcd before 3.6 repeats the message as `error`, and etcd3-py reads only that.
+    let mut text = b"{\"error\":".to_vec();
+    put_text(&status.message, &mut text);
+    text.push(b',');
     put_status(status, &mut text);
     let mut response = with_status(http_status(status.code), text);
     if status.code == Code::Unauthenticated
@@ -44,7 +47,7 @@ pub fn refuse(status: &Status) -> Response {
 }
 
 /// The answer to a streaming call that failed before its first message.
-fn refuse_stream(status: &Status) -> Response {
+pub fn refuse_stream(status: &Status) -> Response {
     with_status(http_status(status.code), last_line(status))
 }
 
@@ -56,8 +59,9 @@ fn with_status(status: StatusCode, body: impl Into<Body>) -> Response {
     response
 }
 
+/// Appends the last members of an error, and its end.
 fn put_status(status: &Status, out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("{{\"code\":{}", status.code.number()).as_bytes());
+    out.extend_from_slice(format!("\"code\":{}", status.code.number()).as_bytes());
     if !status.message.is_empty() {
         out.extend_from_slice(b",\"message\":");
         put_text(&status.message, out);
@@ -66,7 +70,7 @@ fn put_status(status: &Status, out: &mut Vec<u8>) {
 }
 
 fn last_line(status: &Status) -> Vec<u8> {
-    let mut line = b"{\"error\":".to_vec();
+    let mut line = b"{\"error\":{".to_vec();
     put_status(status, &mut line);
     line.extend_from_slice(b"}\n");
     line
@@ -91,7 +95,7 @@ fn http_status(code: Code) -> StatusCode {
 }
 
 enum Part {
-    Text(Vec<u8>),
+    Text(Bytes),
     /// The last part.
     End(Result<(), Status>),
 }
@@ -100,8 +104,17 @@ enum Part {
 pub struct Feed(mpsc::Sender<Part>);
 
 impl Feed {
+    /// Waits until the next text can be sent at once.
+    pub async fn ready(&self) -> Result<(), Status> {
+        self.0
+            .reserve()
+            .await
+            .map(drop)
+            .map_err(|_| Error::CallerCanceled.into())
+    }
+
     /// Waits until the client has room. An error means that the client has disconnected.
-    pub async fn send(&self, text: Vec<u8>) -> Result<(), Status> {
+    pub async fn send(&self, text: Bytes) -> Result<(), Status> {
         let sent = self.0.send(Part::Text(text)).await;
         sent.map_err(|_| Error::CallerCanceled.into())
     }
@@ -120,7 +133,8 @@ impl Produced {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let (sender, parts) = mpsc::channel(1);
-        let work = produce(Feed(sender.clone()));
+        // Boxed, because the task would have room for two copies of it.
+        let work = Box::pin(produce(Feed(sender.clone())));
         let task = tokio::spawn(pause::inherit(async move {
             let ended = work.await;
             // An error means that the client has disconnected.
@@ -168,7 +182,7 @@ impl Produced {
         let part = self.parts.recv().await;
         self.has_ended = !matches!(part, Some(Part::Text(_)));
         match part {
-            Some(Part::Text(text)) => Some(Ok(text.into())),
+            Some(Part::Text(text)) => Some(Ok(text)),
             Some(Part::End(Ok(()))) => None,
             Some(Part::End(Err(status))) => Some(Err(status)),
             // Only at the end of the process.
@@ -192,7 +206,7 @@ mod tests {
         let texts: Vec<Vec<u8>> = texts.iter().map(|text| text.as_bytes().to_vec()).collect();
         Produced::by(async move |feed: Feed| {
             for text in texts {
-                feed.send(text).await?;
+                feed.send(text.into()).await?;
             }
             end
         })
@@ -203,10 +217,12 @@ mod tests {
         let denied = refuse(&Error::InvalidAuthToken.into());
         assert_eq!(denied.headers()[WWW_AUTHENTICATE], "etcdserver: invalid auth token");
         let (status, body) = read(denied).await;
-        let expected = r#"{"code":16,"message":"etcdserver: invalid auth token"}"#;
+        let expected =
+            r#"{"error":"etcdserver: invalid auth token","code":16,"message":"etcdserver: invalid auth token"}"#;
         assert_eq!((status, body.unwrap().as_str()), (401, expected));
         let quoted = read(refuse(&Error::LeaderFieldMissing.into())).await;
-        let expected = r#"{"code":2,"message":"\"leader\" field must be provided"}"#;
+        let expected =
+            r#"{"error":"\"leader\" field must be provided","code":2,"message":"\"leader\" field must be provided"}"#;
         assert_eq!((quoted.0, quoted.1.unwrap().as_str()), (500, expected));
     }
 

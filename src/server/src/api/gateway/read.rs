@@ -10,6 +10,7 @@ use base64::alphabet::{self, Alphabet};
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine as _};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use quorate_types::Error;
 use quorate_types::schema::{Field, Kind, Message};
 
 use super::scan::Scanner;
@@ -18,7 +19,8 @@ use super::scan::Scanner;
 const SHOWN_BYTES_MAX: usize = 1000;
 
 /// Encodes the message that the text describes. The text has passed a [`Scanner`]. The error is for the client.
-pub fn read(message: &'static Message, text: &[u8]) -> Result<Vec<u8>, String> {
+/// `nested_max` limits the nested messages, because each takes more memory than its text.
+pub fn read(message: &'static Message, text: &[u8], nested_max: usize) -> Result<Vec<u8>, String> {
     let mut reader = Reader {
         text,
         at: 0,
@@ -38,6 +40,10 @@ pub fn read(message: &'static Message, text: &[u8]) -> Result<Vec<u8>, String> {
             }
             (_, Some(field)) => reader.nested(field)?,
             (_, None) => reader.field()?,
+        }
+        if reader.lengths.len() > nested_max {
+            // Only a transaction can have many.
+            return Err(Error::TooManyOps.text().to_owned());
         }
     }
     Ok(reader.finish())
@@ -517,7 +523,7 @@ mod tests {
     }
 
     fn parse<M: prost::Message + Default>(path: &str, text: &str) -> M {
-        let bytes = read(of(path), text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let bytes = read(of(path), text.as_bytes(), usize::MAX).unwrap_or_else(|error| panic!("{text}: {error}"));
         let message = M::decode(&bytes[..]).unwrap();
         assert_eq!(
             message.encoded_len(),
@@ -528,7 +534,7 @@ mod tests {
     }
 
     fn refused(path: &str, text: &str) -> String {
-        read(of(path), text.as_bytes()).unwrap_err()
+        read(of(path), text.as_bytes(), usize::MAX).unwrap_err()
     }
 
     const PUT: &str = "/etcdserverpb.KV/Put";
@@ -599,7 +605,7 @@ mod tests {
         for _ in 0..300 {
             text = format!(r#"{{"success":[{{"request_txn":{text}}}]}}"#);
         }
-        let bytes = read(of(TXN), text.as_bytes()).unwrap();
+        let bytes = read(of(TXN), text.as_bytes(), usize::MAX).unwrap();
         let mut txn = quorate_types::txn::decode(bytes.into(), 512).unwrap();
         for _ in 0..300 {
             let Some(pb::request_op::Request::RequestTxn(inner)) = txn.success.remove(0).request else {
@@ -681,6 +687,10 @@ mod tests {
         assert!(long.len() < 2000 && long.ends_with('…'));
         let mut broken = br#"{"key":"a"}"#.to_vec();
         broken[8] = 0xff;
-        assert!(read(of(PUT), &broken).unwrap_err().ends_with("invalid UTF-8 in string"));
+        assert!(
+            read(of(PUT), &broken, 0)
+                .unwrap_err()
+                .ends_with("invalid UTF-8 in string")
+        );
     }
 }

@@ -83,7 +83,8 @@ impl Scanner {
     }
 
     /// Whether no value has begun.
-    pub fn is_idle(&self) -> bool {
+    #[cfg(test)]
+    fn is_idle(&self) -> bool {
         self.state == State::Value && self.open.is_empty()
     }
 

@@ -9,6 +9,8 @@ use futures_util::StreamExt;
 use futures_util::stream;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, HeaderValue, Method};
+use quorate_edge::admission::Ticket;
+use quorate_edge::http::body::{RequestBody, ResponseBody};
 use quorate_edge::http::websocket::{self, Closing, ReadError, Reader, Received, Socket, Writer};
 use std::future::Future;
 use std::io;
@@ -19,11 +21,15 @@ use tokio::sync::mpsc;
 const BEARER: &str = "Bearer";
 
 /// Answers a request to open a WebSocket. `call` makes the call of the request that it gets.
-pub fn accept<F>(request: Request, call: impl FnOnce(Request) -> F + Send + 'static) -> Response
+pub fn accept<F>(
+    request: Request<RequestBody>,
+    call: impl FnOnce(Request<RequestBody>) -> F + Send + 'static,
+) -> Response
 where
     F: Future<Output = Response> + Send + 'static,
 {
-    let (mut head, _) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    let ticket = body.ticket().clone();
     let token = token(&head.headers);
     let protocol = token.is_some().then_some(BEARER);
     let request = Request::from_parts(head.clone(), ());
@@ -32,7 +38,9 @@ where
             head.headers.insert(AUTHORIZATION, token);
         }
         head.method = Method::POST;
-        serve(socket, move |body| call(Request::from_parts(head, body)))
+        serve(socket, ticket, move |body| {
+            Box::pin(call(Request::from_parts(head, body)))
+        })
     })
 }
 
@@ -42,7 +50,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::try_from(format!("{BEARER} {}", token.trim())).ok()
 }
 
-async fn serve<F>(socket: Socket, call: impl FnOnce(Body) -> F)
+async fn serve<F>(socket: Socket, ticket: Ticket, call: impl FnOnce(RequestBody) -> F)
 where
     F: Future<Output = Response> + Send + 'static,
 {
@@ -50,14 +58,19 @@ where
     let (parts, body) = mpsc::channel(1);
     let (pings, mut to_answer) = mpsc::channel(1);
     let body = stream::unfold(body, |mut body| async { body.recv().await.map(|part| (part, body)) });
-    let answer = call(Body::from_stream(body.map(Ok::<Bytes, io::Error>)));
+    let body = Body::from_stream(body.map(Ok::<Bytes, io::Error>));
+    let answer = call(RequestBody::new(ticket.clone(), body));
+    let answer = async { Body::new(ResponseBody::new(answer.await.into_body(), Some(ticket))) };
     // When the client closes its side, the call ends, as it does when an HTTP client disconnects.
     let closing = tokio::select! {
         closing = receive(reader, parts, pings) => closing,
-        sent = send(&mut writer, answer, &mut to_answer) => sent.ok().map(|()| Closing::Normal),
+        sent = send(&mut writer, answer, &mut to_answer) => sent.ok().map(|()| Closing::NORMAL),
     };
     if let Some(closing) = closing {
         // An error means that the client has disconnected.
+        if let Ok(ping) = to_answer.try_recv() {
+            let _ = writer.pong(&ping).await;
+        }
         let _ = writer.close(closing).await;
     }
 }
@@ -73,10 +86,10 @@ where
             Ok(Received::Part(part)) => parts.send(part).await,
             Ok(Received::End) => parts.send(Bytes::from_static(b"\n")).await,
             Ok(Received::Ping(payload)) => pings.send(payload).await,
-            Ok(Received::Close) => return Some(Closing::Normal),
+            Ok(Received::Close(why)) => return Some(why),
             Err(ReadError::Protocol(why)) => {
                 tracing::debug!(why, "a client breaks the WebSocket protocol");
-                return Some(Closing::ProtocolError);
+                return Some(Closing::PROTOCOL_ERROR);
             }
             Err(ReadError::Ended(_)) => return None,
         };
@@ -86,10 +99,10 @@ where
 /// Sends the lines of the answer, and answers pings meanwhile.
 async fn send<W: AsyncWrite + Unpin>(
     writer: &mut Writer<W>,
-    answer: impl Future<Output = Response>,
+    answer: impl Future<Output = Body>,
     pings: &mut mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    let answer = stream::once(async { answer.await.into_body().into_data_stream() }).flatten();
+    let answer = stream::once(async { answer.await.into_data_stream() }).flatten();
     let mut answer = std::pin::pin!(answer);
     let mut is_within_line = false;
     loop {

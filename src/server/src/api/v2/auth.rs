@@ -4,10 +4,11 @@ mod changes;
 
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use http::{Method, StatusCode};
+use quorate_edge::http::RequestBody;
 use quorate_edge::http::answer::{only_methods, plain_error};
 use quorate_store::command::{AUTH_KNOWN, Command};
 use quorate_store::tables::auth::v2::V2Users;
@@ -18,6 +19,7 @@ use quorate_types::{Error, Status};
 use serde::de::DeserializeOwned;
 
 use self::changes::{Changed, RoleChange, UserChange};
+use super::body::read_json;
 use super::{answer, of_cluster};
 use crate::access::v2::records::{Role, User};
 use crate::access::v2::{Basis, Refused, V2Caller, V2Needs};
@@ -31,7 +33,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 type Answered = Result<Response, Response>;
 
 /// `path` is what follows `/v2/auth`.
-pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request) -> Response {
+pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
     let method = request.method().clone();
     let names: Vec<_> = path.split('/').skip(1).filter(|name| !name.is_empty()).collect();
     let allowed = match names[..] {
@@ -85,7 +87,7 @@ fn list_roles(member: &Member) -> Response {
     answer::json(200, body)
 }
 
-async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request) -> Answered {
+async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request<RequestBody>) -> Answered {
     let mut body = String::new();
     match request.method().clone() {
         Method::GET => {
@@ -128,7 +130,7 @@ async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: R
     }
 }
 
-async fn of_role(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request) -> Answered {
+async fn of_role(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request<RequestBody>) -> Answered {
     let (role, created) = match request.method().clone() {
         Method::GET => {
             let role = member.store.auth(|auth| Role::find(&auth.v2, name));
@@ -166,10 +168,9 @@ async fn enable(member: &Arc<Member>, caller: &V2Caller, method: &Method) -> Ans
 }
 
 /// The first JSON value of the body. As in Go, anything may follow it.
-async fn read<T: DeserializeOwned>(request: Request) -> Result<T, Response> {
+async fn read<T: DeserializeOwned>(request: Request<RequestBody>) -> Result<T, Response> {
     let invalid = || answer::error(400, "Invalid JSON in request body.");
-    let body = to_bytes(request.into_body(), BODY_BYTES_MAX).await;
-    let body = body.map_err(|_| invalid())?;
+    let body = read_json(request.into_body(), BODY_BYTES_MAX).await?.bytes;
     let mut values = serde_json::Deserializer::from_slice(&body).into_iter::<T>();
     values.next().and_then(Result::ok).ok_or_else(invalid)
 }

@@ -2,6 +2,7 @@
 //! [`quorate_store::tables::v2::event`].
 
 use axum::response::Response;
+use quorate_edge::admission;
 use quorate_store::tables::v2::{event, json};
 use quorate_types::{Code, Error as ApiError, Status};
 
@@ -87,6 +88,21 @@ impl From<event::Error> for KeyError {
             message: error.code.message(),
             cause: error.cause,
             index: error.index,
+        }
+    }
+}
+
+impl From<admission::Refusal> for KeyError {
+    fn from(refusal: admission::Refusal) -> Self {
+        let (status, code) = match refusal {
+            admission::Refusal::Anonymous(_) => return Refused::Credentials.into(),
+            admission::Refusal::Truncated => (400, Refusal::InvalidForm),
+            _ => (refusal.http_status().as_u16(), Refusal::Internal),
+        };
+        let cause = Status::from(refusal).message.into_owned();
+        Self {
+            status,
+            ..Self::new(code, cause)
         }
     }
 }

@@ -8,9 +8,27 @@ use memchr::{memchr, memchr2};
 /// Bytes without escapes. They are copied only if there were any.
 type Text<'t> = Cow<'t, [u8]>;
 
-/// The fields in the order in which they count: the first of equal names is used.
+/// The fields of the keys API.
+const NAMES: [&str; 14] = [
+    "value",
+    "ttl",
+    "dir",
+    "prevExist",
+    "prevIndex",
+    "prevValue",
+    "refresh",
+    "recursive",
+    "sorted",
+    "quorum",
+    "wait",
+    "waitIndex",
+    "stream",
+    "noValueOnSuccess",
+];
+
+/// The first value of each of [`NAMES`]. Other fields are checked and dropped, because a form may have millions.
 #[derive(Debug, Default)]
-pub struct Form<'t>(Vec<(Text<'t>, Text<'t>)>);
+pub struct Form<'t>(Vec<(&'static str, Text<'t>)>);
 
 impl<'t> Form<'t> {
     /// Appends the fields of a query or of a form's body.
@@ -26,14 +44,19 @@ impl<'t> Form<'t> {
                 return Err("invalid semicolon separator in query".to_owned());
             }
             let (name, value) = split(field, b'=');
-            self.0
-                .push((unescape(name, Plus::IsSpace)?, unescape(value, Plus::IsSpace)?));
+            let (name, value) = (unescape(name, Plus::IsSpace)?, unescape(value, Plus::IsSpace)?);
+            if let Some(name) = NAMES.iter().find(|known| *known.as_bytes() == *name)
+                && self.get(name).is_none()
+            {
+                self.0.push((name, value));
+            }
         }
         Ok(())
     }
 
     pub fn get(&self, name: &str) -> Option<&[u8]> {
-        let found = self.0.iter().find(|(given, _)| **given == *name.as_bytes());
+        debug_assert!(NAMES.contains(&name), "{name} is not kept");
+        let found = self.0.iter().find(|(given, _)| *given == name);
         found.map(|(_, value)| &**value)
     }
 }
@@ -119,11 +142,12 @@ mod tests {
     #[test]
     fn fields_are_read_as_go_reads_them() {
         let mut form = Form::default();
-        form.add(b"a=1+2%2B&&b&a=3&c=%ff=").unwrap();
-        assert_eq!(form.get("a"), Some(&b"1 2+"[..]));
-        assert_eq!(form.get("b"), Some(&b""[..]));
-        assert_eq!(form.get("c"), Some(&b"\xff="[..]));
-        assert_eq!(form.get("d"), None);
+        form.add(b"value=1+2%2B&&dir&value=3&a&t%74l=%ff=").unwrap();
+        assert_eq!(form.get("value"), Some(&b"1 2+"[..]));
+        assert_eq!(form.get("dir"), Some(&b""[..]));
+        assert_eq!(form.get("ttl"), Some(&b"\xff="[..]));
+        assert_eq!(form.get("wait"), None);
+        assert_eq!(form.0.len(), 3);
         for (text, error) in [
             ("a=%zz", r#"invalid URL escape "%zz""#),
             ("%4", r#"invalid URL escape "%4""#),

@@ -3,16 +3,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::Method;
 use http::request::Parts;
-use http::{HeaderMap, Method};
-use http_body_util::BodyExt;
+use quorate_edge::admission::{self, Received};
+use quorate_edge::http::RequestBody;
 use quorate_edge::http::answer::only_methods;
-use quorate_runtime::budget::Reserved;
 use quorate_store::command::{Command, Reply};
 use quorate_store::tables::v2::event::Action;
 use quorate_store::tables::v2::json;
@@ -20,24 +19,18 @@ use quorate_store::tables::v2::listing::{Cancelled, Listing};
 use quorate_types::Error;
 
 use super::answer::{self, number};
+use super::body::read_form;
 use super::clock::TimeOfDay;
 use super::error::{KeyError, Refusal};
-use super::form::{Form, is_form};
+use super::form::Form;
 use super::notice::Notice;
 use super::registry;
 use super::request::KeyRequest;
 use super::waiters::{Ticket, Wanted};
 use super::{LEVEL, V2, of_cluster};
-use crate::access::v2::{Basis, Granted, V2Caller, V2Needs};
+use crate::access::v2::{Basis, Granted, Refused, V2Caller, V2Needs};
 use crate::access::{ATTEMPTS_MAX, Access};
 use crate::member::{Member, refuse_if_stale};
-
-/// Longest form; etcd's value.
-const FORM_BYTES_MAX: usize = 10 << 20;
-/// A form that is too large by less than this is read, so that its client sees the answer.
-const SLIGHTLY_BYTES: usize = 256 << 10;
-/// Longer forms wait until their memory is free.
-const SMALL_FORM_BYTES: usize = 64 << 10;
 
 /// What the answer to a write contains beside paths and values.
 const ANSWER_BYTES: usize = 256;
@@ -56,53 +49,76 @@ impl V2 {
         caller: &V2Caller,
         path: &[u8],
         head: &Parts,
-        body: Body,
+        body: RequestBody,
     ) -> Response {
-        if !matches!(
-            head.method,
-            Method::HEAD | Method::GET | Method::PUT | Method::POST | Method::DELETE
-        ) {
-            return only_methods("HEAD,GET,PUT,POST,DELETE");
-        }
-        let answered = self.answer_keys(member, caller, path, head, body).await;
+        let answered = match head.method {
+            Method::HEAD | Method::GET => {
+                let admitted = body.ticket().clone();
+                self.answer_read(member, caller, path, head, &admitted).await
+            }
+            Method::PUT | Method::POST | Method::DELETE => self.answer_write(member, caller, path, head, body).await,
+            _ => return only_methods("HEAD,GET,PUT,POST,DELETE"),
+        };
         of_cluster(answered.unwrap_or_else(|error| error.answer()), member)
     }
 
-    async fn answer_keys(
+    async fn answer_write(
         &self,
         member: &Arc<Member>,
         caller: &V2Caller,
         path: &[u8],
         head: &Parts,
-        body: Body,
+        body: RequestBody,
     ) -> Result<Response, KeyError> {
-        let method = &head.method;
-        let (asked, held) = {
-            let (body, held) = match *method {
-                Method::PUT | Method::POST => read_form(member, &head.headers, body).await?,
-                _ => Default::default(),
-            };
-            let mut form = Form::default();
-            let query = head.uri.query().unwrap_or_default();
-            form.add(&body)
-                .and_then(|()| form.add(query.as_bytes()))
-                .map_err(invalid)?;
-            (KeyRequest::read(method, path, &form)?, held)
+        let access = Access::Write;
+        let needs = |recursive| V2Needs::Keys {
+            access,
+            path,
+            recursive,
         };
+        // The check comes before the body. Its refusal comes after a short one, because etcd reports invalid fields first.
+        let granted = match caller.check(member, needs(false)).await {
+            Ok(granted) => Some(granted),
+            Err(Refused::Credentials) => None,
+            Err(unjudged) => return Err(unjudged.into()),
+        };
+        body.ticket()
+            .authenticate(granted.as_ref().map(drop).ok_or(Error::PermissionDenied.into()));
+        let mut form = match head.method {
+            Method::DELETE => Received::default(),
+            _ => read_form(&head.headers, body).await?,
+        };
+        // The command takes the place of the form in the reserved memory.
+        let asked = parse(head, path, &std::mem::take(&mut form.bytes))?;
         refuse_if_stale()?;
-        let reads = *method == Method::GET || *method == Method::HEAD;
+        let (mut granted, needs) = (granted.ok_or(Refused::Credentials)?, needs(asked.recursive));
+        if asked.recursive || granted.basis != Basis::of(&member.store) {
+            granted = caller.check(member, needs).await?;
+        }
+        self.write(member, caller, needs, granted, &mut Write::of(asked, &head.method))
+            .await
+    }
+
+    async fn answer_read(
+        &self,
+        member: &Arc<Member>,
+        caller: &V2Caller,
+        path: &[u8],
+        head: &Parts,
+        admitted: &admission::Ticket,
+    ) -> Result<Response, KeyError> {
+        let (method, asked) = (&head.method, parse(head, path, &[])?);
+        refuse_if_stale()?;
         let needs = V2Needs::Keys {
-            access: if reads { Access::Read } else { Access::Write },
+            access: Access::Read,
             path,
             recursive: asked.recursive,
         };
-        if !reads {
-            let mut write = Write::of(asked, method);
-            let answer = self.write(member, caller, needs, &mut write).await;
-            drop(held);
-            return answer;
-        }
         let mut granted = caller.check(member, needs).await?;
+        admitted.authenticate(Ok(()));
+        if asked.wait {
+            Box::pin(admitted.keep_open(2 * path.len())).await?;
+        }
         if !member.node.can_reach_level(LEVEL) {
             return Err(Error::NotCapable.into());
         }
@@ -128,9 +144,9 @@ impl V2 {
         member: &Arc<Member>,
         caller: &V2Caller,
         needs: V2Needs<'_>,
+        mut granted: Granted,
         write: &mut Write,
     ) -> Result<Response, KeyError> {
-        let mut granted = caller.check(member, needs).await?;
         if member.store.level() < LEVEL && !Box::pin(member.reach_level(LEVEL)).await? {
             return Err(Error::NotCapable.into());
         }
@@ -257,55 +273,14 @@ fn event_error(mut error: quorate_store::tables::v2::event::Error, index: u64) -
     error.into()
 }
 
-fn invalid(cause: String) -> KeyError {
-    KeyError::new(Refusal::InvalidForm, cause)
-}
-
-/// Reads the body of a PUT or POST, if it is a form. Also returns the memory that is reserved for it.
-async fn read_form(member: &Member, headers: &HeaderMap, body: Body) -> Result<(Bytes, Option<Reserved>), KeyError> {
-    let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    if !is_form(header(CONTENT_TYPE).unwrap_or_default()).map_err(invalid)? {
-        return Ok(Default::default());
+/// Reads the fields of a request from its form and its query.
+fn parse(head: &Parts, path: &[u8], body: &[u8]) -> Result<KeyRequest, KeyError> {
+    let mut form = Form::default();
+    for text in [body, head.uri.query().unwrap_or_default().as_bytes()] {
+        form.add(text)
+            .map_err(|cause| KeyError::new(Refusal::InvalidForm, cause))?;
     }
-    let announced = header(CONTENT_LENGTH).and_then(|length| length.parse().ok());
-    let too_large = || invalid("http: POST too large".to_owned());
-    let bytes = announced.unwrap_or(FORM_BYTES_MAX);
-    if bytes > FORM_BYTES_MAX {
-        discard(body).await;
-        return Err(too_large());
-    }
-    let held = match bytes > SMALL_FORM_BYTES {
-        // The body, the decoded value and the command exist at the same time.
-        true => Some(member.memory.reserve(3 * bytes).await?),
-        false => None,
-    };
-    let body = read_whole(body, FORM_BYTES_MAX).await;
-    Ok((body.map_err(|_| too_large())?, held))
-}
-
-/// Reads a body, which usually comes in one piece.
-async fn read_whole(mut body: Body, bytes_max: usize) -> Result<Bytes, axum::Error> {
-    let first = match body.frame().await {
-        None => return Ok(Bytes::new()),
-        Some(frame) => frame?.into_data().unwrap_or_default(),
-    };
-    if body.is_end_stream() && first.len() <= bytes_max {
-        return Ok(first);
-    }
-    let whole = stream::StreamExt::chain(stream::iter([Ok(first)]), body.into_data_stream());
-    to_bytes(Body::from_stream(whole), bytes_max).await
-}
-
-/// Reads a body that is a little too large to its end. Otherwise the connection would end while its client still sends,
-/// and the client would not see the answer.
-async fn discard(mut body: Body) {
-    let mut left = FORM_BYTES_MAX + SLIGHTLY_BYTES;
-    while let Some(Ok(frame)) = body.frame().await {
-        match left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) {
-            Some(less) => left = less,
-            None => return,
-        }
-    }
+    KeyRequest::read(&head.method, path, &form)
 }
 
 /// Adds the headers of all successful answers.

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
+use quorate_edge::http::RequestBody;
 use quorate_edge::http::answer::{only_methods, plain, plain_error};
 use quorate_store::command::Principal;
 use quorate_store::tables::v2::json::text;
@@ -15,6 +15,7 @@ use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Error, MemberId, Status, Url};
 use serde_json::Value;
 
+use super::body::read_json;
 use super::{answer, of_cluster};
 use crate::access::v2::{V2Caller, V2Needs};
 use crate::member::Member;
@@ -24,7 +25,7 @@ use crate::reconfigure;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// `path` is what follows `/v2/members`.
-pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request) -> Response {
+pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
     let method = request.method().clone();
     if !matches!(method, Method::GET | Method::POST | Method::DELETE | Method::PUT) {
         return only_methods("GET,POST,DELETE,PUT");
@@ -103,7 +104,7 @@ fn show(out: &mut String, member: &pb::Member) {
     out.push('}');
 }
 
-async fn add(member: &Arc<Member>, principal: &Principal, request: Request) -> Answered {
+async fn add(member: &Arc<Member>, principal: &Principal, request: Request<RequestBody>) -> Answered {
     let peer_urls = read_urls(request).await?;
     let added = reconfigure::add(member, principal, peer_urls, false).await;
     let added = added.map_err(refused)?.0;
@@ -122,7 +123,7 @@ async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Answere
     Ok(answer::empty(StatusCode::NO_CONTENT))
 }
 
-async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: Request) -> Answered {
+async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: Request<RequestBody>) -> Answered {
     let peer_urls = read_urls(request).await?;
     if member.store.is_removed(MemberId(id)) {
         return Err(answer::error(500, "Internal Server Error"));
@@ -151,7 +152,7 @@ fn refused(error: Status) -> Response {
 }
 
 /// Reads `{"peerURLs":[…]}`.
-async fn read_urls(request: Request) -> Result<Vec<String>, Response> {
+async fn read_urls(request: Request<RequestBody>) -> Result<Vec<String>, Response> {
     let content_type = request
         .headers()
         .get(CONTENT_TYPE)
@@ -166,8 +167,7 @@ async fn read_urls(request: Request) -> Result<Vec<String>, Response> {
         return Err(answer::error(415, &text));
     }
     let bad = |text: &str| answer::error(400, text);
-    let body = to_bytes(request.into_body(), BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| bad(&error.to_string()))?;
+    let body = read_json(request.into_body(), BODY_BYTES_MAX).await?.bytes;
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad(&in_gos_words(&error, &body)))?;
     let urls = match body.get("peerURLs") {
         None | Some(Value::Null) => Vec::new(),

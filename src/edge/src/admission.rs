@@ -1,0 +1,200 @@
+//! The one path by which connections and requests of every protocol get memory.
+//!
+//! ```text
+//! accept ─► Connection ─► Ticket ─► authenticate ─► Upload ──────────────► check the size ─► handler
+//!           evicted when  one per   from headers    bounded, with a        of the decoded
+//!           it is idle    request   and certificate deadline; reserves     message
+//!           and memory                              for what has arrived
+//!           is short
+//! ```
+//!
+//! A handler gets its request only as a message or a [`RequestBody`](crate::http::RequestBody) that has taken this path.
+//! A caller is anonymous until the entry point has authenticated it.
+//!
+//! * `connection`, `ticket`, `upload`, `decoded` — the steps above;
+//! * `overhead` — the memory of connections and open requests; `meter`, `queue` — budgets that refuse, and that wait;
+//! * `refusal` — the causes, and their texts.
+//!
+//! Invariants: a request waits for memory at most once, and the requests that it waits for never wait for memory. A
+//! client that stalls loses its memory when other requests wait for it. Long-lived requests leave room for short ones.
+
+mod connection;
+mod decoded;
+mod meter;
+mod overhead;
+mod queue;
+mod refusal;
+#[cfg(test)]
+mod tests;
+mod ticket;
+mod upload;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_runtime::memory::{Limit, Plan, Source};
+use tokio::time::Instant;
+
+pub use self::connection::{Connection, ResponseMemory};
+pub use self::meter::Charge;
+pub use self::refusal::{Cause, Refusal};
+pub use self::ticket::Ticket;
+pub use self::upload::Received;
+pub(crate) use self::upload::{Upload, WAITING_MAX};
+
+use self::connection::Registry;
+use self::meter::Meter;
+use self::overhead::Overhead;
+use self::queue::Queue;
+
+/// Longest body or message of an anonymous caller. Logins and entries of the discovery service are much shorter.
+pub const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
+
+/// Anonymous callers get one in this many bytes of each budget.
+const ANONYMOUS_PART: usize = 8;
+
+/// How often refusals are logged.
+const LOG_INTERVAL_MILLIS: u64 = 10_000;
+
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// The memory limit of the process.
+    pub process_bytes: u64,
+    /// Memory for connections and their open requests.
+    pub overhead_bytes: usize,
+    /// Memory for request bodies.
+    pub body_bytes: usize,
+    /// Memory for the text of large HTTP responses.
+    pub response_bytes: usize,
+    /// Most elements in the repeated fields of one message, such as the operations of a transaction at all levels.
+    pub elements_max: usize,
+    /// Longest time from the start of a body, or of a message in a stream, to its end.
+    pub body_deadline: Duration,
+}
+
+impl Limits {
+    pub fn of(plan: &Plan) -> Self {
+        Self {
+            process_bytes: plan.limit.bytes,
+            overhead_bytes: plan.connection_bytes(),
+            body_bytes: plan.requests,
+            response_bytes: plan.answers / 2,
+            elements_max: plan.answers / decoded::ELEMENT_BYTES,
+            body_deadline: Duration::from_secs(60),
+        }
+    }
+
+    /// The number of idle connections that fill their memory.
+    pub fn connections_max(&self) -> usize {
+        self.overhead_bytes / connection::CONNECTION_BYTES
+    }
+}
+
+impl Default for Limits {
+    /// The limits of a large machine.
+    fn default() -> Self {
+        Self::of(&Plan::new(Limit {
+            bytes: 64 << 30,
+            source: Source::Unknown,
+        }))
+    }
+}
+
+/// The budgets that all listeners share.
+pub struct Admission {
+    limits: Limits,
+    started: Instant,
+    overhead: Overhead,
+    connections: Registry,
+    authenticated: Budgets,
+    anonymous: Budgets,
+    responses: Arc<Queue>,
+    refusals: [AtomicU64; Cause::ALL.len()],
+    next_log_millis: AtomicU64,
+}
+
+/// The budgets of one class of callers.
+struct Budgets {
+    /// The part of the overhead that belongs to long-lived requests and their connections.
+    long_lived: Arc<Meter>,
+    /// Bodies, as their bytes arrive.
+    arrived: Arc<Meter>,
+    /// Bodies for which `arrived` had no room, with their whole length.
+    queue: Arc<Queue>,
+}
+
+impl Budgets {
+    fn new(limits: &Limits, part: usize) -> Self {
+        Self {
+            long_lived: Meter::new(limits.overhead_bytes / part),
+            arrived: Meter::new(limits.body_bytes / part / 2),
+            queue: Queue::new(limits.body_bytes / part / 2),
+        }
+    }
+
+    fn body_bytes(&self) -> usize {
+        self.arrived.used() + self.queue.used()
+    }
+}
+
+impl Admission {
+    pub fn new(limits: Limits) -> Arc<Self> {
+        Arc::new(Self {
+            started: Instant::now(),
+            overhead: Overhead::new(&limits),
+            connections: Registry::default(),
+            authenticated: Budgets::new(&limits, 1),
+            anonymous: Budgets::new(&limits, ANONYMOUS_PART),
+            responses: Queue::new(limits.response_bytes),
+            refusals: Default::default(),
+            next_log_millis: AtomicU64::new(0),
+            limits,
+        })
+    }
+
+    /// How often a request was refused, or a connection evicted, for this cause.
+    pub fn refusals(&self, cause: Cause) -> u64 {
+        self.refusals[cause as usize].load(Ordering::Relaxed)
+    }
+
+    /// The reserved bytes, by the name of their budget.
+    pub fn reserved_bytes(&self) -> [(&'static str, usize); 3] {
+        [
+            ("connections", self.overhead.used()),
+            ("bodies", self.authenticated.body_bytes() + self.anonymous.body_bytes()),
+            ("responses", self.responses.used()),
+        ]
+    }
+
+    fn now_millis(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    fn try_charge(&self, bytes: usize, priority: overhead::Priority) -> Option<Charge> {
+        let long_lived = || self.authenticated.long_lived.used() + self.anonymous.long_lived.used();
+        self.overhead.try_charge(bytes, priority, long_lived)
+    }
+
+    /// Counts a refusal, and logs one now and then.
+    fn refuse(&self, cause: Cause) -> Refusal {
+        self.refusals[cause as usize].fetch_add(1, Ordering::Relaxed);
+        if is_due(&self.next_log_millis, self.now_millis(), LOG_INTERVAL_MILLIS) {
+            let (cause, memory_limit_bytes) = (cause.label(), self.limits.process_bytes);
+            tracing::warn!(
+                cause,
+                memory_limit_bytes,
+                "refusing clients to stay within the memory limit"
+            );
+        }
+        Refusal::Overload(cause)
+    }
+}
+
+/// Returns true to one caller in each interval.
+fn is_due(next_millis: &AtomicU64, now_millis: u64, interval_millis: u64) -> bool {
+    let advance = |next| (now_millis >= next).then_some(now_millis + interval_millis);
+    next_millis
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance)
+        .is_ok()
+}

@@ -1,0 +1,233 @@
+//! An admitted request: the memory that it takes while it is open, and whether its caller is known.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_types::{Error, Status};
+
+use super::connection::{CONNECTION_BYTES, EVICTION_INTERVAL};
+use super::decoded::{self, ELEMENT_BYTES};
+use super::overhead::Priority;
+use super::{ANONYMOUS_BYTES_MAX, Admission, Budgets, Cause, Charge, Connection, Limits, Refusal};
+use crate::rpc::Method;
+
+/// Estimated memory of an open request without its headers and its body.
+const REQUEST_BYTES: usize = 4 << 10;
+/// The only request of a connection always gets this much, because the connection was admitted for it.
+const GUARANTEED_BYTES: usize = 8 << 10;
+/// A message up to this length is part of [`REQUEST_BYTES`], also when it is decoded.
+const TINY_BYTES: usize = 64;
+/// A message up to this length may be a slice of the receive buffer, for which no upload has reserved memory.
+const FRAME_BYTES: usize = 16 << 10;
+
+/// Estimated memory of a watcher without its keys.
+const WATCHER_BYTES: usize = 512;
+/// A stream may create watchers of this size between two checks of the process's memory.
+const WATCHERS_STEP_BYTES: usize = 32 << 10;
+
+/// How often a long-lived request waits for evicted connections to close.
+const EVICTIONS_MAX: usize = 4;
+
+/// How long a response waits for memory.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The request is open until the last clone is dropped.
+#[derive(Clone)]
+pub struct Ticket(Arc<Open>);
+
+struct Open {
+    connection: Arc<Connection>,
+    /// Whether the connection had no other open request.
+    is_first: bool,
+    charge: Charge,
+    authentication: OnceLock<Result<(), Status>>,
+    long_lived: OnceLock<LongLived>,
+    watcher_bytes: AtomicUsize,
+}
+
+/// Memory that a request may hold for as long as its client wants.
+pub(super) struct LongLived {
+    connection: Arc<Connection>,
+    _charges: [Charge; 2],
+}
+
+impl Connection {
+    /// Admits a request whose headers have arrived.
+    pub fn admit(self: &Arc<Self>, header_bytes: usize) -> Result<Ticket, Refusal> {
+        let is_first = self.requests.load(Relaxed) == 0;
+        let charge = charge(&self.admission, is_first, REQUEST_BYTES + header_bytes)?;
+        self.is_refused.store(false, Relaxed);
+        self.requests.fetch_add(1, Relaxed);
+        Ok(Ticket(Arc::new(Open {
+            connection: Arc::clone(self),
+            is_first,
+            charge,
+            authentication: OnceLock::new(),
+            long_lived: OnceLock::new(),
+            watcher_bytes: AtomicUsize::new(0),
+        })))
+    }
+}
+
+fn charge(admission: &Admission, is_first: bool, bytes: usize) -> Result<Charge, Refusal> {
+    match is_first && bytes <= GUARANTEED_BYTES {
+        true => Ok(admission.overhead.force(bytes)),
+        false => admission.charge(bytes),
+    }
+}
+
+impl Ticket {
+    pub fn connection(&self) -> &Arc<Connection> {
+        &self.0.connection
+    }
+
+    pub fn limits(&self) -> &Limits {
+        &self.admission().limits
+    }
+
+    /// Records the result of the authentication. `Ok` also means that no login is needed. After an error the caller stays
+    /// anonymous, and gets this error for a long body.
+    pub fn authenticate(&self, result: Result<(), Status>) {
+        // The first result stands.
+        let _ = self.0.authentication.set(result);
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        !matches!(self.0.authentication.get(), Some(Ok(())))
+    }
+
+    /// Whether the connection had other open requests when this one arrived.
+    pub(crate) fn is_concurrent(&self) -> bool {
+        !self.0.is_first
+    }
+
+    /// Admits a request that stays open for as long as its client wants, such as a watch. It holds `bytes` meanwhile.
+    pub async fn keep_open(&self, bytes: usize) -> Result<(), Refusal> {
+        if !self.is_kept_open() {
+            let _ = self.0.long_lived.set(self.hold(bytes).await?);
+        }
+        Ok(())
+    }
+
+    /// Charges memory that the request needs for a short time.
+    pub fn charge(&self, bytes: usize) -> Result<Charge, Refusal> {
+        charge(self.admission(), self.0.is_first, bytes)
+    }
+
+    /// Charges memory for producing a long response. The request has had its effect by now, so this waits until stalled
+    /// clients can be evicted, before it refuses.
+    pub async fn charge_response(&self, bytes: usize) -> Result<Charge, Refusal> {
+        let charged = self.admission().charge_when_free(bytes, Priority::Connection);
+        let charged = tokio::time::timeout(RESPONSE_TIMEOUT, charged).await;
+        charged.map_err(|_| self.admission().refuse(Cause::Requests))
+    }
+
+    /// Charges the memory that a protobuf message will take when it is decoded.
+    pub fn charge_decoding(&self, method: Method, message: &Bytes) -> Result<Option<Charge>, Status> {
+        if method == Method::Watch && decoded::creates_watcher(message) {
+            self.add_watcher(message.len())?;
+        }
+        if message.len() <= TINY_BYTES {
+            return Ok(None);
+        }
+        let elements = decoded::count_elements(method, message, self.limits().elements_max);
+        let elements = elements.ok_or(match method {
+            Method::KvTxn => Error::TooManyOps,
+            _ => Error::RequestTooLarge,
+        })?;
+        let bytes = elements * ELEMENT_BYTES + message.len().min(FRAME_BYTES);
+        Ok((bytes > REQUEST_BYTES / 2).then(|| self.charge(bytes)).transpose()?)
+    }
+
+    /// Watchers end out of sight of the transport, so the memory of the process limits them instead of a charge.
+    fn add_watcher(&self, message_bytes: usize) -> Result<(), Refusal> {
+        let bytes = WATCHER_BYTES + message_bytes;
+        if self.0.watcher_bytes.fetch_add(bytes, Relaxed) + bytes < WATCHERS_STEP_BYTES {
+            return Ok(());
+        }
+        self.0.watcher_bytes.store(0, Relaxed);
+        match self.admission().overhead.process_has_room(bytes, Priority::Connection) {
+            true => Ok(()),
+            false => Err(self.admission().refuse(Cause::Requests)),
+        }
+    }
+
+    pub(super) fn admission(&self) -> &Admission {
+        &self.0.connection.admission
+    }
+
+    pub(super) fn refuse(&self, cause: Cause) -> Refusal {
+        self.0.connection.is_refused.store(true, Relaxed);
+        self.admission().refuse(cause)
+    }
+
+    pub(super) fn budgets(&self) -> &Budgets {
+        match self.is_anonymous() {
+            true => &self.admission().anonymous,
+            false => &self.admission().authenticated,
+        }
+    }
+
+    pub(super) fn is_kept_open(&self) -> bool {
+        self.0.long_lived.get().is_some()
+    }
+
+    /// Refuses a body of this length if it needs a login.
+    pub(super) fn check_length(&self, bytes: usize) -> Result<(), Refusal> {
+        let limit = ANONYMOUS_BYTES_MAX;
+        match self.0.authentication.get() {
+            Some(Err(status)) if bytes > limit => Err(Refusal::Anonymous(status.clone())),
+            None if bytes > limit => Err(Refusal::TooLarge { limit }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Charges memory for a time that the client controls.
+    pub(super) async fn hold(&self, bytes: usize) -> Result<LongLived, Refusal> {
+        let admission = self.admission();
+        // The request keeps its connection from being evicted, so both count as long-lived.
+        let pinned = match (self.is_kept_open(), self.0.is_first) {
+            (true, _) => 0,
+            (false, true) => self.0.charge.bytes() + CONNECTION_BYTES,
+            (false, false) => self.0.charge.bytes(),
+        };
+        let Some(share) = self.budgets().long_lived.try_charge(bytes + pinned) else {
+            let cause = if self.is_anonymous() {
+                Cause::Anonymous
+            } else {
+                Cause::Requests
+            };
+            return Err(self.refuse(cause));
+        };
+        for _ in 0..=EVICTIONS_MAX {
+            if let Some(charge) = admission.try_charge(bytes, Priority::LongLived) {
+                self.0.connection.long_lived.fetch_add(1, Relaxed);
+                return Ok(LongLived {
+                    connection: Arc::clone(&self.0.connection),
+                    _charges: [share, charge],
+                });
+            }
+            if !admission.evict() {
+                break;
+            }
+            Box::pin(tokio::time::sleep(EVICTION_INTERVAL)).await;
+        }
+        Err(self.refuse(Cause::Requests))
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        if self.connection.requests.fetch_sub(1, Relaxed) == 1 {
+            self.connection.touch();
+        }
+    }
+}
+
+impl Drop for LongLived {
+    fn drop(&mut self) {
+        self.connection.long_lived.fetch_sub(1, Relaxed);
+    }
+}
