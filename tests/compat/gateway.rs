@@ -132,15 +132,18 @@ const NEWER: &[(&str, Ask, u16, &str)] = &[
 struct Side {
     node: Node,
     is_34: bool,
+    /// Whether an error has its message as the member `error`, too.
+    repeats_message: bool,
     _dir: tempfile::TempDir,
 }
 
 impl Side {
-    fn start(binary: &Binary) -> Self {
+    fn start(binary: &Binary, repeats_message: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
         Self {
             node: Node::start(Config::new(binary.clone(), dir.path())),
             is_34: binary.is_34(),
+            repeats_message,
             _dir: dir,
         }
     }
@@ -156,8 +159,11 @@ impl Side {
         };
         assert_eq!(kind, Some("application/json"), "{path} {text}");
         let mut status = answer.status;
-        if self.is_34 && body.get("code").is_some() {
-            body.as_object_mut().unwrap().remove("error");
+        if self.repeats_message && body.get("code").is_some() {
+            let repeated = body.as_object_mut().unwrap().remove("error");
+            assert_eq!(repeated.as_ref(), Some(&body["message"]), "{path} {text}");
+        }
+        if self.is_34 {
             // 3.4 has another status for a failed precondition.
             status = if status == 412 { 400 } else { status };
         }
@@ -198,7 +204,10 @@ fn without_ids(mut body: Value) -> Value {
 #[test]
 fn the_gateway_answers_as_etcds() {
     let contest = crate::contest();
-    let (ours, oracle) = (Side::start(&contest.ours), Side::start(&contest.oracle));
+    let (ours, oracle) = (
+        Side::start(&contest.ours, true),
+        Side::start(&contest.oracle, contest.oracle.is_34()),
+    );
     for ask in SAME {
         assert_eq!(ours.ask("POST", *ask), oracle.ask("POST", *ask), "{ask:?}");
     }

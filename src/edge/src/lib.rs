@@ -29,3 +29,11 @@ mod rewind;
 
 pub use remote::{PeerInfo, TlsPeer};
 pub use stop::Stop;
+
+/// Properties of the parsers, for seeded tests and fuzz targets.
+#[cfg(any(test, feature = "testing"))]
+pub mod properties {
+    pub use crate::http::serve::target::properties as request_target;
+    pub use crate::http::websocket::properties as websocket;
+    pub use crate::rpc::authority::properties as hpack;
+}

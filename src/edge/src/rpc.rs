@@ -36,7 +36,7 @@ pub mod pace;
 pub mod reply;
 pub mod stream;
 
-mod authority;
+pub(crate) mod authority;
 mod conn;
 pub mod connection;
 mod cork;

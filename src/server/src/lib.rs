@@ -39,6 +39,8 @@ pub use run::main;
 #[cfg(any(test, feature = "testing"))]
 pub mod properties {
     pub use crate::access::jwt_properties as jwt;
+    pub use crate::api::gateway::properties as json;
+    pub use crate::api::v2::form::properties as form;
 }
 
 /// Parts of the server that integration tests start without a whole node: the peer port and its endpoints, the dialler,

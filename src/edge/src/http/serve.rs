@@ -7,7 +7,7 @@
 //! A connection that becomes a WebSocket keeps its task, so it still counts for the limits, and a shutdown ends it.
 
 mod socket;
-mod target;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
 

@@ -7,6 +7,9 @@
 //!
 //! Whether a text is UTF-8 is not checked here, because the caller has to parse it anyway.
 
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
+
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -368,25 +371,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 
 #[cfg(test)]
 mod tests {
+    use super::properties::frame;
     use super::*;
-
-    /// A frame as clients send it.
-    fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
-        let mut mask = [1, 2, 3, 4];
-        let mut frame = vec![first];
-        match payload.len() {
-            short @ 0..=125 => frame.push(0x80 | short as u8),
-            long => {
-                frame.push(0x80 | 126);
-                frame.extend((long as u16).to_be_bytes());
-            }
-        }
-        frame.extend(mask);
-        let mut payload = payload.to_vec();
-        unmask(&mut payload, &mut mask);
-        frame.extend(payload);
-        frame
-    }
 
     async fn read(bytes: &[u8]) -> (Vec<Received>, ReadError) {
         let mut reader = Reader::new(bytes);

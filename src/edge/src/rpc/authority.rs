@@ -17,6 +17,8 @@
 //! complete.
 
 mod block;
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
 mod text;
 
 use std::io;

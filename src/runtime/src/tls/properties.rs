@@ -217,8 +217,6 @@ fn leaf(last_name: DnValue) -> Result<CertificateParams, rcgen::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn samples_are_accepted_and_can_be_signed_again() {
@@ -227,29 +225,6 @@ mod tests {
             assert!(PKI.accepts(leaf, &PKI.intermediate));
             let (_, signed) = Certificate::parse(leaf).unwrap();
             assert_eq!(sign(&signed.message, &PKI.intermediate_key), *leaf);
-        }
-    }
-
-    fn mutate(input: &mut Vec<u8>, random: &mut StdRng) {
-        let at = random.random_range(0..input.len());
-        match random.random_range(0..8) {
-            0 => input.insert(at, random.random()),
-            1 => drop(input.remove(at)),
-            2..=4 => input[at] = input[random.random_range(0..input.len())],
-            _ => input[at] ^= 1 << random.random_range(0..8),
-        }
-    }
-
-    #[test]
-    fn properties_hold_for_mutated_samples() {
-        let samples = samples();
-        for seed in 0..5000 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let mut input = samples[random.random_range(0..samples.len())].clone();
-            for _ in 0..random.random_range(1..=3) {
-                mutate(&mut input, &mut random);
-            }
-            assert!(std::panic::catch_unwind(|| check(&input)).is_ok(), "seed {seed}");
         }
     }
 }

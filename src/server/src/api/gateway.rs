@@ -15,6 +15,8 @@
 
 mod answer;
 mod call;
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
 mod read;
 mod request;
 mod routes;

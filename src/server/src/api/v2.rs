@@ -16,7 +16,7 @@ mod clock;
 pub mod counts;
 mod error;
 pub mod events;
-mod form;
+pub mod form;
 mod keys;
 mod members;
 mod notice;

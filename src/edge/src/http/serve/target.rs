@@ -5,6 +5,9 @@
 //! Where that is not enough to find the next request, all further bytes of the connection pass unchanged: after a chunked
 //! body, an upgrade, or pipelined requests.
 
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
+
 use std::io::Write;
 
 use memchr::memchr;

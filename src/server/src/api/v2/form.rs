@@ -1,6 +1,9 @@
 //! Reads forms and queries as Go's `net/http` does, with its error texts. Names and values are bytes, because clients
 //! may send any.
 
+#[cfg(any(test, feature = "testing"))]
+pub mod properties;
+
 use std::borrow::Cow;
 
 use memchr::{memchr, memchr2};

@@ -119,37 +119,12 @@ fn verify(token: &str) -> Option<Session> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn samples_are_accepted() {
         for sample in samples() {
             assert!(verify(&sign(&sample, b"secret")).is_some());
             check(&sample);
-        }
-    }
-
-    fn mutate(input: &mut Vec<u8>, random: &mut StdRng) {
-        let at = random.random_range(0..input.len());
-        match random.random_range(0..8) {
-            0 => input.insert(at, random.random()),
-            1 => drop(input.remove(at)),
-            2..=4 => input[at] = input[random.random_range(0..input.len())],
-            _ => input[at] ^= 1 << random.random_range(0..8),
-        }
-    }
-
-    #[test]
-    fn properties_hold_for_mutated_samples() {
-        let samples = samples();
-        for seed in 0..20_000 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let mut input = samples[random.random_range(0..samples.len())].clone();
-            for _ in 0..random.random_range(1..=3) {
-                mutate(&mut input, &mut random);
-            }
-            assert!(std::panic::catch_unwind(|| check(&input)).is_ok(), "seed {seed}");
         }
     }
 }
