@@ -5,8 +5,11 @@
 
 mod state;
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Config, MemoryGroup, Node, Rpc};
@@ -132,4 +135,58 @@ async fn members_with_64_mib_survive_their_writers_and_a_fourth_that_joins() {
     for (member, limited) in limits.iter().enumerate() {
         limited.check(&mut cluster[member]);
     }
+}
+
+/// The response to a rewrite has the old and the new value, and each `<` takes six bytes there.
+#[test]
+fn a_member_with_64_mib_survives_the_largest_v2_values() {
+    let limited = Limited::to_mib(64);
+    let mut own = support::start_with(|mut config| {
+        limited.hold(&mut config);
+        config
+    });
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    let values = [
+        ("x", 1, 201),
+        ("<", 2_700_000, 400),
+        ("<", 690_000, 200),
+        ("<", 690_000, 200),
+        ("x", 2_700_000, 200),
+        ("x", 2_700_000, 200),
+    ];
+    for (character, count, status) in values {
+        let body = format!("value={}", character.repeat(count));
+        let response = quorate_kit::http::request(own.node.address(), "PUT", "/v2/keys/a", &form, body.as_bytes());
+        assert_eq!(response.unwrap().status, status, "{count} of {character}");
+    }
+    limited.check(&mut own.node);
+}
+
+/// The HTTP/2 library takes memory for a call before admission can refuse it.
+#[test]
+fn a_member_with_64_mib_survives_bursts_of_calls_without_a_message() {
+    const HEADERS: &[u8] = b"\x83\x86\x04\x14/etcdserverpb.KV/Put\x0f\x10\x10application/grpc";
+    let limited = Limited::to_mib(64);
+    let mut own = support::start_with(|mut config| {
+        limited.hold(&mut config);
+        config
+    });
+    let mut burst = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    for stream in (1..10_000_u32).step_by(2) {
+        burst.extend([&[0, 0, HEADERS.len() as u8, 1, 4][..], &stream.to_be_bytes(), HEADERS].concat());
+    }
+    let mut sockets = [(); 12].map(|()| TcpStream::connect(own.node.address()).unwrap());
+    // The member may disconnect a client at any point.
+    sockets.iter_mut().for_each(|socket| drop(socket.write_all(&burst)));
+    std::thread::scope(|scope| {
+        for socket in &mut sockets {
+            socket.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+            scope.spawn(|| drop(socket.read_to_end(&mut Vec::new())));
+        }
+    });
+    limited.check(&mut own.node);
+    assert_eq!(
+        quorate_kit::http::get(own.node.address(), "/health").unwrap().status,
+        200
+    );
 }

@@ -142,6 +142,7 @@ const UNCHANGED: &[(&str, &[&str])] = &[
             "etcd_server_proposals_failed_total",
             "etcd_server_read_indexes_failed_total",
             "etcd_server_slow_read_indexes_total",
+            "quorate_admission_refusals_total",
             "quorate_log_dropped_lines_total",
             "quorate_log_sampled_out_lines_total",
             "quorate_state_memory_refusals_total",

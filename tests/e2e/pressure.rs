@@ -131,6 +131,13 @@ impl Cell {
         drop(clients);
         wait::until("the memory of the clients to return", PATIENCE, || {
             let metrics = http::get(node.address(), "/metrics").ok()?.text();
+            let mut refusals = metrics
+                .lines()
+                .filter(|line| line.starts_with("quorate_admission_refusals_total"));
+            assert!(
+                staying == 0 || refusals.any(|line| !line.ends_with(" 0")),
+                "{name}: no refusal was counted"
+            );
             let reserved = metrics
                 .lines()
                 .filter(|line| line.starts_with("quorate_admission_reserved_bytes"));

@@ -76,8 +76,8 @@ enum Command {
     /// Back up with `snapshot save`; check and restore snapshots
     Snapshot(snapshot::Arguments),
     Import(Box<import::Arguments>),
-    Status(status::Arguments),
-    Template(template::Arguments),
+    Status(Box<status::Arguments>),
+    Template(Box<template::Arguments>),
     Bench(Box<bench::Arguments>),
     /// Check the data of a stopped member, or load-test a cluster
     ///

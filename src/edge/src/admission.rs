@@ -172,8 +172,16 @@ impl Admission {
     }
 
     fn try_charge(&self, bytes: usize, priority: overhead::Priority) -> Option<Charge> {
-        let long_lived = || self.authenticated.long_lived.used() + self.anonymous.long_lived.used();
-        self.overhead.try_charge(bytes, priority, long_lived)
+        self.overhead.try_charge(bytes, priority, || self.long_lived_bytes())
+    }
+
+    fn long_lived_bytes(&self) -> usize {
+        self.authenticated.long_lived.used() + self.anonymous.long_lived.used()
+    }
+
+    /// Whether idle connections and short requests hold so much memory that it is worth waiting for.
+    fn has_short_lived_memory(&self) -> bool {
+        self.overhead.used().saturating_sub(self.long_lived_bytes()) > self.limits.overhead_bytes / 8
     }
 
     /// Counts a refusal, and logs one now and then.

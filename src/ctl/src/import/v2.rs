@@ -143,7 +143,7 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
     let from = v2_client(source).await.context("connect to the old cluster")?;
     let there = match live.v2_to_v3 {
         true => There::V3(there.client().await.map_err(|failure| anyhow!(failure.text))?),
-        false => There::V2(v2_client(there).await.context("connect to the new cluster")?),
+        false => There::V2(Box::new(v2_client(there).await.context("connect to the new cluster")?)),
     };
     let prefix = &normalized(&live.prefix);
     let new_prefix = &match &live.dest_prefix {

@@ -100,9 +100,10 @@ impl Admission {
         })
     }
 
-    /// Closes stalled connections, and those that have been idle for longest. Returns whether there were any.
-    pub(super) fn evict(&self) -> bool {
-        self.evict_stalled() | self.evict_oldest(&self.connections.next_idle_search_millis, Connection::is_idle)
+    /// Closes stalled connections, and those that have been idle for longest.
+    pub(super) fn evict(&self) {
+        self.evict_stalled();
+        self.evict_oldest(&self.connections.next_idle_search_millis, Connection::is_idle);
     }
 
     /// Whether a connection or a request has found no memory in the last second.
@@ -111,6 +112,7 @@ impl Admission {
         searched > 0 && self.now_millis() < searched + 1000
     }
 
+    /// Returns whether there were any.
     fn evict_stalled(&self) -> bool {
         self.evict_oldest(&self.connections.next_stall_search_millis, Connection::is_stalled)
     }
@@ -205,6 +207,15 @@ impl Connection {
         Ok(())
     }
 
+    /// Refuses a connection that opens over a thousand calls at once while the process is full. Refusing each call is not
+    /// enough, because the HTTP/2 library keeps memory for refused calls, too.
+    pub(crate) fn check_burst(&self) -> Result<(), Refusal> {
+        match self.admission.overhead.process_has_room(0, Priority::Request) {
+            true => Ok(()),
+            false => Err(self.admission.refuse(Cause::Evicted)),
+        }
+    }
+
     /// Counts a part of a response that already exists, until the client has read it.
     pub(crate) fn track_response(self: &Arc<Self>, part: Bytes) -> Result<Bytes, Refusal> {
         // A shared part is an event for many clients, or has its memory from `reserve_response`.
@@ -213,6 +224,7 @@ impl Connection {
         }
         let charge = match part.len() {
             ordinary @ ..=ORDINARY_PART_BYTES => self.admission.overhead.force(ordinary),
+            large if !self.admission.has_short_lived_memory() => self.admission.overhead.force(large),
             large => self.admission.charge(large)?,
         };
         Ok(self.unsent(part, charge))

@@ -203,3 +203,14 @@ async fn repeated_fields_are_counted_at_all_levels() {
     assert_eq!(check(Method::Watch, filters), too_large);
     assert_eq!(check(Method::KvPut, [0x0a, 0].repeat(1000)), Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_waits_for_idle_connections_to_be_evicted() {
+    let admission = small();
+    let watch = user(&admission).await;
+    while let Some(idle) = admission.connect().now_or_never() {
+        tokio::spawn(async move { idle.evicted().await });
+    }
+    assert_eq!(watch.keep_open(0).await, Ok(()));
+    assert!(admission.refusals(Cause::Evicted) > 0);
+}

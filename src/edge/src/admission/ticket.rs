@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_types::{Error, Status};
+use tokio::time::Instant;
 
 use super::connection::{CONNECTION_BYTES, EVICTION_INTERVAL};
 use super::decoded::{self, ELEMENT_BYTES};
@@ -27,8 +28,8 @@ const WATCHER_BYTES: usize = 512;
 /// A stream may create watchers of this size between two checks of the process's memory.
 const WATCHERS_STEP_BYTES: usize = 32 << 10;
 
-/// How often a long-lived request waits for evicted connections to close.
-const EVICTIONS_MAX: usize = 4;
+/// How long the watch of a user waits for idle and stalled clients to lose their memory.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a response waits for memory.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -106,7 +107,12 @@ impl Ticket {
     /// Admits a request that stays open for as long as its client wants, such as a watch. It holds `bytes` meanwhile.
     pub async fn keep_open(&self, bytes: usize) -> Result<(), Refusal> {
         if !self.is_kept_open() {
-            let _ = self.0.long_lived.set(self.hold(bytes).await?);
+            let timeout = if self.is_anonymous() {
+                Duration::ZERO
+            } else {
+                EVICTION_TIMEOUT
+            };
+            let _ = self.0.long_lived.set(self.hold_within(bytes, timeout).await?);
         }
         Ok(())
     }
@@ -186,6 +192,10 @@ impl Ticket {
 
     /// Charges memory for a time that the client controls.
     pub(super) async fn hold(&self, bytes: usize) -> Result<LongLived, Refusal> {
+        self.hold_within(bytes, Duration::ZERO).await
+    }
+
+    async fn hold_within(&self, bytes: usize, timeout: Duration) -> Result<LongLived, Refusal> {
         let admission = self.admission();
         // The request keeps its connection from being evicted, so both count as long-lived.
         let pinned = match (self.is_kept_open(), self.0.is_first) {
@@ -201,7 +211,8 @@ impl Ticket {
             };
             return Err(self.refuse(cause));
         };
-        for _ in 0..=EVICTIONS_MAX {
+        let deadline = Instant::now() + timeout;
+        loop {
             if let Some(charge) = admission.try_charge(bytes, Priority::LongLived) {
                 self.0.connection.long_lived.fetch_add(1, Relaxed);
                 return Ok(LongLived {
@@ -209,12 +220,12 @@ impl Ticket {
                     _charges: [share, charge],
                 });
             }
-            if !admission.evict() {
-                break;
+            admission.evict();
+            if Instant::now() >= deadline || !admission.has_short_lived_memory() {
+                return Err(self.refuse(Cause::Requests));
             }
             Box::pin(tokio::time::sleep(EVICTION_INTERVAL)).await;
         }
-        Err(self.refuse(Cause::Requests))
     }
 }
 

@@ -39,7 +39,7 @@ const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Bytes read from the socket at a time.
 const READ_BYTES: usize = 8 * 1024;
 /// Bytes read between two frames. An idle connection keeps this buffer.
-const IDLE_READ_BYTES: usize = 256;
+const IDLE_READ_BYTES: usize = 512;
 /// Largest payload of a ping or a close.
 const CONTROL_BYTES_MAX: u64 = 125;
 

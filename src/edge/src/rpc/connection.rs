@@ -263,10 +263,10 @@ where
                 }
             }
         }
-        let (pings_abused, unfinished) = cork.with_frames(|frames| {
+        let (pings_abused, unfinished, was_burst) = cork.with_frames(|frames| {
             let abused = frames.pings.is_abused();
             frames.pings.update(h2.has_streams());
-            (abused, frames.unfinished())
+            (abused, frames.unfinished(), frames.end_turn())
         });
         if pings_abused {
             tracing::debug!("client pings too often");
@@ -275,6 +275,9 @@ where
         if conn.resets.is_spent() {
             tracing::debug!("client resets too many calls");
             return disconnect(&cork, cx, "too_many_resets");
+        }
+        if was_burst && conn.admitted.check_burst().is_err() {
+            return disconnect(&cork, cx, "too many calls for the memory limit of this member");
         }
         if unfinished.is_some() && conn.admitted.buffer_headers(cork.held_header_bytes()).is_err() {
             return disconnect(&cork, cx, "no memory for headers");

@@ -86,6 +86,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Cork<S> {
 
     /// The connection itself, for use after HTTP/2 has ended.
     pub(crate) fn io(&self) -> CorkIo<S> {
+        self.0.lock().corked = false;
         CorkIo(Arc::clone(&self.0))
     }
 
@@ -166,8 +167,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CorkIo<S> {
             reads,
             frames,
             authorities,
+            corked,
             ..
         } = &mut *inner;
+        if *corked && frames.is_burst() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let mut look = |read: &[u8]| {
             if !read.is_empty() {
                 *reads += 1;

@@ -17,6 +17,9 @@ pub(super) const HEADERS: u8 = 0x1;
 const PING: u8 = 0x6;
 pub(super) const CONTINUATION: u8 = 0x9;
 
+/// The library reads all that has arrived before admission sees the first call, and never shrinks its table of calls.
+const BURST_CALLS: usize = 1024;
+
 /// Flag of PING frames.
 const ACK: u8 = 0x1;
 /// Flag of HEADERS and CONTINUATION frames.
@@ -34,6 +37,8 @@ pub(crate) struct FrameWatch {
     unfinished: Option<Instant>,
     /// Total length of all header blocks received, as encoded.
     header_bytes: u64,
+    /// Calls that have arrived in this turn of the connection's task.
+    calls: usize,
     sent: SentFrames,
     pub(crate) pings: PingWatch,
 }
@@ -79,6 +84,7 @@ impl FrameWatch {
             in_block: false,
             unfinished: None,
             header_bytes: 0,
+            calls: 0,
             sent: SentFrames::default(),
             pings,
         }
@@ -92,6 +98,16 @@ impl FrameWatch {
     /// Total length of all header blocks received, as encoded.
     pub(crate) fn header_bytes(&self) -> u64 {
         self.header_bytes
+    }
+
+    /// Whether so many calls have arrived in this turn that further ones should stay in the socket.
+    pub(crate) fn is_burst(&self) -> bool {
+        self.calls > BURST_CALLS
+    }
+
+    /// Returns whether the turn was a burst.
+    pub(crate) fn end_turn(&mut self) -> bool {
+        std::mem::take(&mut self.calls) > BURST_CALLS
     }
 
     /// Follows the frames in bytes that were just read.
@@ -132,6 +148,7 @@ impl FrameWatch {
     /// Handles the complete head of a frame.
     fn frame(&mut self) {
         let [a, b, c, kind, flags, ..] = self.head;
+        self.calls += usize::from(kind == HEADERS);
         let len = u32::from_be_bytes([0, a, b, c]);
         self.left = len as usize;
         match kind {

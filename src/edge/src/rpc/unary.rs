@@ -83,6 +83,16 @@ pub(crate) async fn serve<A: Api>(
     drop(reader);
     match outcome {
         Outcome::Done(Ok(reply)) => {
+            // Calls that started before the client stopped reading all produce their replies. Only a read can still be
+            // refused, because a write has had its effect.
+            let waits = method == Method::KvRange && conn.blocked_bytes.load(Ordering::Relaxed) > 0;
+            let _unsent = match waits.then(|| ticket.charge(held_bytes(&reply))).transpose() {
+                Ok(charge) => charge,
+                Err(refusal) => {
+                    refuse(&mut respond, &refusal.into());
+                    return guard.done(Code::ResourceExhausted);
+                }
+            };
             let code = write(&conn, method, &call, &mut respond, reply).await;
             guard.done(code);
         }
@@ -95,6 +105,14 @@ pub(crate) async fn serve<A: Api>(
             guard.done(Code::DeadlineExceeded);
         }
         Outcome::Abandoned => guard.done(Code::Canceled),
+    }
+}
+
+/// The memory of a reply while it waits for the client. A body has reserved its own.
+fn held_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Body(_) => 0,
+        whole => whole.len(),
     }
 }
 

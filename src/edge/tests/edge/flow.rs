@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quorate_edge::rpc::Limits;
 use tokio::net::TcpStream;
 
 use crate::kit::*;
@@ -209,6 +208,26 @@ async fn unread_bodies_hold_back_further_calls() {
     for answer in soon(futures_util::future::join_all(reading)).await {
         assert_eq!(answer.message().len(), 100_000);
     }
+}
+
+/// Calls whose messages come after all of them have started are not held back, so their replies count for the memory.
+#[tokio::test]
+async fn unread_replies_of_running_reads_are_bounded() {
+    let mut setup = Setup::default();
+    setup.listen.admission.overhead_bytes = 4_000_000;
+    let edge = setup.start();
+    let client = h2(edge.addr).await;
+    let mut calls = Vec::new();
+    for _ in 0..200 {
+        let mut ready = client.clone().ready().await.unwrap();
+        calls.push(ready.send_request(request("/etcdserverpb.KV/Range"), false).unwrap());
+    }
+    until("all to start", || edge.seen.started.load(Ordering::SeqCst) == 200).await;
+    for (_, stream) in &mut calls {
+        stream.send_data(frame(b"m100000"), true).unwrap();
+    }
+    let refused = || edge.seen.handled(quorate_types::Code::ResourceExhausted);
+    until("most to be refused", || refused() >= 160).await;
 }
 
 /// Calls whose headers exceed the connection's limit are refused. Headers no longer count when their call ends.

@@ -77,7 +77,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     registry.add_source(Arc::new(AdmissionMetrics(server.admission().clone())));
     let stopping = Signal::default();
     let services = Services::new(state.clone(), config.enable_grpc_reflection);
-    let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config));
+    let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config, &plan));
     let peers = PeerPort::new(observers.peers.clone());
     let ports = Ports {
         peer_server: server.with_shared_limits(),

@@ -14,6 +14,9 @@ use std::time::Duration;
 /// One client address never gets the last 64 connections, so that peers, probes and the operator can still connect.
 const CONNECTIONS_RESERVED: usize = 64;
 
+/// Estimated memory of an open call.
+const CALL_BYTES: usize = 8 << 10;
+
 /// A gRPC message may be larger than `--max-request-bytes` by this much.
 const MESSAGE_OVERHEAD: usize = 512 << 10;
 
@@ -41,10 +44,12 @@ pub(super) fn message_bytes_max(config: &Config) -> usize {
         .saturating_add(MESSAGE_OVERHEAD)
 }
 
-pub(super) fn rpc_limits(config: &Config) -> rpc::Limits {
+pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
+    // A client that knows the limit lets further calls wait, instead of having them refused.
+    let fitting = u32::try_from(plan.connection_bytes() / CALL_BYTES).unwrap_or(u32::MAX);
     rpc::Limits {
         message_bytes_max: message_bytes_max(config),
-        concurrent_streams_max: config.max_concurrent_streams,
+        concurrent_streams_max: config.max_concurrent_streams.min(fitting),
         keepalive_interval: config.grpc_keepalive_interval,
         keepalive_timeout: config.grpc_keepalive_timeout,
         ping_interval_min: config.grpc_keepalive_min_time,

@@ -21,7 +21,7 @@ use crate::v2::keys::{Answer, encoded, path, understood};
 pub type Values = BTreeMap<String, Option<String>>;
 
 pub enum There {
-    V2(Client),
+    V2(Box<Client>),
     V3(V3),
 }
 

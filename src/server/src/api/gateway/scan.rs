@@ -82,12 +82,6 @@ impl Scanner {
         }
     }
 
-    /// Whether no value has begun.
-    #[cfg(test)]
-    fn is_idle(&self) -> bool {
-        self.state == State::Value && self.open.is_empty()
-    }
-
     /// The input has ended. Returns whether the value is complete.
     pub fn finish(&mut self) -> bool {
         let is_complete = matches!(self.step(b' '), Ok(Step::Ended));

@@ -5,6 +5,7 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use quorate_edge::admission::{self, Received};
 use quorate_edge::http::RequestBody;
+use quorate_store::tables::v2::json;
 use quorate_types::Status;
 
 use super::answer;
@@ -35,6 +36,24 @@ pub async fn read_form(headers: &HeaderMap, body: RequestBody) -> Result<Receive
         )),
         other => other.into(),
     })
+}
+
+/// Refuses a value whose JSON text would be longer than `limit`. Each response holds that text whole, and an escape makes six
+/// bytes of one.
+pub fn check_escaped_length(value: &[u8], limit: usize) -> Result<(), KeyError> {
+    if value.len() <= limit / 6 {
+        return Ok(());
+    }
+    let escaped = value.chunks(64 << 10).map(|part| {
+        let mut text = String::new();
+        json::text(&mut text, part);
+        text.len()
+    });
+    if escaped.sum::<usize>() <= limit {
+        return Ok(());
+    }
+    let cause = format!("http: POST too large: the memory limit of this member allows values of {limit} bytes as JSON");
+    Err(KeyError::new(Refusal::InvalidForm, cause))
 }
 
 /// Reads the JSON text of a caller whose permission has been checked.

@@ -19,7 +19,7 @@ use quorate_store::tables::v2::listing::{Cancelled, Listing};
 use quorate_types::Error;
 
 use super::answer::{self, number};
-use super::body::read_form;
+use super::body::{check_escaped_length, read_form};
 use super::clock::TimeOfDay;
 use super::error::{KeyError, Refusal};
 use super::form::Form;
@@ -84,12 +84,14 @@ impl V2 {
         };
         body.ticket()
             .authenticate(granted.as_ref().map(drop).ok_or(Error::PermissionDenied.into()));
+        let escaped_bytes_max = body.ticket().limits().body_bytes;
         let mut form = match head.method {
             Method::DELETE => Received::default(),
             _ => read_form(&head.headers, body).await?,
         };
         // The command takes the place of the form in the reserved memory.
         let asked = parse(head, path, &std::mem::take(&mut form.bytes))?;
+        check_escaped_length(&asked.value, escaped_bytes_max)?;
         refuse_if_stale()?;
         let (mut granted, needs) = (granted.ok_or(Refused::Credentials)?, needs(asked.recursive));
         if asked.recursive || granted.basis != Basis::of(&member.store) {

@@ -28,7 +28,7 @@ pub struct KeyRequest {
     pub stream: bool,
     /// The answer to a successful write shows no nodes.
     pub no_value: bool,
-    value: Vec<u8>,
+    pub value: Vec<u8>,
     dir: bool,
     ttl: Option<u64>,
     refresh: bool,
