@@ -112,7 +112,7 @@ async fn admit(
     ticket.authenticate(api.authenticate(method, call).await);
     // One anonymous connection could otherwise open calls until the memory for short requests is full.
     if method.is_long_lived() || ticket.is_anonymous() && ticket.is_concurrent() {
-        Box::pin(ticket.keep_open(open_bytes)).await?;
+        Box::pin(ticket.keep_call_open(method, open_bytes)).await?;
     }
     Ok(())
 }

@@ -16,9 +16,11 @@ use super::meter::{Charge, Meter};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Charges of a lower priority are refused earlier, so that a full member still accepts and serves short requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     LongLived,
+    /// Keepalives are long-lived, too, but leases must not expire because there are many watches.
+    Keepalive,
     Connection,
     Request,
 }
@@ -28,6 +30,7 @@ impl Priority {
     fn ceilings(self) -> (usize, u64) {
         match self {
             Self::LongLived => (94, 75),
+            Self::Keepalive => (99, 85),
             Self::Connection => (97, 80),
             Self::Request => (100, 85),
         }
@@ -64,7 +67,7 @@ impl Overhead {
         let (used, limit) = (self.used(), self.meter.limit);
         // Keys or the allocator may fill the process, and watches may fill the share. Neither locks all clients out.
         let is_guaranteed =
-            used <= limit / 8 || priority != Priority::LongLived && used.saturating_sub(long_lived()) <= limit / 32;
+            used <= limit / 8 || priority >= Priority::Connection && used.saturating_sub(long_lived()) <= limit / 32;
         let fits = || used <= limit / 100 * priority.ceilings().0 && self.process_has_room(bytes, priority);
         (is_guaranteed || fits()).then_some(charge)
     }

@@ -137,6 +137,10 @@ async fn anonymous_callers_leave_room_for_users_and_watches_for_short_requests()
         assert!(expected.contains(&open.len()), "{}", open.len());
     }
     assert_eq!(upload(admission.clone(), MIB, MIB).await, Ok(MIB));
+    assert_eq!(
+        user(&admission).await.keep_call_open(Method::LeaseKeepAlive, 0).await,
+        Ok(())
+    );
     assert_eq!(admission.refusals(Cause::Evicted), 0);
 }
 

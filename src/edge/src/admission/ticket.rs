@@ -106,13 +106,28 @@ impl Ticket {
 
     /// Admits a request that stays open for as long as its client wants, such as a watch. It holds `bytes` meanwhile.
     pub async fn keep_open(&self, bytes: usize) -> Result<(), Refusal> {
+        self.keep_open_as(Priority::LongLived, bytes).await
+    }
+
+    /// [`Ticket::keep_open`] for a call of this method.
+    pub(crate) async fn keep_call_open(&self, method: Method, bytes: usize) -> Result<(), Refusal> {
+        let is_keepalive = method == Method::LeaseKeepAlive && !self.is_anonymous();
+        let priority = if is_keepalive {
+            Priority::Keepalive
+        } else {
+            Priority::LongLived
+        };
+        self.keep_open_as(priority, bytes).await
+    }
+
+    async fn keep_open_as(&self, priority: Priority, bytes: usize) -> Result<(), Refusal> {
         if !self.is_kept_open() {
             let timeout = if self.is_anonymous() {
                 Duration::ZERO
             } else {
                 EVICTION_TIMEOUT
             };
-            let _ = self.0.long_lived.set(self.hold_within(bytes, timeout).await?);
+            let _ = self.0.long_lived.set(self.hold_within(priority, bytes, timeout).await?);
         }
         Ok(())
     }
@@ -192,10 +207,10 @@ impl Ticket {
 
     /// Charges memory for a time that the client controls.
     pub(super) async fn hold(&self, bytes: usize) -> Result<LongLived, Refusal> {
-        self.hold_within(bytes, Duration::ZERO).await
+        self.hold_within(Priority::LongLived, bytes, Duration::ZERO).await
     }
 
-    async fn hold_within(&self, bytes: usize, timeout: Duration) -> Result<LongLived, Refusal> {
+    async fn hold_within(&self, priority: Priority, bytes: usize, timeout: Duration) -> Result<LongLived, Refusal> {
         let admission = self.admission();
         // The request keeps its connection from being evicted, so both count as long-lived.
         let pinned = match (self.is_kept_open(), self.0.is_first) {
@@ -213,7 +228,7 @@ impl Ticket {
         };
         let deadline = Instant::now() + timeout;
         loop {
-            if let Some(charge) = admission.try_charge(bytes, Priority::LongLived) {
+            if let Some(charge) = admission.try_charge(bytes, priority) {
                 self.0.connection.long_lived.fetch_add(1, Relaxed);
                 return Ok(LongLived {
                     connection: Arc::clone(&self.0.connection),
