@@ -123,7 +123,6 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
-    let rpc = cluster[leader].rpc();
     let follower = cluster[rest[0]].rpc();
     let put = |rpc: &quorate_kit::Rpc, key: &str| -> Result<PutResponse, Status> {
         let request = PutRequest {
@@ -133,7 +132,8 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
         };
         ask(rpc, PUT, &request)
     };
-    put(&rpc, "a").unwrap();
+    // Through the follower, because it responds only after it has applied the write.
+    put(&follower, "a").unwrap();
     cluster[leader].kill();
     cluster[rest[1]].kill();
     let began = Instant::now();
