@@ -7,6 +7,7 @@
 //! An unknown user costs as much time as a wrong password.
 
 mod attempts;
+mod guesses;
 mod hashes;
 mod idle;
 mod turns;
@@ -25,6 +26,7 @@ use quorate_types::Error;
 use zeroize::Zeroizing;
 
 use self::attempts::Attempts;
+use self::guesses::{Caller, Guesses};
 use self::idle::IdleTime;
 use self::turns::Turns;
 
@@ -54,6 +56,7 @@ pub struct Passwords {
     seen: Mutex<Remembered>,
     attempts: Attempts,
     idle: IdleTime,
+    guesses: Guesses,
 }
 
 #[derive(Default)]
@@ -100,6 +103,7 @@ impl Passwords {
             seen: Mutex::default(),
             attempts: Attempts::default(),
             idle: IdleTime::default(),
+            guesses: Guesses::new(cost),
         }
     }
 
@@ -126,18 +130,32 @@ impl Passwords {
         if let Some(is_right) = cached() {
             return result(is_right);
         }
+        let caller = self.guesses.caller(from, user);
+        let is_paced = self.must_pace(caller);
+        if is_paced {
+            tokio::time::sleep_until(self.guesses.reserve_check().ok_or(Error::TooManyRequests)?).await;
+        }
         let (passwords, account) = (self.clone(), hash.is_some().then(|| user.to_owned()));
         // The thread records the result, because the client may have left by then.
         let compare = move || {
+            // Hundreds of guesses may have been queued before the first ones failed.
+            if !is_paced && passwords.must_pace(caller) {
+                return Err(Error::TooManyRequests);
+            }
             let is_right = passwords.compare(hash, password);
             passwords.seen.lock().note(&account.unwrap_or_default(), seen, is_right);
             if !is_right {
                 passwords.turns.count_failure();
+                passwords.guesses.count_failure(caller);
             }
             drop(attempt);
-            is_right
+            Ok(is_right)
         };
-        result(self.in_turn(from, user, compare).await?)
+        result(self.in_turn(from, user, compare).await??)
+    }
+
+    fn must_pace(&self, caller: Caller) -> bool {
+        self.turns.is_throttled() && self.guesses.is_guessing(caller)
     }
 
     /// The hash of a new password. This member already knows then that it is right, should it be stored.

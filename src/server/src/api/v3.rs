@@ -139,7 +139,19 @@ async fn answer(member: &Arc<Member>, method: Method, caller: Caller<'_>, messag
     match method {
         Method::KvPut => kv::put(member, caller, message).await,
         Method::KvRange => range::range(member, caller, message).await,
-        Method::KvTxn => kv::txn(member, caller, message).await,
+        // Boxed, because the future of each call is as large as the largest one here, and is copied several times.
+        Method::KvTxn => Box::pin(kv::txn(member, caller, message)).await,
+        _ => Box::pin(answer_other(member, method, caller, message)).await,
+    }
+}
+
+async fn answer_other(
+    member: &Arc<Member>,
+    method: Method,
+    caller: Caller<'_>,
+    message: Bytes,
+) -> Result<Reply, Status> {
+    match method {
         Method::KvDeleteRange => kv::delete_range(member, caller, message).await,
         Method::KvCompact => kv::compact(member, caller, message).await,
         Method::LeaseGrant => lease::grant(member, caller, message).await,

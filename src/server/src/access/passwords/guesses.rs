@@ -1,0 +1,97 @@
+//! Paces the checks for clients that keep guessing the password of an account.
+//!
+//! A hash can't be interrupted, and even a thread of the lowest priority sometimes keeps its processor for a whole tick of
+//! the scheduler. So only pauses between hashes keep a flood of guesses from delaying writes.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_edge::listen::limits::network;
+use tokio::time::Instant;
+
+/// This many wrong passwords from one address for one account are no typing error.
+const FAILURES_MIN: u32 = 3;
+/// How long failures are remembered after the last one.
+const MEMORY: Duration = Duration::from_secs(60);
+const CALLERS_MAX: usize = 4096;
+/// Time between two paced checks, for each round of bcrypt. A round takes about a sixteenth of it.
+const INTERVAL_PER_ROUND: Duration = Duration::from_millis(1);
+
+/// An address and an account.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Caller(u64);
+
+pub struct Guesses {
+    interval: Duration,
+    hasher: RandomState,
+    /// The number of failures, and the time of the last one.
+    failures: Mutex<HashMap<Caller, (u32, Instant)>>,
+    next_check: Mutex<Instant>,
+}
+
+impl Guesses {
+    pub fn new(cost: u32) -> Self {
+        Self {
+            interval: INTERVAL_PER_ROUND * (1 << cost),
+            hasher: RandomState::new(),
+            failures: Mutex::default(),
+            next_check: Mutex::new(Instant::now()),
+        }
+    }
+
+    pub fn caller(&self, address: Option<IpAddr>, account: &str) -> Caller {
+        Caller(self.hasher.hash_one((address.map(network), account)))
+    }
+
+    pub fn count_failure(&self, caller: Caller) {
+        let count = self.recent_failures(caller).saturating_add(1);
+        let mut failures = self.failures.lock();
+        if failures.len() >= CALLERS_MAX {
+            failures.clear();
+        }
+        failures.insert(caller, (count, Instant::now()));
+    }
+
+    pub fn is_guessing(&self, caller: Caller) -> bool {
+        self.recent_failures(caller) >= FAILURES_MIN
+    }
+
+    fn recent_failures(&self, caller: Caller) -> u32 {
+        let found = self.failures.lock().get(&caller).copied();
+        found
+            .filter(|(_, last)| last.elapsed() < MEMORY)
+            .map_or(0, |(count, _)| count)
+    }
+
+    /// Reserves the time of the next check. `None`: another caller waits for it.
+    pub fn reserve_check(&self) -> Option<Instant> {
+        let (mut next, now) = (self.next_check.lock(), Instant::now());
+        let at = Some(now.max(*next)).filter(|at| *at <= now + self.interval)?;
+        *next = at + self.interval;
+        Some(at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_guessing_caller_is_paced_and_not_for_ever() {
+        let guesses = Guesses::new(10);
+        let caller = |host, account| guesses.caller(Some([10, 0, 0, host].into()), account);
+        (0..FAILURES_MIN).for_each(|_| guesses.count_failure(caller(1, "a")));
+        let callers = [caller(1, "a"), caller(1, "b"), caller(2, "a")];
+        assert_eq!(callers.map(|caller| guesses.is_guessing(caller)), [true, false, false]);
+        let now = Instant::now();
+        assert_eq!(
+            [(); 3].map(|()| guesses.reserve_check()),
+            [Some(now), Some(now + guesses.interval), None]
+        );
+        tokio::time::sleep(MEMORY).await;
+        assert!(!guesses.is_guessing(caller(1, "a")));
+    }
+}
