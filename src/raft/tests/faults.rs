@@ -100,7 +100,7 @@ fn a_store_that_the_log_can_not_continue_is_refused_with_its_reason() {
         ..disks
     };
     match lost.try_start(options()) {
-        Err(StartError::Raft(reason)) => assert!(reason.contains("Cannot re-apply logs"), "{reason}"),
+        Err(StartError::Raft(reason)) => assert!(reason.contains("the log has no entry 0"), "{reason}"),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("started without what the log no longer has"),
     }
