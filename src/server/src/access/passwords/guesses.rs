@@ -12,13 +12,18 @@ use parking_lot::Mutex;
 use quorate_edge::listen::limits::network;
 use tokio::time::Instant;
 
-/// This many wrong passwords from one address for one account are no typing error.
-const FAILURES_MIN: u32 = 3;
+/// This many wrong passwords from one address for one account count as guessing during a flood.
+const FAILURES_MIN: u32 = 2;
 /// How long failures are remembered after the last one.
 const MEMORY: Duration = Duration::from_secs(60);
 const CALLERS_MAX: usize = 4096;
 /// Time between two paced checks, for each round of bcrypt. A round takes about a sixteenth of it.
 const INTERVAL_PER_ROUND: Duration = Duration::from_millis(1);
+
+/// While refusals follow each other within this time, the guesses come from a program, and the checks pause for
+/// [`FLOOD_INTERVALS`] more.
+const FLOOD_GAP: Duration = Duration::from_millis(100);
+const FLOOD_INTERVALS: u32 = 5;
 
 /// An address and an account.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -30,6 +35,7 @@ pub struct Guesses {
     /// The number of failures, and the time of the last one.
     failures: Mutex<HashMap<Caller, (u32, Instant)>>,
     next_check: Mutex<Instant>,
+    last_refusal: Mutex<Option<Instant>>,
 }
 
 impl Guesses {
@@ -39,6 +45,7 @@ impl Guesses {
             hasher: RandomState::new(),
             failures: Mutex::default(),
             next_check: Mutex::new(Instant::now()),
+            last_refusal: Mutex::default(),
         }
     }
 
@@ -66,10 +73,16 @@ impl Guesses {
             .map_or(0, |(count, _)| count)
     }
 
-    /// Reserves the time of the next check. `None`: another caller waits for it.
+    /// Reserves the time of the next check. `None`: that is more than one interval away.
     pub fn reserve_check(&self) -> Option<Instant> {
         let (mut next, now) = (self.next_check.lock(), Instant::now());
-        let at = Some(now.max(*next)).filter(|at| *at <= now + self.interval)?;
+        let mut last_refusal = self.last_refusal.lock();
+        let is_flood = last_refusal.is_some_and(|at| now < at + FLOOD_GAP);
+        let at = now.max(*next + self.interval * if is_flood { FLOOD_INTERVALS } else { 0 });
+        if at > now + self.interval {
+            *last_refusal = Some(now);
+            return None;
+        }
         *next = at + self.interval;
         Some(at)
     }
@@ -91,6 +104,12 @@ mod tests {
             [(); 3].map(|()| guesses.reserve_check()),
             [Some(now), Some(now + guesses.interval), None]
         );
+        for _ in 0..60 {
+            tokio::time::sleep(FLOOD_GAP / 2).await;
+            assert_eq!(guesses.reserve_check(), None);
+        }
+        tokio::time::sleep(FLOOD_GAP).await;
+        assert_eq!(guesses.reserve_check(), Some(Instant::now()), "the flood has ended");
         tokio::time::sleep(MEMORY).await;
         assert!(!guesses.is_guessing(caller(1, "a")));
     }
