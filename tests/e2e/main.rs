@@ -5,6 +5,7 @@
 //! - [`pki`]: the certificates that `quoratectl pki` makes; [`quoratectl`]: its other commands;
 //! - [`gateway`]: the JSON gateway, with streams and WebSockets; [`locks`]: the lock and election services;
 //! - [`gateway_clients`]: real clients of the gateway;
+//! - [`docs`]: the examples and links of the manual;
 //! - [`ctl`]: Debian's etcdctl; [`crate_client`]: the `etcd-client` crate; [`libraries`]: those of other languages;
 //!   [`http`]: the HTTP endpoints;
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
@@ -48,6 +49,7 @@ mod ctl;
 mod damage;
 mod data_dir;
 mod discovery_limits;
+mod docs;
 mod faults;
 mod flags;
 mod founders;
