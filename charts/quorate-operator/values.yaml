@@ -1,37 +1,37 @@
-# One replica acts. The other takes over within seconds if the first one is lost.
+# One replica is active. The other takes over within seconds if it fails.
 replicaCount: 2
 
-# Namespaces whose clusters the controller looks after. Empty: all, which needs a ClusterRole that can read and write
-# Secrets everywhere. With a list, the controller has Roles in these namespaces only. They must exist.
+# Namespaces whose clusters the controller manages. Empty: all, which needs a ClusterRole that can read and write
+# Secrets everywhere. With a list, the controller gets Roles in those namespaces only. They must already exist.
 watchNamespaces: []
 
-# The definition of QuorateCluster. It stays when the chart is uninstalled, because without it Kubernetes would delete
-# all these clusters. Set this to false if you install it in another way.
+# Install the QuorateCluster CRD. It is kept on uninstall, because Kubernetes would otherwise delete
+# all such clusters. Set this to false if you install the CRD separately.
 crds:
   enabled: true
 
-# Name of the Deployment and the beginning of all other names. Empty: the name of the release.
+# Name of the Deployment, and prefix of all other names. Empty: the release name.
 fullnameOverride: ""
 
 image:
   repository: quorate-controller
-  # Empty: the version of the chart's application.
+  # Empty: the chart's appVersion.
   tag: ""
   # sha256:… instead of a tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The image of new clusters whose QuorateCluster names none. Clusters that exist keep theirs.
+# Default image for a new QuorateCluster. Existing clusters keep theirs.
 memberImage:
   repository: quorate
-  # Empty: the version of the chart's application.
+  # Empty: the chart's appVersion.
   tag: ""
   digest: ""
 
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# For a Kubernetes cluster whose pods have IPv6 addresses.
+# Set to true if pods have IPv6 addresses.
 ipv6: false
 
 # debug, info, warn or error.
@@ -51,12 +51,12 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# On OpenShift, which chooses the ids itself, set both to null.
+# On OpenShift, which assigns the IDs itself, set each of these to null.
 podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532
 
-# Admits connections to the port for metrics and health checks only. Needs a network plugin that supports it.
+# Allows ingress only to the metrics and health port. Needs a network plugin that enforces policies.
 networkPolicy:
   enabled: false
 

@@ -1,17 +1,17 @@
-# Members at the installation. Later, `kubectl scale` changes their number, and `helm upgrade` keeps it.
+# Initial number of members. Change it later with `kubectl scale`; `helm upgrade` keeps that count.
 replicaCount: 3
 
-# The first members, which found the cluster. Empty: as many as replicaCount at the installation.
-# Pods that have a volume of an earlier installation always count among them.
-# With Argo CD, which renders charts without a cluster, set it to the first replicaCount.
+# Number of members that bootstrap the cluster. Empty: the initial replicaCount.
+# Pods with a volume from an earlier installation always count as founders.
+# With Argo CD, which renders charts without cluster access, set it to the initial replicaCount.
 founders:
 
-# Name of the StatefulSet and the beginning of all other names. Empty: the name of the release.
+# Name of the StatefulSet, and prefix of all other names. Empty: the release name.
 fullnameOverride: ""
 
 image:
   repository: quorate
-  # Empty: the version of the chart's application.
+  # Empty: the chart's appVersion.
   tag: ""
   # sha256:… instead of a tag.
   digest: ""
@@ -20,53 +20,53 @@ imagePullSecrets: []
 
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
-# For a Kubernetes cluster whose pods have IPv6 addresses.
+# Set to true if pods have IPv6 addresses.
 ipv6: false
 
-# Who replaces the pods after a change. Empty: keeps what the StatefulSet has, at first RollingUpdate.
-# OnDelete: the Quorate controller does, or you delete them one by one. The controller sets this by itself.
-# RollingUpdate: Kubernetes does. Set this when you have removed the controller.
+# How pods are replaced after a change. Empty: keep the StatefulSet's strategy, initially RollingUpdate.
+# OnDelete: the Quorate controller replaces them, or you delete them one by one. The controller sets this itself.
+# RollingUpdate: Kubernetes replaces them. Set this after you remove the controller.
 updateStrategy: ""
 
 tls:
-  # job: a Job makes the certificates before the first start.
-  # certManager: cert-manager makes and renews them.
-  # secrets: the three Secrets below exist, each with tls.crt, tls.key and ca.crt.
+  # job: a Job creates the certificates before the first start.
+  # certManager: cert-manager creates and renews them.
+  # secrets: you provide the three Secrets below, each with tls.crt, tls.key and ca.crt.
   source: job
-  # How long certificates of job and certManager are valid: a number and h, d or y.
+  # Certificate lifetime for job and certManager: a number followed by h, d or y.
   lifetime: 1y
-  # With source=job: when to look for certificates that have less than a third of their lifetime left, and to renew them.
-  # Empty: only at each `helm upgrade`.
+  # With source=job: cron schedule for renewing certificates in the last third of their lifetime.
+  # Empty: renew only on `helm upgrade`.
   renewSchedule: "23 4 * * *"
   secrets:
     server: ""
     peer: ""
     client: ""
-  # Common name of the certificates between members. The peer port accepts no others.
+  # Common name of the peer certificate. The peer port accepts no other.
   peerCommonName: quorate-peer
 
-# Both are fixed at the installation.
+# Neither can be changed after installation.
 storage:
   size: 8Gi
-  # Empty: the default class.
+  # Empty: the default storage class.
   className: ""
 
-# Copies all keys of a running etcd at the installation, before clients find the new cluster. For example
-# https://old-etcd:2379, or several URLs, separated by commas.
+# Copies all v3 keys from a running etcd at installation, before the client Service is created. For example
+# https://old-etcd:2379, or several comma-separated URLs.
 importFrom: ""
 importOptions:
-  # User of the old cluster, and the Secret that has the password. The key is that of Bitnami's chart.
+  # User in the old cluster, and the Secret with its password. The default key matches Bitnami's chart.
   user: ""
   passwordSecret: ""
   passwordKey: etcd-root-password
   # Secret with ca.crt, for https. Empty: a public CA.
   caSecret: ""
-  # Secret with tls.crt and tls.key, if the old cluster asks for a certificate.
+  # Secret with tls.crt and tls.key, if the old cluster requires a client certificate.
   certificateSecret: ""
-  # The old cluster refuses writes from then on, so that none is lost. `etcdctl alarm disarm` there undoes it.
+  # Make the old cluster reject puts at the cutover, so that none is lost. `etcdctl alarm disarm` there undoes this.
   stopWrites: false
 
-# More flags of the node, such as --quota-backend-bytes=8589934592.
+# Additional node flags, such as --quota-backend-bytes=8589934592.
 extraArgs: []
 
 resources:
@@ -76,18 +76,18 @@ resources:
   limits:
     memory: 1Gi
 
-# How long a member that is deleted goes on serving while the others would lose their quorum without it, in seconds.
+# How long a deleted pod keeps serving while the quorum depends on it, in seconds.
 stopWaitSeconds: 100
 
-# Keeps a majority of the members while nodes are drained. One or two members don't hold up a drain.
+# Keeps a majority running during node drains. A cluster of one or two members does not block a drain.
 podDisruptionBudget:
   enabled: true
 
-# Members avoid a zone and a node that have one already.
+# Spreads members across zones and nodes.
 spread:
-  # DoNotSchedule: a member waits unless the zones stay even. Nodes without a zone label get no members.
+  # DoNotSchedule: a pod stays pending rather than unbalance the zones. Nodes without a zone label get no members.
   zones: ScheduleAnyway
-  # DoNotSchedule: a member waits rather than share a node, so you need a node for each.
+  # DoNotSchedule: a pod stays pending rather than share a node, so you need one node per member.
   nodes: ScheduleAnyway
 
 nodeSelector: {}
@@ -97,16 +97,16 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# On OpenShift, which chooses the ids itself, set all three to null.
+# On OpenShift, which assigns the IDs itself, set each of these to null.
 podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
 
-# Admits only members, the Quorate controller, and the clients listed here. Needs a network plugin that supports it.
+# Allows ingress only from members, the controller and the clients below. Needs a network plugin that enforces policies.
 networkPolicy:
   enabled: false
-  # Peers as in a NetworkPolicy. By default, all pods of the namespace.
+  # NetworkPolicy peers. The default is all pods in the namespace.
   clients:
     - podSelector: {}
 
