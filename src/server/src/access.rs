@@ -9,6 +9,7 @@
 //! * [`users`] — who makes a request; [`tokens`], [`passwords`], [`sessions`];
 //! * `authentication` — whether a caller is known, before its request is read;
 //! * [`recovery`] — logins without a quorum;
+//! * [`background`] — tasks that run while the member serves;
 //! * `needs` — what each method needs, in one table;
 //! * `keys` — the key ranges that a request reads and writes;
 //! * [`v2`] — the gate of the v2 API.
@@ -21,6 +22,7 @@
 //! * A refusal counts only after this member has caught up, see [`is_final`] and [`admit`].
 
 mod authentication;
+pub mod background;
 mod keys;
 mod needs;
 mod passwords;
@@ -29,7 +31,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod tokens;
-mod users;
+pub mod users;
 pub mod v2;
 
 use std::num::NonZeroU64;
@@ -38,6 +40,7 @@ use quorate_edge::rpc::{Caller, Method};
 use quorate_store::command::Principal;
 use quorate_types::{Error, Status};
 
+use self::authentication::identify_by_recovery_token;
 use self::keys::Leases;
 use self::needs::Needs;
 use self::sessions::Identity;
@@ -50,7 +53,6 @@ pub use self::passwords::Secret;
 #[cfg(any(test, feature = "testing"))]
 pub use self::tokens::jwt_properties;
 pub use self::tokens::new_key;
-pub use self::users::{Users, tend};
 
 /// Refuses the request if the caller has no right to it. Returns the principal of its command.
 pub fn check(member: &Member, caller: Caller<'_>, method: Method, request: &impl Request) -> Result<Principal, Status> {
@@ -83,7 +85,7 @@ pub fn check_against(
         return Ok(Principal::Unnamed);
     }
     let identity = match member.users.identify(&member.store, revision.get(), caller) {
-        Err(Error::InvalidAuthToken) => Some(recovery::identify(member, revision.get(), caller, method)?),
+        Err(Error::InvalidAuthToken) => Some(identify_by_recovery_token(member, revision.get(), caller, method)?),
         identified => identified?,
     };
     if method == Method::AuthStatus {

@@ -24,6 +24,7 @@ mod renamed;
 mod settings;
 mod start_record;
 mod table;
+mod timeouts;
 mod usage;
 mod validate;
 mod value;
@@ -378,12 +379,12 @@ pub fn load(
                     notices.push(Record::new(Level::Warn, text).field("keys", unknown));
                 }
                 renamed::apply(&mut settings, &mut notices);
-                build::config(&settings, build::Mode::File, &mut notices)
+                build::config(&settings, settings::Mode::File, &mut notices)
             })
         }
         None => args::read_env(&mut settings, &env, &mut notices).and_then(|()| {
             renamed::apply(&mut settings, &mut notices);
-            build::config(&settings, build::Mode::Flags, &mut notices)
+            build::config(&settings, settings::Mode::Flags, &mut notices)
         }),
     };
     notices.push(running(&words));

@@ -3,14 +3,14 @@
 //! * `config` — flags, environment and file, with etcd's precedence and messages;
 //! * `bootstrap` — opens the data directory and determines this member's identity;
 //! * `run` — start and stop, in order;
-//! * `member` — the state that request handlers share;
+//! * `member` — the state that request handlers share; `request_limits` — their settings;
 //! * `access` — who may do what;
 //! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `lineage` — which history of writes this member belongs to;
 //! * `reconfigure` — changes of the cluster's membership;
 //! * `compactor` — automatic compaction; `defragment` — defragmentation, on request and automatic;
-//! * `quota` — ends the alarm NOSPACE when there is room again;
+//! * `quota` — refuses writes beyond the quotas of backend and memory;
 //! * `peer` — connections to and from other members;
 //! * `tls` — certificates and settings for listeners and outgoing connections;
 //! * `metrics` — metrics with etcd's names.
@@ -30,6 +30,7 @@ mod metrics;
 mod peer;
 mod quota;
 mod reconfigure;
+mod request_limits;
 mod run;
 mod tls;
 
@@ -54,7 +55,7 @@ pub mod internals {
     pub use crate::config::{Config, load};
     pub use crate::metrics::peers::Peers as PeerMetrics;
     pub use crate::peer::dial::{Dialer, Names, PeerStream};
-    pub use crate::peer::serve::PeerPort;
+    pub use crate::peer::port::PeerPort;
     pub use crate::tls::peer_listeners;
     pub use quorate_datadir::Origin;
     pub use quorate_datadir::addresses::system_resolve;

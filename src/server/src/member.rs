@@ -1,12 +1,13 @@
 //! This member as its request handlers see it: consensus, store, watch hub, the configured limits, and the header of
-//! every response. `api/v3/limits` checks requests against the limits.
+//! every response.
 
-use crate::access::Users;
+use crate::access::users::Users;
 use crate::bootstrap::Identity;
 use crate::metrics::counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
-use crate::quota::memory::MemoryQuota;
+use crate::quota::memory::{MemoryQuota, Reservation};
+use crate::request_limits::RequestLimits;
 use quorate_raft::barrier::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::budget::Budget;
@@ -24,28 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
-
-/// The configured limits of requests.
-#[derive(Clone, Debug)]
-pub struct Limits {
-    /// `--max-request-bytes`: the largest request that is replicated.
-    pub request_bytes: usize,
-    /// `--max-txn-ops`
-    pub txn_ops: usize,
-    /// `--quota-backend-bytes`; `None`: no quota.
-    pub quota_bytes: Option<u64>,
-    /// `--strict-reconfig-check`
-    pub strict_reconfig: bool,
-    /// `--max-learners`
-    pub max_learners: u64,
-    /// How long a request may wait for consensus: 5 s and two election timeouts.
-    pub request_timeout: Duration,
-    pub election_timeout: Duration,
-    /// `--feature-gates=StopGRPCServiceOnDefrag`: the health service reports "not serving" during a defragmentation.
-    pub not_serving_in_defrag: bool,
-    /// Shortest TTL of a lease: one and a half election timeouts, in whole seconds.
-    pub lease_ttl_min_secs: i64,
-}
 
 fn refused(error: ProposeError) -> Error {
     match error {
@@ -80,7 +59,7 @@ pub struct Member {
     pub data_dir: PathBuf,
     pub store: Store,
     pub hub: Hub,
-    pub limits: Limits,
+    pub limits: RequestLimits,
     /// How users are recognised.
     pub users: Users,
     pub counts: Arc<Counts>,
@@ -107,7 +86,7 @@ impl Member {
         handshake: Arc<Handshake>,
         data_dir: PathBuf,
         hub: Hub,
-        limits: Limits,
+        limits: RequestLimits,
         mut users: Users,
         counts: Arc<Counts>,
         plan: &Plan,
@@ -203,6 +182,17 @@ impl Member {
             }
         };
         Err(error.into())
+    }
+
+    /// Reserves the memory that the state needs for a command.
+    async fn reserve_state(&self, command: &Command) -> Result<Reservation<'_>, Status> {
+        let (quota, store) = (&self.memory_quota, &self.store);
+        if let Ok(reservation) = quota.reserve(store, command) {
+            return Ok(reservation);
+        }
+        // The client may just have made room through another member. Boxed, because few writes get here.
+        Box::pin(self.linearize()).await?;
+        quota.reserve(store, command).map_err(|full| quota.refuse(store, full))
     }
 
     /// The etcd error for a proposal that was made `ago` and has no outcome.

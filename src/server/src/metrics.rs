@@ -1,6 +1,6 @@
-//! The node's metrics. They have etcd's names, so that its dashboards and alerts work unchanged. Those that are read
-//! from the member at each scrape are in `api::ops::live`.
+//! The node's metrics. They have etcd's names, so that its dashboards and alerts work unchanged.
 //!
+//! * [`raft`], [`store`], [`watch`], [`versions`] — read at each scrape, so they cost nothing between scrapes;
 //! * [`disk`] — log and backend, counted on the threads that write them;
 //! * [`rpc`] — clients' calls and bytes, by method;
 //! * [`requests`] — requests in progress, their outcomes and durations;
@@ -20,8 +20,12 @@ pub mod counts;
 pub mod disk;
 pub mod log;
 pub mod peers;
+pub mod raft;
 pub mod replication;
 pub mod requests;
 pub mod rpc;
+pub mod store;
 pub mod timed;
 pub mod tls;
+pub mod versions;
+pub mod watch;

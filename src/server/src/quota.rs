@@ -1,6 +1,7 @@
-//! Ends the alarm NOSPACE when there is room again, with `--auto-disarm-nospace`.
+//! The quota of the backend (`--quota-backend-bytes`): refuses writes beyond it, and raises the NOSPACE alarm.
 //!
-//! Without the flag, the alarm stays until an operator disarms it, as in etcd. `api/v3/limits` raises it.
+//! With `--auto-disarm-nospace` the member disarms the alarm when there is room again. Without the flag, the alarm stays
+//! until an operator disarms it, as in etcd.
 //!
 //! [`memory`] is the quota of the state that stays in memory.
 
@@ -8,15 +9,60 @@ pub mod memory;
 
 use crate::member::Member;
 use quorate_store::command::Command;
-use quorate_types::proto::etcdserverpb::AlarmType;
+use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::quorate::AlarmSet;
+use quorate_types::{Error, Status};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
 const LOOK: Duration = Duration::from_secs(1);
+
+impl Member {
+    /// Refuses a request that would take the store over its quota, and raises the alarm that makes all members refuse
+    /// writes. Requests with cost 0 pass, because only they can free space. They are refused later if the log is almost
+    /// full.
+    pub fn check_quota(self: &Arc<Self>, cost: u64) -> Result<(), Status> {
+        if cost == 0 {
+            return Ok(());
+        }
+        if self.store.is_full() || self.node.is_log_full() {
+            return Err(Error::NoSpace.into());
+        }
+        let Some(quota) = self.limits.quota_bytes else {
+            return Ok(());
+        };
+        if self.store.in_use_bytes().saturating_add(cost) < quota {
+            return Ok(());
+        }
+        self.raise_nospace();
+        Err(Error::NoSpace.into())
+    }
+
+    fn raise_nospace(self: &Arc<Self>) {
+        let raised = |alarm: &AlarmMember| alarm.member_id == self.id.0 && alarm.alarm() == AlarmType::Nospace;
+        if self.store.alarms().iter().any(raised) || self.raising_nospace.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        warn!(
+            quota_bytes = self.limits.quota_bytes,
+            "quota exceeded; raising the NOSPACE alarm"
+        );
+        let member = self.clone();
+        tokio::spawn(async move {
+            let alarm = AlarmSet {
+                member_id: member.id.0,
+                alarm: AlarmType::Nospace as i32,
+                active: true,
+            };
+            let _ = member.propose_own(&Command::AlarmSet(alarm)).await;
+            member.raising_nospace.store(false, Ordering::Release);
+        });
+    }
+}
 
 /// Disarms this member's alarm, and as the leader also those of members that have left. Runs until the future is
 /// dropped.

@@ -15,7 +15,7 @@
 //! * [`asking`] — what a member asks before it has data;
 //! * [`introduce`] — publishes this member to the cluster;
 //! * [`hub`] — starts the watch hub, drives its timers and logs its errors;
-//! * [`ports`] — binds and serves the ports; [`limits`] — of requests and connections; [`descriptors`] — of open files;
+//! * [`ports`] — binds and serves the ports; [`connection_limits`], [`descriptors`] — how many connections fit;
 //! * [`leave`] — waits until the others can do without this member;
 //! * [`notify`] — tells systemd that the member serves;
 //! * [`again`] — lets the process start again: a removed member without its data, another one with a copy of the
@@ -25,6 +25,7 @@
 mod again;
 mod asking;
 mod bind;
+mod connection_limits;
 mod descriptors;
 mod events;
 mod failure;
@@ -32,7 +33,6 @@ mod forced;
 mod hub;
 mod introduce;
 mod leave;
-mod limits;
 mod notify;
 mod observers;
 mod open;

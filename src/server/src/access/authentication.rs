@@ -4,6 +4,7 @@
 use quorate_edge::rpc::{Caller, Method};
 use quorate_types::Error;
 
+use super::sessions::Identity;
 use super::{catch_up, needs, recovery};
 use crate::member::Member;
 
@@ -27,8 +28,28 @@ fn identify(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), E
         return Ok(());
     };
     let identity = match member.users.identify(&member.store, revision.get(), caller) {
-        Err(Error::InvalidAuthToken) => recovery::identify(member, revision.get(), caller, method)?,
+        Err(Error::InvalidAuthToken) => identify_by_recovery_token(member, revision.get(), caller, method)?,
         identified => identified?.ok_or(Error::UserEmpty)?,
     };
     identity.rights.map(drop).ok_or(Error::PermissionDenied)
+}
+
+/// Recognises a caller whose token is not a regular one. With a leader the token is invalid, so clients log in again.
+pub(super) fn identify_by_recovery_token(
+    member: &Member,
+    auth_revision: u64,
+    caller: Caller<'_>,
+    method: Method,
+) -> Result<Identity, Error> {
+    let token = caller.token().filter(|_| member.node.leader().is_none());
+    let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
+    let user = user.ok_or(Error::InvalidAuthToken)?;
+    if !recovery::allows(method) {
+        return Err(Error::NoLeader);
+    }
+    Ok(Identity {
+        rights: member.store.rights(user.as_bytes()),
+        is_old: false,
+        is_ahead: false,
+    })
 }

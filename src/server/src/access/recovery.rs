@@ -7,11 +7,7 @@ use std::collections::HashMap;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use parking_lot::Mutex;
-use quorate_edge::rpc::{Caller, Method};
-use quorate_types::Error;
-
-use super::sessions::Identity;
-use crate::member::Member;
+use quorate_edge::rpc::Method;
 
 /// Whether a member without a quorum serves this method, even before it has begun to serve.
 pub fn allows(method: Method) -> bool {
@@ -35,30 +31,10 @@ impl RecoveryTokens {
             .clone()
     }
 
-    fn user(&self, token: &[u8], auth_revision: u64) -> Option<String> {
+    pub(super) fn user(&self, token: &[u8], auth_revision: u64) -> Option<String> {
         self.0.lock().iter().find_map(|((user, revision), issued)| {
             let is_valid = *revision == auth_revision && verify_slices_are_equal(issued.as_bytes(), token).is_ok();
             is_valid.then(|| user.clone())
         })
     }
-}
-
-/// Recognises a caller whose token is not a regular one. With a leader the token is invalid, so clients log in again.
-pub(super) fn identify(
-    member: &Member,
-    auth_revision: u64,
-    caller: Caller<'_>,
-    method: Method,
-) -> Result<Identity, Error> {
-    let token = caller.token().filter(|_| member.node.leader().is_none());
-    let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
-    let user = user.ok_or(Error::InvalidAuthToken)?;
-    if !allows(method) {
-        return Err(Error::NoLeader);
-    }
-    Ok(Identity {
-        rights: member.store.rights(user.as_bytes()),
-        is_old: false,
-        is_ahead: false,
-    })
 }

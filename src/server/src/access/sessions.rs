@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwapOption;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -128,7 +128,7 @@ impl Session {
     fn is_alive(&self, now: u64) -> bool {
         match &self.proof {
             Proof::Password { ttl_millis, .. } => self.unused(now) < *ttl_millis,
-            Proof::Claims { end, .. } => super::tokens::unix_secs() < *end,
+            Proof::Claims { end, .. } => unix_secs() < *end,
             Proof::Certificate => true,
         }
     }
@@ -206,6 +206,13 @@ impl Sessions {
     }
 }
 
+pub(super) fn unix_secs() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,10 +250,14 @@ mod tests {
     #[test]
     fn the_number_of_sessions_is_bounded() {
         let sessions = Sessions::default();
-        for number in 0..SHARDS * SHARD_MAX * 5 / 4 {
-            sessions.keep(&number.to_string(), password(60_000));
+        // Fill one shard, and only a little beyond its limit, because each eviction scans the whole shard.
+        let shard = &sessions.shards[0];
+        let names = (0u64..).map(|number| number.to_string());
+        let names = names.filter(|name| std::ptr::eq(sessions.shard(name), shard));
+        for (count, name) in (1..=SHARD_MAX + 16).zip(names) {
+            sessions.keep(&name, password(u64::MAX));
+            assert_eq!(shard.read().by_name.len(), count.min(SHARD_MAX));
+            assert!(sessions.find(&name, "signature").is_some());
         }
-        let kept: Vec<_> = sessions.shards.iter().map(|shard| shard.read().by_name.len()).collect();
-        assert!(kept.iter().all(|kept| *kept == SHARD_MAX), "{kept:?}");
     }
 }

@@ -8,7 +8,6 @@ mod keys;
 mod simple;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_raft::Node;
@@ -122,11 +121,4 @@ impl Tokens {
             self.sessions.clear();
         }
     }
-}
-
-pub(super) fn unix_secs() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs()
 }

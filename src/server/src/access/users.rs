@@ -2,11 +2,9 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_edge::rpc::Caller;
 use quorate_store::Store;
-use quorate_store::command::AUTH_KNOWN;
 use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 
@@ -15,35 +13,6 @@ use super::recovery::RecoveryTokens;
 use super::sessions::{Identity, Proof, Session, Sessions};
 use super::tokens::{Login, Tokens};
 use crate::config::Config;
-use crate::member::Member;
-
-/// How often the key files of JSON Web Tokens are read again.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-
-/// What this member does about users without being asked.
-pub async fn tend(member: Arc<Member>) {
-    tokio::join!(enforce(&member), follow_keys(&member));
-}
-
-/// Raises the cluster's level if its data say that users have to log in. Members that could not follow that may have
-/// restored them.
-async fn enforce(member: &Member) {
-    while member.store.auth_revision().is_none() && member.store.auth(|auth| auth.is_enabled()) {
-        // It fails until all members are upgraded.
-        let _ = member.reach_level(AUTH_KNOWN).await;
-        tokio::time::sleep(REFRESH_INTERVAL).await;
-    }
-}
-
-/// Lets tokens be signed by the keys that the files have now.
-async fn follow_keys(member: &Arc<Member>) {
-    while member.users.tokens.have_files() {
-        tokio::time::sleep(REFRESH_INTERVAL).await;
-        let member = member.clone();
-        // The task fails only when the runtime is shutting down.
-        let _ = tokio::task::spawn_blocking(move || member.users.tokens.refresh()).await;
-    }
-}
 
 pub struct Users {
     pub tokens: Tokens,

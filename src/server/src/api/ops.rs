@@ -4,13 +4,11 @@
 //! * [`client`], [`peer`](fn@peer), [`metrics`](fn@metrics) — the endpoints of each port;
 //! * [`node`] — the interface through which the endpoints query the node; [`state`] implements it;
 //! * `health` — `/health`; `checks` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding`;
-//!   `report` — `/quorate/member`;
-//! * [`live`] — the metrics that are read from the member at each scrape.
+//!   `report` — `/quorate/member`.
 
 mod checks;
 mod founding;
 mod health;
-pub mod live;
 mod members;
 pub mod node;
 mod report;

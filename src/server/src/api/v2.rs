@@ -53,9 +53,6 @@ use crate::api::ops::state::State;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
 
-/// The feature level of the commands that change v2 keys.
-pub const LEVEL: u32 = 2;
-
 /// All paths of the API begin with this.
 pub const PREFIX: &str = "/v2";
 

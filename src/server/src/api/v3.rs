@@ -9,13 +9,13 @@ mod health;
 mod kv;
 mod leader;
 mod lease;
-mod limits;
 mod lock;
 mod maintenance;
 mod parts;
 mod queue;
 mod range;
 mod reflection;
+mod request_size;
 mod snapshot;
 mod watch;
 

@@ -1,19 +1,23 @@
 //! Builds the [`Config`] from the settings: computes defaults, converts units, and replaces zeros that mean a default.
 
+mod cluster;
+mod logging;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::telemetry::{self, Format, Level, Output, Record, Rotation};
+use quorate_runtime::telemetry::{Level, Record};
 use quorate_runtime::tls::TlsVersion;
 use quorate_types::go::GoDuration;
 
-use super::settings::{Origin, Settings};
-use super::table::{TABLE, find};
+use self::cluster::{check_auto, check_discovery, cluster_state, discovery, expected_cluster, initial_cluster};
+use self::logging::log_options;
+use super::settings::{Mode, Settings};
 use super::{
-    AuthToken, AutoCompaction, ByteSize, ClusterState, Config, Discovery, Exit, Hidden, KeyDiscovery, MetricsLevel,
-    REQUEST_BYTES_MAX, ServeDiscovery, Srv, TlsFiles, compaction, validate,
+    AuthToken, AutoCompaction, ByteSize, Config, Exit, MetricsLevel, REQUEST_BYTES_MAX, ServeDiscovery, TlsFiles,
+    compaction, validate,
 };
-use quorate_types::{ClusterId, Url};
+use quorate_types::Url;
 
 const DEFAULT_NAME: &str = "default";
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=31;
@@ -28,13 +32,6 @@ const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 /// of them, so more frequent commits have no benefit.
 const BATCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const DEFAULT_SLOW_REQUEST: Duration = Duration::from_millis(300);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// Command line and environment.
-    Flags,
-    File,
-}
 
 pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>) -> Result<Config, Exit> {
     if settings.text("discovery-fallback") == "proxy" {
@@ -290,154 +287,6 @@ fn advertise_client_urls(settings: &Settings, mode: Mode) -> Vec<Url> {
     settings.urls("advertise-client-urls")
 }
 
-/// With a name of its own and no `--initial-cluster`, a member founds a cluster alone.
-fn initial_cluster(settings: &Settings) -> String {
-    let given = settings.text("initial-cluster");
-    let is_default = find("initial-cluster").is_some_and(|index| given == TABLE[index].default);
-    let is_named = |flag: &&str| !settings.text(flag).is_empty();
-    let from_elsewhere = ["discovery", "discovery-srv", "discovery-srv-name"]
-        .iter()
-        .any(is_named)
-        || !given_list(settings, "discovery-endpoints").is_empty();
-    if is_default && from_elsewhere {
-        return String::new();
-    }
-    let name = settings.text("name");
-    if !is_default || name == DEFAULT_NAME {
-        return given;
-    }
-    let name = if name.is_empty() { DEFAULT_NAME } else { &name };
-    let urls = settings.urls("initial-advertise-peer-urls");
-    urls.iter()
-        .map(|url| format!("{name}={url}"))
-        .collect::<Vec<_>>()
-        .join(",")
-}
-
-/// Only one source may name the founding members. The text is that of etcd's releases that have these flags.
-fn check_discovery(settings: &Settings, config: &Config) -> Result<(), Exit> {
-    let given = |flag: &str| !settings.text(flag).is_empty();
-    let endpoints = given_list(settings, "discovery-endpoints");
-    let sources = [
-        !config.initial_cluster.is_empty(),
-        given("discovery"),
-        given("discovery-srv"),
-        !endpoints.is_empty(),
-    ];
-    if sources.into_iter().filter(|given| *given).count() > 1 {
-        let other = if given("discovery") {
-            "discovery"
-        } else {
-            "discovery-endpoints"
-        };
-        return Err(Exit::refused(format_args!(
-            "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"{other}\" or \
-             \"discovery-srv\""
-        )));
-    }
-    if given("discovery-token") == endpoints.is_empty() {
-        return Err(Exit::refused(
-            "both --discovery-token and --discovery-endpoints must be set",
-        ));
-    }
-    match endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-        true => Err(Exit::refused("--discovery-endpoints must not contain empty endpoints")),
-        false => Ok(()),
-    }
-}
-
-/// If several are given, [`check_discovery`] refuses them.
-fn discovery(settings: &Settings) -> Discovery {
-    let (domain, url) = (settings.text("discovery-srv"), settings.text("discovery"));
-    if !url.is_empty() {
-        let proxy = settings.text("discovery-proxy");
-        return Discovery::Url { url, proxy };
-    }
-    let endpoints = given_list(settings, "discovery-endpoints");
-    if !endpoints.is_empty() {
-        return Discovery::Keys(Box::new(key_discovery(settings, endpoints)));
-    }
-    match domain.is_empty() {
-        true => Discovery::None,
-        false => Discovery::Srv(Srv {
-            domain,
-            service_name: settings.text("discovery-srv-name"),
-        }),
-    }
-}
-
-fn key_discovery(settings: &Settings, endpoints: Vec<String>) -> KeyDiscovery {
-    let (user, password) = (settings.text("discovery-user"), settings.text("discovery-password"));
-    // As for etcdctl, the password may follow the name.
-    let (user, password) = match user.split_once(':') {
-        Some((name, rest)) if password.is_empty() => (name.to_owned(), rest.to_owned()),
-        _ => (user, password),
-    };
-    KeyDiscovery {
-        token: Hidden(settings.text("discovery-token")),
-        endpoints,
-        dial_timeout: duration(settings, "discovery-dial-timeout").unwrap_or_default(),
-        request_timeout: duration(settings, "discovery-request-timeout").unwrap_or_default(),
-        insecure: settings.bool("discovery-insecure-transport"),
-        trusts_anyone: settings.bool("discovery-insecure-skip-tls-verify"),
-        cert: path(settings, "discovery-cert"),
-        key: path(settings, "discovery-key"),
-        ca: path(settings, "discovery-cacert"),
-        user: Hidden(user),
-        password: Hidden(password),
-    }
-}
-
-fn cluster_state(settings: &Settings) -> Result<ClusterState, Exit> {
-    // Flags and variables accept only valid states, so only a file can have another one.
-    match settings.text("initial-cluster-state").as_str() {
-        "new" | "" => Ok(ClusterState::New),
-        "existing" => Ok(ClusterState::Existing),
-        "auto" => Ok(ClusterState::Auto),
-        other => Err(Exit::refused(format_args!("unexpected clusterState {other:?}"))),
-    }
-}
-
-fn expected_cluster(settings: &Settings) -> Result<Option<ClusterId>, Exit> {
-    let text = settings.text("expect-cluster-id");
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match u64::from_str_radix(&text, 16) {
-        Ok(id) if is_hex && id > 0 => Ok(Some(ClusterId(id))),
-        _ => Err(Exit::refused(format_args!(
-            "--expect-cluster-id={text:?} is no cluster id: give the hexadecimal number that members log as cluster-id"
-        ))),
-    }
-}
-
-/// With `--initial-cluster-state=auto`, founders must be a fixed list, and members must reach each other before they have
-/// data.
-fn check_auto(config: &Config) -> Result<(), Exit> {
-    let is_auto = config.initial_cluster_state == ClusterState::Auto;
-    let in_dns = matches!(config.discovery, Discovery::Srv(_));
-    if config.initial_cluster_size.is_some() && !(is_auto && in_dns) {
-        return Err(Exit::refused(
-            "--initial-cluster-size has a meaning only with --initial-cluster-state=auto and --discovery-srv: any other \
-             source names the founding members itself",
-        ));
-    }
-    if is_auto && in_dns && config.initial_cluster_size.is_none() && config.expected_cluster.is_none() {
-        return Err(Exit::refused(
-            "--initial-cluster-state=auto with --discovery-srv needs --initial-cluster-size, because DNS does not say how \
-             many members found the cluster",
-        ));
-    }
-    // The socket of a unix URL is bound only after the member knows its cluster.
-    match config.listen_peer_urls.iter().find(|url| url.scheme.is_unix()) {
-        Some(url) if is_auto => Err(Exit::refused(format_args!(
-            "--initial-cluster-state=auto needs peer URLs with http or https, and --listen-peer-urls has {url}"
-        ))),
-        _ => Ok(()),
-    }
-}
-
 fn quota(given: i64, notices: &mut Vec<Record>) -> Option<ByteSize> {
     let bytes = match u64::try_from(given) {
         Ok(0) => DEFAULT_QUOTA,
@@ -485,82 +334,6 @@ fn bcrypt_cost(given: u64, notices: &mut Vec<Record>) -> u32 {
             BCRYPT_COST
         }
     }
-}
-
-fn log_options(settings: &Settings) -> Result<telemetry::Options, Exit> {
-    match settings.text("logger").as_str() {
-        "zap" => {}
-        "capnslog" => return Err(Exit::refused("--logger=capnslog is removed in v3.5")),
-        other => {
-            return Err(Exit::refused(format_args!("unknown logger option {other:?}")));
-        }
-    }
-    let outputs = settings.list("log-outputs");
-    if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
-        return Err(Exit::refused("multi logoutput for \"default\" is not supported yet"));
-    }
-    let rotation = match settings.bool("enable-log-rotation") {
-        true => Some(rotation(&outputs, &settings.text("log-rotation-config-json")).map_err(Exit::refused)?),
-        false => None,
-    };
-    if outputs.len() > 1 && outputs.iter().any(|output| output == "systemd/journal") {
-        return Err(Exit::refused(format_args!(
-            "running with systemd/journal but other '--log-outputs' values ({}) are configured with 'default'; \
-             override 'default' value with something else",
-            validate::quoted(&outputs)
-        )));
-    }
-    let output = |output: String| match output.as_str() {
-        "default" | "stderr" => Output::Stderr,
-        "stdout" => Output::Stdout,
-        "systemd/journal" => Output::Journal,
-        _ => Output::File(PathBuf::from(output)),
-    };
-    let outputs: Vec<_> = outputs.into_iter().map(output).collect();
-    let level = settings.text("log-level");
-    let Some(level) = Level::parse(&level) else {
-        return Err(bad_log_level(settings, &level));
-    };
-    let format = match settings.text("log-format").as_str() {
-        "json" => Format::Json,
-        "console" => Format::Console,
-        other => {
-            let text = format!("unknown log format: {other}, supported values json, console");
-            return Err(Exit::refused(text));
-        }
-    };
-    Ok(telemetry::Options {
-        level,
-        format,
-        // A file may contain an empty list, but a node must log somewhere.
-        outputs: if outputs.is_empty() {
-            vec![Output::Stderr]
-        } else {
-            outputs
-        },
-        rotation,
-    })
-}
-
-/// Only a single log file can be rotated.
-fn rotation(outputs: &[String], json: &str) -> Result<Rotation, String> {
-    let is_file = |output: &&String| !matches!(output.as_str(), "default" | "stderr" | "stdout" | "systemd/journal");
-    match outputs.iter().filter(is_file).count() {
-        1 => Rotation::parse(json),
-        _ => Err("--log-outputs requires a single file path when --log-rotate-config-json is defined".to_owned()),
-    }
-}
-
-/// The exit code is 2 for flags, variables and files, as in etcd.
-fn bad_log_level(settings: &Settings, level: &str) -> Exit {
-    let owner = match find("log-level").and_then(|index| settings.origin(index)) {
-        Some(Origin::Environment) => "ETCD_LOG_LEVEL",
-        Some(Origin::File) => "log-level in the configuration file",
-        Some(Origin::CommandLine) | None => "flag -log-level",
-    };
-    Exit::usage(&format!(
-        "invalid value {level:?} for {owner}: unrecognized level: {level:?}, use debug, info, warn, error, dpanic, panic or fatal"
-    ))
 }
 
 /// Splits a comma-separated list of allowed items. `None` means that everything is allowed: the text is empty or has a

@@ -15,6 +15,14 @@ pub(super) enum Origin {
     File,
 }
 
+/// The source of all settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Command line and environment.
+    Flags,
+    File,
+}
+
 /// Has one slot for each flag of the table.
 #[derive(Debug)]
 pub(super) struct Settings {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_runtime::telemetry::{Level, Record};
 use quorate_runtime::tls::suites;
 
-use super::build::Mode;
+use super::settings::Mode;
 use super::{Config, Exit, TlsFiles};
 use quorate_types::{Scheme, Url};
 

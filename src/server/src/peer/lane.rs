@@ -11,11 +11,11 @@
 //! on a connection that it opened itself ([`reverse`](super::reverse)).
 
 use super::dial::Dialer;
-use super::link::Identity;
-use super::session::{Ended, Session};
+use super::local_member::Identity;
+use super::session::{Call, Ended, Session, SessionOptions};
 use crate::metrics::peers::Peer;
 use parking_lot::Mutex;
-use quorate_raft::peer::{self, Answer, PeerError, Reason, Request};
+use quorate_raft::peer::{self, Answer, PeerError, Reason};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
 use quorate_types::Url;
@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -45,12 +45,6 @@ const REVERSE_DELAY: Duration = Duration::from_secs(2);
 
 /// Pause between attempts to dial the peer while its own connection is in use.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A request and the channel for its answer.
-pub struct Call {
-    pub request: Request,
-    pub reply: oneshot::Sender<Result<Answer, PeerError>>,
-}
 
 /// Passes calls to the lane's connection, or refuses them while there is none.
 pub struct CallSender {
@@ -172,6 +166,15 @@ impl Lane {
         session.run(queue).await
     }
 
+    fn session_options(&self) -> SessionOptions<'_> {
+        SessionOptions {
+            to: self.to,
+            identity: &self.identity,
+            metrics: &self.metrics,
+            patience: self.patience,
+        }
+    }
+
     fn open(&self) -> mpsc::UnboundedReceiver<Call> {
         let (calls, queue) = mpsc::unbounded_channel();
         *self.entrance.open.lock() = Ok(calls);
@@ -221,7 +224,7 @@ impl Lane {
             },
             offered = offers.wait(to, kind, REVERSE_DELAY) => offered,
         };
-        let mut session = Session::reverse(offered, self);
+        let mut session = Session::reverse(offered, self.session_options());
         let welcomed = tokio::time::timeout(WELCOME_PATIENCE, self.greet(&mut session)).await;
         welcomed.unwrap_or(Err(Ended::Silent)).map(|()| session)
     }
@@ -269,10 +272,10 @@ impl Lane {
         };
         let io = self.dialer.dial_for(&url, Alpn::H2).await?;
         let welcomed = async {
-            let (mut session, calls) = Session::open(io, self).await?;
+            let (mut session, calls) = Session::open(io, self.session_options()).await?;
             self.greet(&mut session).await?;
             // Offer the connection only now, because the peer would rely on it although the hello may still fail.
-            session.offer(self, calls);
+            session.offer(&self.identity, self.kind, calls);
             Ok(session)
         };
         let welcomed = tokio::time::timeout(WELCOME_PATIENCE, welcomed).await;

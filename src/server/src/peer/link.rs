@@ -1,17 +1,15 @@
 //! Keeps links to all other members open. This is the [`Network`] that a real node uses.
 
 use super::dial::Dialer;
-use super::handshake::Handshake;
-use super::lane::{Call, CallSender, Lane};
+use super::lane::{CallSender, Lane};
+use super::local_member::Identity;
 use super::send_snapshot;
-use super::serve::PeerPort;
+use super::session::Call;
 use crate::metrics::peers::{self as counted, Peers};
 use parking_lot::Mutex;
-use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{self, BoxFuture, Network, PROTOCOL, PeerError, Reply, Request, Snapshot};
+use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reply, Request, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_types::Url;
-use quorate_types::proto::quorate::peer::Hello;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,44 +21,6 @@ use tokio::time::Instant;
 /// A connection is given up after this many election timeouts without an answer, but not before [`PATIENCE_MIN`].
 const PATIENCE_ELECTIONS: u32 = 2;
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
-
-/// Whether a member may have a data directory of this incarnation. A member whose directory was wiped has lost votes
-/// and entries that the cluster counts on, but would answer as if it had them.
-pub type IsKnown = Arc<dyn Fn(u64, u64) -> bool + Send + Sync>;
-
-/// The feature level that the cluster's log needs by now.
-pub type NeededLevel = Arc<dyn Fn() -> u32 + Send + Sync>;
-
-/// The identity that this member sends on every connection.
-pub struct Identity {
-    pub cluster: u64,
-    pub member: u64,
-    pub incarnation: u64,
-    pub boot: u64,
-    /// The feature level of the commands that this member can apply.
-    pub level: u32,
-    pub handshake: Arc<Handshake>,
-    pub is_known: IsKnown,
-    pub needed_level: NeededLevel,
-    /// Answers requests on connections that this member opened, and holds the streams that peers offer for requests.
-    pub port: PeerPort,
-    /// Receives the clock readings in the peers' answers.
-    pub clocks: Arc<Clocks>,
-}
-
-impl Identity {
-    pub fn hello(&self, to: u64) -> Hello {
-        Hello {
-            protocol: PROTOCOL,
-            cluster_id: self.cluster,
-            from: self.member,
-            to,
-            incarnation: self.incarnation,
-            boot: self.boot,
-            level: self.level,
-        }
-    }
-}
 
 /// Returns the current peer URLs of the other members. The argument names the members that raft still counts. They are
 /// included even if the member table no longer has them.

@@ -1,15 +1,13 @@
 //! Receives a snapshot, on a connection of its own.
-//!
-//! Only one is received at a time: the newest transfer of the latest leader. A new transfer replaces an older one,
-//! because the older one's sender may be unreachable and this member would wait for it until the timeout.
 
 use super::frames::{self, Reader};
-use super::serve::{PeerPort, head, trailers};
+use super::port::PeerPort;
+use super::protocol::{head, trailers};
+use super::snapshot_slot::Turn;
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use parking_lot::Mutex;
 use quorate_raft::peer::Reason;
 use quorate_raft::peer::service::IncomingSnapshot;
 use quorate_runtime::bulk;
@@ -19,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// Number of received pieces that may wait to be written.
@@ -32,45 +29,6 @@ const STALL: Duration = Duration::from_secs(30);
 /// verified.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLACE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The current transfer: the term of its leader, and a token that cancels it.
-#[derive(Default)]
-pub struct Receiving(Mutex<Option<(u64, CancellationToken)>>);
-
-/// The right to receive a snapshot, until a newer transfer takes it.
-struct Turn(CancellationToken);
-
-impl Receiving {
-    /// Replaces the current transfer, unless that comes from the leader of a later term.
-    fn begin(&self, term: u64) -> Result<Turn, pb::Refused> {
-        let mut current = self.0.lock();
-        let mine = CancellationToken::new();
-        if let Some((other, turn)) = &*current {
-            if !turn.is_cancelled() && *other > term {
-                return Err(replaced());
-            }
-            turn.cancel();
-        }
-        *current = Some((term, mine.clone()));
-        Ok(Turn(mine))
-    }
-}
-
-impl Turn {
-    async fn is_over(&mut self) {
-        self.0.cancelled().await;
-    }
-
-    fn was_replaced(&self) -> bool {
-        self.0.is_cancelled()
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.0.cancel();
-    }
-}
 
 /// Receives a snapshot and answers when it is installed.
 pub(super) async fn receive(
@@ -234,24 +192,5 @@ async fn part(reader: &mut Reader) -> Result<Body, pb::Refused> {
         Ok(None) => Err(malformed("the snapshot was cut off".to_owned())),
         Ok(Some(Err(error))) => Err(malformed(error.to_string())),
         Ok(Some(Ok(part))) => part.body.ok_or_else(|| malformed("a part has no content".to_owned())),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_latest_leader_has_its_turn() {
-        let receiving = Receiving::default();
-        let first = receiving.begin(3).unwrap();
-        let again = receiving.begin(3).unwrap();
-        assert!(first.was_replaced() && !again.was_replaced());
-        assert!(receiving.begin(2).is_err(), "while a later leader's comes in");
-        assert!(!again.was_replaced());
-        let next = receiving.begin(4).unwrap();
-        assert!(again.was_replaced());
-        drop(next);
-        assert!(receiving.begin(2).is_ok(), "nothing comes in");
     }
 }

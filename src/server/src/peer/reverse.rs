@@ -11,18 +11,18 @@
 //! does not know this call refuses it, and the link works without it.
 
 use super::frames::{self, Reader};
-use super::serve::{self, PeerPort, head};
+use super::offers::Offered;
+use super::port::PeerPort;
+use super::protocol::head;
+use super::responder;
 use bytes::Bytes;
+use h2::RecvStream;
 use h2::client::SendRequest;
 use h2::server::SendResponse;
-use h2::{RecvStream, SendStream};
 use http::{Request, StatusCode};
-use parking_lot::Mutex;
 use quorate_raft::peer::Lane;
 use quorate_types::proto::quorate::peer::Hello;
-use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -32,50 +32,6 @@ const LOG: &str = "/quorate.peer.Peer/AskLog";
 
 /// How long a peer that offers a stream may take to send its hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-
-/// A stream on which a peer accepts requests.
-pub struct Offered {
-    pub requests: SendStream<Bytes>,
-    pub answers: Reader,
-    /// Cancelled when the connection is about to end.
-    pub over: CancellationToken,
-}
-
-/// The streams that peers have offered. Only the latest for each peer and lane is kept.
-#[derive(Default)]
-pub struct Offers {
-    streams: Mutex<BTreeMap<(u64, Lane), Offered>>,
-    came: Notify,
-}
-
-impl Offers {
-    fn put(&self, from: u64, lane: Lane, offered: Offered) {
-        self.streams.lock().insert((from, lane), offered);
-        self.came.notify_waiters();
-    }
-
-    /// Drops the streams whose connections are ending.
-    fn tidy(&self) {
-        self.streams.lock().retain(|_, offered| !offered.over.is_cancelled());
-    }
-
-    pub fn take(&self, from: u64, lane: Lane) -> Option<Offered> {
-        self.streams.lock().remove(&(from, lane))
-    }
-
-    /// Waits for `patience`, the time that dialling the peer has, and then for a stream that the peer offers.
-    pub async fn wait(&self, from: u64, lane: Lane, patience: Duration) -> Offered {
-        tokio::time::sleep(patience).await;
-        loop {
-            // Subscribe before the check, so that a stream that arrives in between is noticed.
-            let came = self.came.notified();
-            if let Some(offered) = self.take(from, lane) {
-                return offered;
-            }
-            came.await;
-        }
-    }
-}
 
 /// The streams offered on one connection. They are dropped when it ends, because an open stream would keep it open.
 pub struct Connection {
@@ -165,7 +121,9 @@ pub async fn offer(port: PeerPort, lane: Lane, hello: Hello, connection: SendReq
         return;
     }
     match response.await {
-        Ok(response) if response.status() == StatusCode::OK => serve::answer(port, response.into_body(), answers).await,
+        Ok(response) if response.status() == StatusCode::OK => {
+            responder::run(port, response.into_body(), answers).await
+        }
         // The peer runs a version without this call.
         refused => debug!(?refused, "a peer does not support reverse requests"),
     }

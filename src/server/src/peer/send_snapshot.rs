@@ -3,7 +3,7 @@
 
 use super::dial::{Dialer, PeerStream};
 use super::frames::{self, Reader};
-use super::session::{self, SNAPSHOT};
+use super::protocol::{self, SNAPSHOT};
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use quorate_raft::peer::{PeerError, Snapshot, message};
@@ -53,7 +53,7 @@ impl Sending {
         };
         let io = self.dial().await.map_err(unreachable)?;
         let lost = |_| PeerError::Lost { to };
-        let (_, connection, response, mut stream) = session::begin(io, SNAPSHOT).await.map_err(lost)?;
+        let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT).await.map_err(lost)?;
         // The task ends when the stream's handles are dropped or the peer closes the connection.
         let driver = tokio::spawn(async move { drop(connection.await) });
         let _end = AbortOnDrop(driver);

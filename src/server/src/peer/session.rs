@@ -3,14 +3,15 @@
 use super::dial::{NO_HTTP2, PeerStream};
 use super::frames::{self, Reader};
 use super::handshake::Handshake;
-use super::lane::{Call, Lane};
-use super::reverse::{self, Offered};
+use super::local_member::Identity;
+use super::offers::Offered;
+use super::protocol::{LINK, PING_EVERY, open_call};
+use super::reverse;
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
-use http::Request as HttpRequest;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{Answer, PeerError, Reason, Request};
+use quorate_raft::peer::{Answer, Lane, PeerError, Reason, Request};
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{self as pb, Ping};
 use std::collections::{HashMap, VecDeque};
@@ -26,18 +27,26 @@ use tokio_util::io::InspectReader;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::AbortOnDropHandle;
 
-pub const LINK: &str = "/quorate.peer.Peer/Link";
-pub const SNAPSHOT: &str = "/quorate.peer.Peer/Snapshot";
-
-/// Interval of the pings that check whether the peer is alive.
-pub(super) const PING_EVERY: Duration = Duration::from_millis(500);
-
 /// Maximum number of unanswered pings that are remembered. A peer that answers other requests but no pings may be sent
 /// more.
 const PINGS_MAX: usize = 32;
 
 /// Requests are written together up to this size.
 const WRITE_BYTES: usize = 256 << 10;
+
+/// A request and the channel for its answer.
+pub struct Call {
+    pub request: Request,
+    pub reply: oneshot::Sender<Result<Answer, PeerError>>,
+}
+
+/// The settings that a session takes from its lane.
+pub(super) struct SessionOptions<'a> {
+    pub to: u64,
+    pub identity: &'a Identity,
+    pub metrics: &'a Arc<Peer>,
+    pub patience: Duration,
+}
 
 /// Why a connection ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -91,36 +100,6 @@ impl Ended {
     }
 }
 
-/// Opens HTTP/2 on a connection and begins a call on it. The first returned value can begin further calls.
-pub(super) async fn begin(
-    io: Box<dyn PeerStream>,
-    path: &'static str,
-) -> Result<
-    (
-        SendRequest<Bytes>,
-        h2::client::Connection<Box<dyn PeerStream>, Bytes>,
-        ResponseFuture,
-        h2::SendStream<Bytes>,
-    ),
-    h2::Error,
-> {
-    let (mut requests, connection) = h2::client::Builder::new()
-        .initial_window_size(frames::STREAM_WINDOW)
-        .initial_connection_window_size(frames::CONNECTION_WINDOW)
-        .max_frame_size(frames::FRAME_BYTES)
-        .max_send_buffer_size(8 << 20)
-        .enable_push(false)
-        .handshake(io)
-        .await?;
-    let request = HttpRequest::post(format!("http://peer{path}"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(())
-        .map_err(|_| h2::Error::from(h2::Reason::INTERNAL_ERROR))?;
-    let (response, stream) = requests.send_request(request, false)?;
-    Ok((requests, connection, response, stream))
-}
-
 enum Answers {
     Waiting(ResponseFuture),
     Open(Reader),
@@ -154,7 +133,10 @@ pub(super) struct Session {
 
 impl Session {
     /// Begins a session on a new connection to the peer. The second returned value can begin further calls on it.
-    pub async fn open(io: Box<dyn PeerStream>, lane: &Lane) -> Result<(Self, SendRequest<Bytes>), Ended> {
+    pub async fn open(
+        io: Box<dyn PeerStream>,
+        options: SessionOptions<'_>,
+    ) -> Result<(Self, SendRequest<Bytes>), Ended> {
         let stirs = Arc::<AtomicBool>::default();
         let heard = stirs.clone();
         // Watch for bytes below HTTP/2, because a peer that is receiving a long message sends only window updates.
@@ -163,16 +145,15 @@ impl Session {
                 heard.store(true, Ordering::Relaxed);
             }
         });
-        let (calls, connection, response, requests) = begin(Box::new(io), LINK).await?;
-        let mut session = Self::on(Some(connection), requests, Answers::Waiting(response), lane);
+        let (calls, connection, response, requests) = open_call(Box::new(io), LINK).await?;
+        let mut session = Self::on(Some(connection), requests, Answers::Waiting(response), options);
         session.stirs = stirs;
         Ok((session, calls))
     }
 
     /// Lets the peer send requests on this connection, too.
-    pub fn offer(&mut self, lane: &Lane, calls: SendRequest<Bytes>) {
-        let identity = &lane.identity;
-        let offer = reverse::offer(identity.port.clone(), lane.kind, identity.hello(lane.to), calls);
+    pub fn offer(&mut self, identity: &Identity, lane: Lane, calls: SendRequest<Bytes>) {
+        let offer = reverse::offer(identity.port.clone(), lane, identity.hello(self.to), calls);
         self._offer = Some(AbortOnDropHandle::new(tokio::spawn(offer)));
     }
 
@@ -180,12 +161,12 @@ impl Session {
         connection: Option<h2::client::Connection<Box<dyn PeerStream>, Bytes>>,
         requests: h2::SendStream<Bytes>,
         answers: Answers,
-        lane: &Lane,
+        options: SessionOptions<'_>,
     ) -> Self {
         let mut pings = interval(PING_EVERY);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            to: lane.to,
+            to: options.to,
             connection,
             stirs: Arc::default(),
             _offer: None,
@@ -198,16 +179,16 @@ impl Session {
             heard: Instant::now(),
             pings,
             pinged: VecDeque::new(),
-            metrics: lane.metrics.clone(),
-            clocks: lane.identity.clocks.clone(),
-            handshake: lane.identity.handshake.clone(),
-            patience: lane.patience,
+            metrics: options.metrics.clone(),
+            clocks: options.identity.clocks.clone(),
+            handshake: options.identity.handshake.clone(),
+            patience: options.patience,
         }
     }
 
     /// Begins a session on a stream that the peer offered.
-    pub fn reverse(offered: Offered, lane: &Lane) -> Self {
-        let mut session = Self::on(None, offered.requests, Answers::Open(offered.answers), lane);
+    pub fn reverse(offered: Offered, options: SessionOptions<'_>) -> Self {
+        let mut session = Self::on(None, offered.requests, Answers::Open(offered.answers), options);
         let over = offered.over.child_token();
         session.over = Some((over.clone(), Box::pin(over.cancelled_owned())));
         session

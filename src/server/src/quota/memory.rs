@@ -14,8 +14,6 @@ use quorate_store::{Demand, Store};
 use quorate_types::{Code, Error, Status};
 use tracing::warn;
 
-use crate::member::Member;
-
 /// An upper bound up to this size is reserved as it is, which saves a look at the keys.
 const ROUGH_BYTES: usize = 8 << 10;
 
@@ -52,23 +50,10 @@ impl Drop for Reservation<'_> {
 
 /// What has no room.
 #[derive(Clone, Copy)]
-enum Full {
+pub enum Full {
     State,
     V2Keys,
     Deletion,
-}
-
-impl Member {
-    /// Reserves the memory that the state needs for a command.
-    pub(crate) async fn reserve_state(&self, command: &Command) -> Result<Reservation<'_>, Status> {
-        let (quota, store) = (&self.memory_quota, &self.store);
-        if let Ok(reservation) = quota.reserve(store, command) {
-            return Ok(reservation);
-        }
-        // The client may just have made room through another member. Boxed, because few writes get here.
-        Box::pin(self.linearize()).await?;
-        quota.reserve(store, command).map_err(|full| quota.refuse(store, full))
-    }
 }
 
 /// Whether this is the refusal of a v2 write.
@@ -98,7 +83,7 @@ impl MemoryQuota {
         self.state_bytes + self.state_bytes / 4
     }
 
-    fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation<'_>, Full> {
+    pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation<'_>, Full> {
         let rough = store.demand_max(command);
         if rough.growth + rough.deletion <= ROUGH_BYTES
             && let Ok(reservation) = self.take(store, command, rough)
@@ -129,7 +114,7 @@ impl MemoryQuota {
         Ok(reservation)
     }
 
-    fn refuse(&self, store: &Store, full: Full) -> Status {
+    pub fn refuse(&self, store: &Store, full: Full) -> Status {
         self.refusals.fetch_add(1, Ordering::Relaxed);
         self.warn(store);
         let used = store.footprint();

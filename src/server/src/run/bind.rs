@@ -1,13 +1,13 @@
 //! The first step of the start: checks the certificates, binds the TCP ports and puts the services behind them. It comes
 //! first so that a bad certificate or a taken port leaves no files behind.
 
+use super::connection_limits::{listen_limits, rpc_limits};
 use super::descriptors;
 use super::events::Reporter;
-use super::limits::{listen_limits, rpc_limits};
 use super::observers::Observers;
 use super::ports::{self, Ports};
 use super::start::{self, Starting};
-use crate::access::Users;
+use crate::access::users::Users;
 use crate::api::gateway::Gateway;
 use crate::api::ops::Ops;
 use crate::api::ops::node::NodeState;
@@ -19,7 +19,7 @@ use crate::api::v3::Services;
 use crate::config::{Config, ServeDiscovery};
 use crate::metrics::admission::AdmissionMetrics;
 use crate::peer::dial::Dialer;
-use crate::peer::serve::PeerPort;
+use crate::peer::port::PeerPort;
 use crate::{metrics, tls};
 use quorate_edge::http::HttpService;
 use quorate_edge::listen::{Gate, GateKey, Server};
@@ -169,7 +169,7 @@ fn ops(config: &Config, state: &Arc<State>, registry: &Arc<Registry>) -> Ops {
     Ops {
         node,
         metrics: Arc::new(page),
-        probe_deadline: Duration::from_secs(5) + config.election_timeout * 2,
+        probe_deadline: config.request_timeout(),
         fd_limit: descriptors::limit(),
     }
 }

@@ -1,13 +1,12 @@
 //! Registers the metrics, and creates the observers through which the member's parts report to them.
 
 use super::events::Reporter;
-use crate::api::ops::live::Live;
 use crate::api::ops::state::State;
 use crate::api::v2::counts::KeyCounts;
-use crate::config::{ClusterState, Config, MetricsLevel};
+use crate::config::{ClusterState, Config, Gates, MetricsLevel};
 use crate::metrics::{self, applied::Applied, counts::Counts, disk::Disk, peers::Peers, requests::Slow, rpc::Rpc};
 use quorate_datadir::DataDir;
-use quorate_runtime::metrics::Registry;
+use quorate_runtime::metrics::{Page, Registry, Source};
 use quorate_runtime::telemetry::Telemetry;
 use std::sync::Arc;
 use tracing::warn;
@@ -42,7 +41,7 @@ impl Observers {
         registry.add_source(Arc::new(metrics::log::Log(telemetry.clone())));
         let state = Arc::new(State::new(&config.name, &registry)?);
         metrics::absent::register(&registry)?;
-        registry.add_source(Arc::new(Live {
+        registry.add_source(Arc::new(MemberMetrics {
             state: state.clone(),
             quota_bytes: config.quota_backend.map(|quota| quota.0),
             gates: config.gates.clone(),
@@ -68,4 +67,26 @@ fn on_damage(config: &Config) -> metrics::disk::OnDamage {
             warn!(%error, "can't note that the store is damaged");
         }
     })
+}
+
+/// The metrics that are read from the member at each scrape.
+struct MemberMetrics {
+    state: Arc<State>,
+    /// `None` means no quota.
+    quota_bytes: Option<u64>,
+    gates: Gates,
+}
+
+impl Source for MemberMetrics {
+    fn write(&self, page: &mut Page) {
+        let member = self.state.member();
+        metrics::versions::write(page, member.map(|member| member.cluster_version()).as_deref());
+        metrics::versions::write_feature_gates(page, &self.gates);
+        metrics::raft::write(page, member.map(|member| &*member.node));
+        metrics::store::write(page, member.map(|member| &member.store), self.quota_bytes);
+        metrics::watch::write(page, member.map(|member| &member.hub));
+        if let Some(member) = member {
+            member.memory_quota.write_metrics(&member.store, page);
+        }
+    }
 }

@@ -29,7 +29,7 @@ pub(super) async fn serve(
     tasks.spawn(hub::tick(member.hub.clone(), config.watch_progress_notify_interval));
     tasks.spawn(compactor::run(member.clone(), config.auto_compaction));
     tasks.spawn(compactor::report(member.clone()));
-    tasks.spawn(access::tend(member.clone()));
+    tasks.spawn(access::background::run(member.clone()));
     tasks.spawn(defragment::below_quota(member.clone()));
     if config.auto_disarm_nospace {
         tasks.spawn(quota::disarm_when_there_is_room(member.clone()));

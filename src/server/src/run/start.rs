@@ -1,11 +1,11 @@
 //! Opens the files and starts consensus.
 
+use super::connection_limits::message_bytes_max;
 use super::events::{Ended, Reporter};
 use super::failure::Failure;
-use super::limits::{limits, message_bytes_max};
 use super::observers::Observers;
 use super::{forced, hub};
-use crate::access::Users;
+use crate::access::users::Users;
 use crate::api::ops::state::Roster;
 use crate::api::v2::events::KeyEvents;
 use crate::bootstrap::Prepared;
@@ -14,8 +14,10 @@ use crate::member::Member;
 use crate::metrics::counts::Counts;
 use crate::peer::dial::Dialer;
 use crate::peer::handshake::{Handshake, Verdict};
-use crate::peer::link::{self, Links, PeerUrls};
-use crate::peer::serve::PeerPort;
+use crate::peer::link::{Links, PeerUrls};
+use crate::peer::local_member::{IsKnown, LocalMember};
+use crate::peer::port::PeerPort;
+use crate::request_limits::RequestLimits;
 use anyhow::Context;
 use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, Origin};
@@ -118,7 +120,7 @@ impl Starting {
             handshake,
             config.data_dir.clone(),
             hub,
-            limits(config),
+            RequestLimits::new(config),
             self.users,
             self.observers.counts,
             &self.plan,
@@ -178,10 +180,10 @@ impl Starting {
         };
         let level = feature_level();
         // A command may take effect only as long as its caller can wait for it.
-        let clocks = Arc::new(Clocks::new(identity.boot, limits(config).request_timeout));
+        let clocks = Arc::new(Clocks::new(identity.boot, config.request_timeout()));
         let seen = Seen::default();
         let network = Links::new(
-            link::Identity {
+            LocalMember {
                 cluster: identity.cluster.0,
                 member: identity.member.0,
                 incarnation: identity.incarnation,
@@ -273,7 +275,7 @@ fn book(store: Store, told: Vec<pb::Member>, handshake: Arc<Handshake>) -> PeerU
     })
 }
 
-fn is_known(store: Store, seen: Seen) -> link::IsKnown {
+fn is_known(store: Store, seen: Seen) -> IsKnown {
     Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
 }
 

@@ -1,7 +1,10 @@
-//! JSON Web Tokens, as etcd's: the claims `username` and `revision`, and an end.
+//! JSON Web Tokens, as etcd's: the claims `username` and `revision`, and an expiry time.
 //!
 //! A token is accepted only if its header names the configured method. So it can choose neither "none" nor a method for
 //! which a public key would be a secret.
+//!
+//! The crate `jsonwebtoken` is not used because it lacks ES512, which etcd accepts as `sign-method`. This module only
+//! encodes and checks header and claims. `aws-lc-rs` creates and verifies all signatures.
 
 use std::path::Path;
 
@@ -16,9 +19,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use tracing::{info, warn};
 
+use super::Login;
 use super::keys::Keys;
-use super::{Login, unix_secs};
-use crate::access::sessions::{Proof, Session};
+use crate::access::sessions::{Proof, Session, unix_secs};
 use crate::config::Jwt;
 
 /// The contents of the key files.

@@ -12,7 +12,7 @@ use http::request::Parts;
 use quorate_edge::admission::{self, Received};
 use quorate_edge::http::RequestBody;
 use quorate_edge::http::answer::only_methods;
-use quorate_store::command::{Command, Reply};
+use quorate_store::command::{Command, Reply, V2_KNOWN};
 use quorate_store::tables::v2::event::Action;
 use quorate_store::tables::v2::json;
 use quorate_store::tables::v2::listing::{Cancelled, Listing};
@@ -27,7 +27,7 @@ use super::notice::Notice;
 use super::registry;
 use super::request::KeyRequest;
 use super::waiters::{Ticket, Wanted};
-use super::{LEVEL, V2, of_cluster};
+use super::{V2, of_cluster};
 use crate::access::v2::{Basis, Granted, Refused, V2Caller, V2Needs};
 use crate::access::{ATTEMPTS_MAX, Access};
 use crate::member::{Member, refuse_if_stale};
@@ -121,7 +121,7 @@ impl V2 {
         if asked.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
         }
-        if !member.node.can_reach_level(LEVEL) {
+        if !member.node.can_reach_level(V2_KNOWN) {
             return Err(Error::NotCapable.into());
         }
         for _ in 0..ATTEMPTS_MAX {
@@ -149,7 +149,7 @@ impl V2 {
         mut granted: Granted,
         write: &mut Write,
     ) -> Result<Response, KeyError> {
-        if member.store.level() < LEVEL && !Box::pin(member.reach_level(LEVEL)).await? {
+        if member.store.level() < V2_KNOWN && !Box::pin(member.reach_level(V2_KNOWN)).await? {
             return Err(Error::NotCapable.into());
         }
         member.check_quota(if write.grows { write.bytes as u64 + 1 } else { 0 })?;

@@ -1,15 +1,12 @@
-//! The limits of requests and connections that follow from the settings and the plan of memory.
+//! The limits of connections and their streams, computed from the settings and the memory plan.
 
 use super::descriptors;
-use crate::config::{Config, STOP_GRPC_SERVICE_ON_DEFRAG};
-use crate::member::Limits;
+use crate::config::Config;
 use anyhow::Context;
 use quorate_edge::listen::ListenLimits;
 use quorate_edge::{admission, rpc};
 use quorate_runtime::memory::Plan;
 use quorate_runtime::pause::Detector;
-use quorate_store::validate;
-use std::time::Duration;
 
 /// One client address never gets the last 64 connections, so that peers, probes and the operator can still connect.
 const CONNECTIONS_RESERVED: usize = 64;
@@ -19,24 +16,6 @@ const CALL_BYTES: usize = 8 << 10;
 
 /// A gRPC message may be larger than `--max-request-bytes` by this much.
 const MESSAGE_OVERHEAD: usize = 512 << 10;
-
-pub(super) fn limits(config: &Config) -> Limits {
-    let election_ms = u64::try_from(config.election_timeout.as_millis()).unwrap_or(u64::MAX);
-    let heartbeat_ms = u64::try_from(config.heartbeat_interval.as_millis())
-        .unwrap_or(u64::MAX)
-        .max(1);
-    Limits {
-        request_bytes: usize::try_from(config.max_request.0).unwrap_or(usize::MAX),
-        txn_ops: config.max_txn_ops,
-        strict_reconfig: config.strict_reconfig_check,
-        max_learners: config.max_learners,
-        quota_bytes: config.quota_backend.map(|quota| quota.0),
-        request_timeout: Duration::from_secs(5) + config.election_timeout * 2,
-        election_timeout: config.election_timeout,
-        not_serving_in_defrag: config.gates.is_on(STOP_GRPC_SERVICE_ON_DEFRAG),
-        lease_ttl_min_secs: validate::lease_ttl_min(election_ms / heartbeat_ms, heartbeat_ms),
-    }
-}
 
 pub(super) fn message_bytes_max(config: &Config) -> usize {
     usize::try_from(config.max_request.0)
@@ -58,7 +37,7 @@ pub(super) fn rpc_limits(config: &Config, plan: &Plan) -> rpc::Limits {
 }
 
 pub(super) fn listen_limits(config: &Config, plan: &Plan) -> anyhow::Result<ListenLimits> {
-    let pauses = Detector::start(limits(config).request_timeout).context("start the pause detector")?;
+    let pauses = Detector::start(config.request_timeout()).context("start the pause detector")?;
     let descriptors = descriptors::limit().saturating_sub(descriptors::RESERVED);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     let mut admission = admission::Limits::of(plan);

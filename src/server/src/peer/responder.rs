@@ -1,0 +1,232 @@
+//! Responds to the requests of a peer on one stream.
+//!
+//! One task reads the requests, passes them to consensus in order, and writes the responses as they become ready,
+//! several in one write.
+
+use super::frames::{self, Reader};
+use super::port::PeerPort;
+use super::protocol::{PING_EVERY, head, trailers};
+use crate::metrics::peers::Peer;
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use h2::RecvStream;
+use h2::server::SendResponse;
+use prost::Message;
+use quorate_raft::peer::{Answer, BoxFuture, Reason, Request};
+use quorate_types::proto::quorate::peer as pb;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::time::{Interval, MissedTickBehavior, interval};
+use tracing::{debug, warn};
+
+/// Maximum number and total size of the requests of one link that are in progress. Further requests wait in HTTP/2's
+/// flow-control window.
+const REQUESTS_MAX: usize = 256;
+const REQUEST_BYTES_MAX: usize = 64 << 20;
+
+/// Answers the requests of one stream until it ends.
+pub(super) async fn run(port: PeerPort, requests: RecvStream, answers: h2::SendStream<Bytes>) {
+    let mut link = Link::on(port, requests, answers);
+    std::future::poll_fn(|cx| {
+        loop {
+            match link.poll(cx) {
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Turn::Stirred) => {}
+                Poll::Ready(Turn::Ended) => return Poll::Ready(()),
+            }
+        }
+    })
+    .await;
+}
+
+pub(super) enum Turn {
+    Stirred,
+    Ended,
+}
+
+/// One stream of requests and its answers.
+pub(super) struct Link {
+    port: PeerPort,
+    reader: Reader,
+    answers: h2::SendStream<Bytes>,
+    /// `None` until the peer's hello was accepted.
+    hello: Option<Arc<pb::Hello>>,
+    /// The peer's metrics; `None` until its hello was accepted.
+    peer: Option<Arc<Peer>>,
+    /// Requests in progress, each with the size of its message.
+    working: FuturesUnordered<BoxFuture<(usize, pb::Answer)>>,
+    working_bytes: usize,
+    out: BytesMut,
+    ending: bool,
+    /// When the peer is told that this member is alive, while the limits keep its pings unread.
+    signs: Interval,
+}
+
+impl Link {
+    pub(super) fn open(port: PeerPort, body: RecvStream, respond: &mut SendResponse<Bytes>) -> Option<Self> {
+        let answers = respond.send_response(head(), false).ok()?;
+        Some(Self::on(port, body, answers))
+    }
+
+    fn on(port: PeerPort, requests: RecvStream, answers: h2::SendStream<Bytes>) -> Self {
+        let mut signs = interval(PING_EVERY);
+        signs.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            port,
+            reader: Reader::new(requests),
+            answers,
+            hello: None,
+            peer: None,
+            working: FuturesUnordered::new(),
+            working_bytes: 0,
+            out: BytesMut::new(),
+            ending: false,
+            signs,
+        }
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.hello.is_some()
+    }
+
+    /// True while this member reads no further request.
+    fn is_full(&self) -> bool {
+        self.working.len() >= REQUESTS_MAX || self.working_bytes >= REQUEST_BYTES_MAX
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.working.is_empty()
+    }
+
+    /// Ends the stream in order, so that the peer sees no failure.
+    pub(super) fn end(mut self) {
+        let _ = self.answers.send_data(Bytes::new(), true);
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
+        let mut stirred = false;
+        while !self.ending && !self.is_full() {
+            match self.reader.poll_next::<pb::Request>(cx) {
+                Poll::Pending => break,
+                Poll::Ready(Some(Ok(request))) => {
+                    stirred = true;
+                    self.take(request);
+                }
+                Poll::Ready(Some(Err(error))) if error.is_end() => {
+                    debug!(%error, "a peer closed its link");
+                    return Poll::Ready(Turn::Ended);
+                }
+                Poll::Ready(Some(Err(error))) => {
+                    warn!(%error, "a peer sent an invalid message");
+                    match &self.peer {
+                        Some(peer) => peer.receive_failed(),
+                        None => self.port.metrics.receive_failed(),
+                    }
+                    self.answers.send_reset(h2::Reason::PROTOCOL_ERROR);
+                    return Poll::Ready(Turn::Ended);
+                }
+                Poll::Ready(None) => self.ending = true,
+            }
+        }
+        if stirred && let Some(peer) = &self.peer {
+            peer.received(self.reader.count());
+        }
+        while let Poll::Ready(Some((bytes, answer))) = self.working.poll_next_unpin(cx) {
+            stirred = true;
+            self.working_bytes -= bytes;
+            self.queue_response(&answer);
+        }
+        // A slow disk can hold up the requests in progress for longer than the peer waits for the answer to a ping. The
+        // peer would then send them all again on a new connection.
+        while self.is_full() && self.signs.poll_tick(cx).is_ready() {
+            stirred = true;
+            self.sign();
+        }
+        if !self.out.is_empty() {
+            if let Some(peer) = &self.peer {
+                peer.sent(self.out.len());
+            }
+            if self.answers.send_data(self.out.split().freeze(), false).is_err() {
+                return Poll::Ready(Turn::Ended);
+            }
+        }
+        if self.ending && self.working.is_empty() {
+            let _ = self.answers.send_trailers(trailers());
+            return Poll::Ready(Turn::Ended);
+        }
+        if self.answers.poll_reset(cx).is_ready() {
+            return Poll::Ready(Turn::Ended);
+        }
+        if stirred {
+            Poll::Ready(Turn::Stirred)
+        } else {
+            Poll::Pending
+        }
+    }
+
+    /// Sends a pong that answers no ping.
+    fn sign(&mut self) {
+        if let (Ok(service), Some(hello)) = (self.port.service(), &self.hello) {
+            frames::put(&mut self.out, &self.port.response(hello.from, 0, service.pong()));
+        }
+    }
+
+    fn queue_response(&mut self, answer: &pb::Answer) {
+        if let Some(Answer::Refused(refused)) = &answer.body
+            && !matches!(refused.reason(), Reason::NotReady | Reason::Malformed)
+        {
+            self.ending = true;
+        }
+        frames::put(&mut self.out, answer);
+    }
+
+    fn take(&mut self, request: pb::Request) {
+        let number = request.number;
+        let bytes = request.encoded_len();
+        let (peer, answer) = match (&self.hello, request.body) {
+            (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.map(|state| *state))),
+            (Some(hello), Some(request)) => {
+                let (hello, port) = (hello.clone(), self.port.clone());
+                if let Request::Append(append) = &request {
+                    port.metrics.received.note(append);
+                }
+                self.working_bytes += bytes;
+                self.working.push(Box::pin(async move {
+                    let body = match port.service() {
+                        Ok(service) => service.handle(&hello, request).await,
+                        Err(refused) => Answer::Refused(refused),
+                    };
+                    (bytes, port.response(hello.from, number, body))
+                }));
+                return;
+            }
+            (None, _) | (_, None) => (
+                0,
+                Answer::Refused(pb::Refused {
+                    reason: Reason::Malformed as i32,
+                    text: "the first request must be a hello, and every request needs a body".to_owned(),
+                }),
+            ),
+        };
+        self.ending |= matches!(answer, Answer::Refused(_));
+        frames::put(&mut self.out, &self.port.response(peer, number, answer));
+    }
+
+    fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Answer {
+        match self.port.admit(&hello, state) {
+            Ok(welcome) => {
+                self.peer = Some(self.port.metrics.peer(hello.from));
+                self.hello = Some(Arc::new(hello));
+                welcome
+            }
+            Err(refused) => {
+                debug!(
+                    from = format_args!("{:x}", hello.from),
+                    reason = refused.text,
+                    "refused a peer"
+                );
+                Answer::Refused(refused)
+            }
+        }
+    }
+}
