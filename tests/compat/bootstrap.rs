@@ -103,9 +103,9 @@ async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
             lookup: &|_| unreachable!("the founders are listed"),
             discovery: &|_| unreachable!("the founders are listed"),
             peers: &peers,
-            say: &|_| {},
-            stands: &|_| {},
-            patience: Duration::ZERO,
+            publish_peer_status: &|_| {},
+            publish_startup_status: &|_| {},
+            resolve_timeout: Duration::ZERO,
         };
         server::prepare(&settings, &sources)
     };
@@ -122,7 +122,7 @@ async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
 
 async fn find_place(config: &Config) -> Result<existing::JoinInfo, existing::Error> {
     let (settings, peers) = (settings(config, Path::new("nowhere")), peers());
-    let find = move || existing::find_place(&settings, &system_resolve, &peers, Duration::ZERO);
+    let find = move || existing::find_own_member(&settings, &system_resolve, &peers, Duration::ZERO);
     tokio::task::spawn_blocking(find).await.unwrap()
 }
 
@@ -251,8 +251,8 @@ fn joining(nodes: &[Node], dir: &Path) -> Config {
 async fn assert_place(joining: &Config, nodes: &[Node], id: u64, is_learner: bool) {
     let place = find_place(joining).await.unwrap();
     assert_eq!(place.member.0, id);
-    assert_same(&place.told, &members(&nodes[0].config).unwrap());
-    let us = place.told.members.iter().find(|member| member.id == id).unwrap();
+    assert_same(&place.membership, &members(&nodes[0].config).unwrap());
+    let us = place.membership.members.iter().find(|member| member.id == id).unwrap();
     assert_eq!(us.is_learner, is_learner);
     let (refused, _dir) = prepare(joining).await;
     let text = refused.unwrap_err().to_string();

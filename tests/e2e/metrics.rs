@@ -175,7 +175,7 @@ const UNCHANGED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "their components don't exist here, see src/server/src/metrics/absent.rs",
+        "their components don't exist here, see src/server/src/metrics/placeholders.rs",
         &[
             "etcd_debugging_auth_revision",
             "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",

@@ -6,35 +6,36 @@
 //!   └─ no ─ new ──────► settings valid? ─► running already? ─► founds  ─┐
 //!        ├─ existing ─► which member are we? ─► versions?   ─► joins   ─┼─► write identity and origin
 //!        │              └ no file written up to here ┘                  │
-//!        └─ auto ─► write a promise ─► ask all founders, and wait ──────┘
+//!        └─ auto ─► write a promise ─► query all founders, and wait ────┘
 //! ```
 //!
 //! * [`founders`] — chooses where the founding members are listed; [`srv`] — in DNS; [`discovery`] — at a discovery
 //!   service;
-//! * [`running`] — checks that the cluster is not running yet; [`existing`] — finds this member in a running cluster;
+//! * [`already_running`] — checks that the cluster is not running yet; [`existing`] — finds this member in a running
+//!   cluster;
 //! * [`auto`] — finds out whether this member founds or joins;
-//! * [`standing`] — what the member knows of itself meanwhile;
+//! * [`startup_status`] — the member's status meanwhile;
 //! * [`peers`] — requests to other members.
 
+pub mod already_running;
 pub mod auto;
 pub mod discovery;
 pub mod existing;
 mod founders;
-pub mod peers;
-pub mod running;
 #[cfg(test)]
-mod scripted;
+mod mock_peers;
+pub mod peers;
 pub mod srv;
-pub mod standing;
+pub mod startup_status;
 
 use crate::config::{ClusterState, Config, Discovery};
-use auto::said::Said;
+use auto::peer_status::PeerStatus;
 use peers::Peers;
 use quorate_datadir::addresses::Resolve;
 use quorate_datadir::{Boot, Contents, DataDir, History, Origin, Record, initial_cluster, inspect};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
-use standing::Standing;
+use startup_status::StartupStatus;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,7 +52,7 @@ pub enum Error {
     #[error(transparent)]
     InitialCluster(#[from] initial_cluster::Error),
     #[error(transparent)]
-    Running(#[from] running::Error),
+    Running(#[from] already_running::Error),
     #[error(transparent)]
     Existing(#[from] existing::Error),
     #[error(
@@ -74,7 +75,7 @@ impl From<discovery::Error> for Error {
     }
 }
 
-/// What a member without data asks at its start.
+/// The sources that a member without data queries at its start.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
     /// The addresses of a host name.
@@ -84,12 +85,12 @@ pub struct Sources<'a> {
     /// Connects to the discovery service of these settings.
     pub discovery: Connect<'a>,
     pub peers: &'a dyn Peers,
-    /// Publishes on the peer port what this member says to others that have no data either. `None`: nothing.
-    pub say: &'a dyn Fn(Option<Said>),
-    /// Publishes what this member knows of itself.
-    pub stands: &'a dyn Fn(Standing),
-    /// How long names are asked for again that don't resolve.
-    pub patience: Duration,
+    /// Publishes on the peer port this member's status for others that have no data either. `None`: nothing.
+    pub publish_peer_status: &'a dyn Fn(Option<PeerStatus>),
+    /// Publishes the status for `/quorate/member`.
+    pub publish_startup_status: &'a dyn Fn(StartupStatus),
+    /// How long the lookup of a name is retried.
+    pub resolve_timeout: Duration,
 }
 
 pub type Connect<'a> = &'a dyn Fn(&Discovery) -> Result<Box<dyn discovery::Service>, discovery::Error>;
@@ -238,14 +239,14 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
     let Sources {
         resolve,
         peers,
-        patience,
+        resolve_timeout,
         ..
     } = *sources;
     let (cluster, member, origin) = match config.initial_cluster_state {
         // `auto` decides by itself, with a data directory.
         ClusterState::New | ClusterState::Auto => {
-            let founding = initial_cluster::found(&config.founding(), resolve, patience)?;
-            running::wait_for_others(&founding, peers, patience)?;
+            let founding = initial_cluster::found(&config.founding(), resolve, resolve_timeout)?;
+            already_running::wait_for_others(&founding, peers, resolve_timeout)?;
             let founders = founding.membership();
             (
                 founders.cluster,
@@ -254,12 +255,16 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
             )
         }
         ClusterState::Existing => {
-            let place = existing::join(config, resolve, peers, patience)?;
-            let cluster = place.told.cluster;
+            let joined = existing::join(config, resolve, peers, resolve_timeout)?;
+            let cluster = joined.membership.cluster;
             expect(config, cluster, || {
-                format!("{} is a member of cluster {cluster}", place.by)
+                format!("{} is a member of cluster {cluster}", joined.by)
             })?;
-            (place.told.cluster, place.member, Origin::Joined(place.told.members))
+            (
+                joined.membership.cluster,
+                joined.member,
+                Origin::Joined(joined.membership.members),
+            )
         }
     };
     Ok(Record {
@@ -275,7 +280,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
 
 /// Logs what to do about the errors whose etcd text does not say it.
 fn advise(error: &Error) {
-    if let Error::Running(running::Error::AlreadyBootstrapped(id))
+    if let Error::Running(already_running::Error::AlreadyBootstrapped(id))
     | Error::Existing(existing::Error::AlreadyBootstrapped(id)) = error
     {
         warn!(

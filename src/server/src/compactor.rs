@@ -34,10 +34,10 @@ pub async fn run(history: impl History, rule: AutoCompaction) {
 }
 
 /// How often the member looks for a new compaction to report.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Logs when the rows of a compaction are removed, as etcd does. Also after a restart, because that may have interrupted
-/// the removal. Runs until the future is dropped.
+/// Logs when the rows of a compaction are removed, as etcd does. Also after a restart, because that may have
+/// interrupted the removal. Runs until the future is dropped.
 pub async fn report(member: Arc<Member>) {
     let mut reported = -1;
     loop {
@@ -54,7 +54,7 @@ pub async fn report(member: Arc<Member>) {
                 "finished scheduled compaction"
             );
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -18,10 +18,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const MEMBER_DELAY: Duration = Duration::from_secs(10);
 /// The pause after a defragmentation is this many times its duration, so that it takes at most a twentieth of the time.
 /// Where clients overwrite many values, free pages come back soon.
-const PAUSE_FACTOR: u32 = 20;
-const REST_MIN: Duration = Duration::from_secs(60);
+const COOLDOWN_FACTOR: u32 = 20;
+const COOLDOWN_MIN: Duration = Duration::from_secs(60);
 /// Pause after a failed defragmentation. Most fail because the disk has no room for a copy.
-const RETRY: Duration = Duration::from_secs(600);
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Defragments on a client's request. Unlike etcd, the member serves meanwhile. As in etcd, the defragmentation runs to
 /// its end even if the client cancels the call.
@@ -38,12 +38,12 @@ pub async fn below_quota(member: Arc<Member>) {
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        if !is_worth_it(member.store.sizes(), quota) {
+        if !is_needed(member.store.sizes(), quota) {
             continue;
         }
-        sleep(turn(&member)).await;
+        sleep(stagger_delay(&member)).await;
         let sizes = member.store.sizes();
-        if !is_worth_it(sizes, quota) {
+        if !is_needed(sizes, quota) {
             continue;
         }
         info!(
@@ -56,21 +56,21 @@ pub async fn below_quota(member: Arc<Member>) {
         // The health service keeps reporting "serving", because all members may defragment within seconds of each
         // other.
         let rest = match run(&member, true).await {
-            Ok(()) => (begun.elapsed() * PAUSE_FACTOR).max(REST_MIN),
-            Err(_) => RETRY,
+            Ok(()) => (begun.elapsed() * COOLDOWN_FACTOR).max(COOLDOWN_MIN),
+            Err(_) => RETRY_INTERVAL,
         };
         sleep(rest).await;
     }
 }
 
 /// Whether the file has 90% of the quota or more, and an eighth of the file or more is free.
-fn is_worth_it(sizes: Sizes, quota: u64) -> bool {
+fn is_needed(sizes: Sizes, quota: u64) -> bool {
     let free = sizes.total_bytes.saturating_sub(sizes.in_use_bytes);
     sizes.total_bytes >= quota - quota / 10 && free >= sizes.total_bytes / 8
 }
 
 /// How long this member waits, so that members defragment one after another, in the order of their ids.
-fn turn(member: &Member) -> Duration {
+fn stagger_delay(member: &Member) -> Duration {
     let before = member
         .store
         .members()
@@ -81,11 +81,11 @@ fn turn(member: &Member) -> Duration {
 }
 
 async fn run(member: &Arc<Member>, serving: bool) -> Result<(), Status> {
-    let turn = member.defragmentation.clone().lock_owned().await;
+    let guard = member.defragmentation.clone().lock_owned().await;
     let work = {
         let member = member.clone();
         move || {
-            let _turn = turn;
+            let _guard = guard;
             member.counts.defragmenting.set(1);
             member.serving.send_replace(serving);
             let done = defragment(&member);
@@ -139,7 +139,7 @@ mod tests {
                 in_use_bytes,
                 pending_bytes: 0,
             };
-            is_worth_it(sizes, 1000)
+            is_needed(sizes, 1000)
         };
         assert!(worth(900, 700));
         assert!(worth(3000, 2000));

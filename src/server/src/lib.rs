@@ -4,7 +4,7 @@
 //! * `bootstrap` — opens the data directory and determines this member's identity;
 //! * `run` — start and stop, in order;
 //! * `member` — the state that request handlers share; `request_limits` — their settings;
-//! * `access` — who may do what;
+//! * `access` — authentication and authorization;
 //! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `lineage` — which history of writes this member belongs to;
@@ -54,7 +54,7 @@ pub mod internals {
     pub use crate::bootstrap::{Error, Prepared, Sources, Start, existing, prepare};
     pub use crate::config::{Config, load};
     pub use crate::metrics::peers::Peers as PeerMetrics;
-    pub use crate::peer::dial::{Dialer, Names, PeerStream};
+    pub use crate::peer::dial::{Dialer, PeerStream, Resolver};
     pub use crate::peer::port::PeerPort;
     pub use crate::tls::peer_listeners;
     pub use quorate_datadir::Origin;

@@ -1,5 +1,5 @@
-//! The history of writes that this member belongs to. Members of two histories refuse each other, because raft would take
-//! entries with equal term and index for equal entries.
+//! The history of writes that this member belongs to. Members of two histories refuse each other, because raft would
+//! take entries with equal term and index for equal entries.
 //!
 //! | member | its lineage |
 //! |---|---|
@@ -78,7 +78,7 @@ impl OwnLineage {
         })
     }
 
-    /// Notes that the forced start is complete. Blocks.
+    /// Records that the forced start is complete. Blocks.
     pub fn end_forcing(&self) -> Result<(), Error> {
         self.update(|history| history.forcing = false)
     }

@@ -142,22 +142,22 @@ impl Member {
     /// Proposes a command for this member's own purposes.
     pub async fn propose_own(&self, command: &Command) -> Result<Outcome, Status> {
         loop {
-            let is_judged = self.store.auth_revision().is_some();
-            let principal = if is_judged {
+            let is_auth_enabled = self.store.auth_revision().is_some();
+            let principal = if is_auth_enabled {
                 Principal::Member
             } else {
                 Principal::Unnamed
             };
             let outcome = self.propose(&principal, command).await?;
-            // Users had to log in already, and this member did not know it yet. It does by now.
-            if is_judged || outcome.result != Err(Error::UserEmpty) {
+            // Authentication was enabled already, and this member did not know it yet. It does by now.
+            if is_auth_enabled || outcome.result != Err(Error::UserEmpty) {
                 return Ok(outcome);
             }
         }
     }
 
-    /// Sends a command through the log and waits until this member has applied it. The gate ([`crate::access`]) says who
-    /// the principal is.
+    /// Sends a command through the log and waits until this member has applied it. The principal comes from
+    /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
         let _reserved = self.reserve_state(command).await?;
         let proposal = self.counts.requests.proposal(Op::of(command));
@@ -166,8 +166,8 @@ impl Member {
             let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
             self.node.propose_for(principal, command, pause::is_stale).await
         };
-        let answer = tokio::time::timeout(self.limits.request_timeout, proposed).await;
-        let error = match answer {
+        let result = tokio::time::timeout(self.limits.request_timeout, proposed).await;
+        let error = match result {
             Ok(Ok(outcome)) => {
                 proposal.end(End::Applied);
                 return Ok(outcome);
@@ -198,26 +198,26 @@ impl Member {
     /// The etcd error for a proposal that was made `ago` and has no outcome.
     fn timed_out(&self, ago: Duration) -> Error {
         // The previous leader may have been lost up to two election timeouts before the current one was known.
-        let lost_and_found = self
+        let leader_changed = self
             .node
             .led_for()
             .is_some_and(|led| led < ago && ago < led.saturating_add(self.limits.election_timeout * 2));
-        if lost_and_found {
+        if leader_changed {
             return Error::TimeoutLeaderFail;
         }
         let connected = self.node.connected(ago);
-        let in_touch = match self.node.leader() {
+        let is_connected = match self.node.leader() {
             Some(leader) if leader == self.id.0 => {
                 let voters = self.store.members().into_iter().filter(|member| !member.is_learner);
-                let (there, all) = voters.fold((0, 0), |(there, all), voter| {
-                    (there + usize::from(connected.contains(&voter.id)), all + 1)
+                let (reachable, all) = voters.fold((0, 0), |(reachable, all), voter| {
+                    (reachable + usize::from(connected.contains(&voter.id)), all + 1)
                 });
-                there > all / 2
+                reachable > all / 2
             }
             Some(leader) => connected.contains(&leader),
             None => true,
         };
-        if in_touch {
+        if is_connected {
             Error::Timeout
         } else {
             Error::TimeoutConnectionLost
@@ -250,9 +250,9 @@ impl Member {
 
     /// Whether a learner has caught up with the leader.
     pub async fn is_in_sync(&self, learner: u64) -> Result<bool, Status> {
-        let asked = self.node.is_in_sync(learner);
-        match tokio::time::timeout(self.limits.request_timeout, asked).await {
-            Ok(answer) => answer.map_err(|error| refused(error).into()),
+        let request = self.node.is_in_sync(learner);
+        match tokio::time::timeout(self.limits.request_timeout, request).await {
+            Ok(result) => result.map_err(|error| refused(error).into()),
             Err(_) => Err(Error::Timeout.into()),
         }
     }

@@ -10,16 +10,16 @@
 //! * [`peers`] — links to other members, their traffic, snapshots and heartbeats;
 //! * [`tls`] — this member's certificates;
 //! * [`log`] — log lines that were dropped;
-//! * [`absent`] — metrics of etcd's components that do not exist here. Dashboards expect them, so they are present and
-//!   zero.
+//! * [`placeholders`] — metrics of etcd's components that do not exist here. Dashboards expect them, so they are
+//!   present and zero.
 
-pub mod absent;
 pub mod admission;
 pub mod applied;
 pub mod counts;
 pub mod disk;
 pub mod log;
 pub mod peers;
+pub mod placeholders;
 pub mod raft;
 pub mod replication;
 pub mod requests;

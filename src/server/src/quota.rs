@@ -1,7 +1,7 @@
 //! The quota of the backend (`--quota-backend-bytes`): refuses writes beyond it, and raises the NOSPACE alarm.
 //!
-//! With `--auto-disarm-nospace` the member disarms the alarm when there is room again. Without the flag, the alarm stays
-//! until an operator disarms it, as in etcd.
+//! With `--auto-disarm-nospace` the member disarms the alarm when there is room again. Without the flag, the alarm
+//! stays until an operator disarms it, as in etcd.
 //!
 //! [`memory`] is the quota of the state that stays in memory.
 
@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 /// How often the size is compared with the quota.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Member {
     /// Refuses a request that would take the store over its quota, and raises the alarm that makes all members refuse
@@ -66,9 +66,9 @@ impl Member {
 
 /// Disarms this member's alarm, and as the leader also those of members that have left. Runs until the future is
 /// dropped.
-pub async fn disarm_when_there_is_room(member: Arc<Member>) {
+pub async fn auto_disarm(member: Arc<Member>) {
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let members = member.store.members();
         let leads = member.node.leader() == Some(member.id.0);
         let has_room = !member.store.is_full() && has_room(member.store.in_use_bytes(), member.limits.quota_bytes);

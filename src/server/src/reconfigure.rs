@@ -2,7 +2,7 @@
 //! applied. This module checks what the table can't know: whether the URLs are valid, which members are connected, and
 //! whether a learner has caught up.
 //!
-//! A change is answered when it is applied to the table. It does not wait for the process of the member that it
+//! A call returns when its change is applied to the table. It does not wait for the process of the member that it
 //! concerns, because raft's voters follow the table later. Only a removal waits, for a limited time, until raft no
 //! longer counts the member.
 
@@ -76,7 +76,7 @@ pub async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Res
     let remove = Command::MemberRemove(wire::MemberRemove { id, strict });
     let members = change(member, principal, remove).await?;
     info!("member-id" = %MemberId(id), "removed a member");
-    // The operator may stop the removed member as soon as this is answered, so the others should be able to commit
+    // The operator may stop the removed member as soon as this call returns, so the others should be able to commit
     // without it by then. If they are not, the removal is valid all the same.
     if !member
         .node

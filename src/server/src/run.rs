@@ -4,7 +4,7 @@
 //! settings ─► logging ─► TCP ports (silent) ─► cluster and ids ─► data directory, locked ─► unix sockets (silent)
 //!                                                                                                   │
 //!   ┌────────────────────────────────── serve ◄─ hub ◄─ log, store, consensus ◄──────────────────────┘
-//!   └─ SIGTERM, SIGINT ─► ports closed ─► what was accepted is answered ─► log and store closed ─► exit
+//!   └─ SIGTERM, SIGINT ─► ports closed ─► accepted requests finish ─► log and store closed ─► exit
 //! ```
 //!
 //! No file is written before all settings are known to be valid.
@@ -12,46 +12,46 @@
 //! * [`bind`], [`open`], [`serve`], [`shutdown`] — the four steps; [`events`], [`failure`] — what ends them;
 //! * [`observers`] — registers the metrics;
 //! * [`start`] — opens the files and starts consensus; [`opening`] — handles a stop while the files are being opened;
-//! * [`asking`] — what a member asks before it has data;
-//! * [`introduce`] — publishes this member to the cluster;
-//! * [`hub`] — starts the watch hub, drives its timers and logs its errors;
+//! * [`bootstrap_client`] — the requests of a member before it has data;
+//! * [`publish`] — publishes this member to the cluster;
+//! * [`watch_hub`] — starts the watch hub, drives its timers and logs its errors;
 //! * [`ports`] — binds and serves the ports; [`connection_limits`], [`descriptors`] — how many connections fit;
-//! * [`leave`] — waits until the others can do without this member;
-//! * [`notify`] — tells systemd that the member serves;
-//! * [`again`] — lets the process start again: a removed member without its data, another one with a copy of the
-//!   leader's, and one with damaged data without opening them;
-//! * [`forced`] — lets one surviving member go on alone.
+//! * [`stop_wait`] — waits until the others can do without this member;
+//! * [`systemd`] — tells systemd that the member serves;
+//! * [`reexec`] — lets the process restart: a removed member without its data, another one with a copy of the leader's,
+//!   and one with corrupt data without opening them;
+//! * [`force_new_cluster`] — lets one surviving member continue alone.
 
-mod again;
-mod asking;
 mod bind;
+mod bootstrap_client;
 mod connection_limits;
 mod descriptors;
 mod events;
 mod failure;
-mod forced;
-mod hub;
-mod introduce;
-mod leave;
-mod notify;
+mod force_new_cluster;
 mod observers;
 mod open;
 mod opening;
 mod ports;
-mod reclaim;
+mod publish;
+mod reclaim_memory;
+mod reexec;
 mod serve;
 mod shutdown;
 mod start;
+mod stop_wait;
+mod systemd;
+mod watch_hub;
 
 use crate::config::{self, ClusterState, Config, Exit, Loaded};
-use crate::integrity::doubt;
-use again::Asked;
+use crate::integrity::quarantine;
 use anyhow::Context;
-use events::{Ended, Events};
-use failure::{Failure, in_words};
+use events::{Events, StopReason};
+use failure::{Failure, describe};
 use opening::Opening;
 use quorate_datadir::{DataDir, OpenError};
 use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};
+use reexec::StopSignal;
 use shutdown::CLOSE_TIMEOUT;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
@@ -73,42 +73,42 @@ pub fn main() -> ExitCode {
     notices.iter().for_each(|notice| telemetry.record(notice));
     // Raise the limit first, because the connection limits are computed from it.
     descriptors::raise_limit();
-    let (opening, asked) = (Arc::default(), Asked::default());
-    let ended = run(&config, &telemetry, &opening, &asked);
+    let (opening, stop_signal) = (Arc::default(), StopSignal::default());
+    let ended = run(&config, &telemetry, &opening, &stop_signal);
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
     match &ended {
-        Ok(Ended::Signal(signal)) => info!(signal, "stopped"),
-        Ok(Ended::Fatal(reason)) if is_auto && DataDir::is_unchecked(&config.data_dir) => {
+        Ok(StopReason::Signal(signal)) => info!(signal, "stopped"),
+        Ok(StopReason::Fatal(reason)) if is_auto && DataDir::is_unchecked(&config.data_dir) => {
             error!(
                 error = reason,
                 "a read has found damage; starting again to check all data"
             );
-            return again::as_before(&telemetry, &asked);
+            return reexec::as_before(&telemetry, &stop_signal);
         }
-        Ok(Ended::Fatal(reason)) => fatal(&telemetry, "stopping after a fatal error", reason),
-        Ok(Ended::Removed) => match config.initial_cluster_state {
-            ClusterState::Auto => return again::without_data(&config, &telemetry, &asked),
+        Ok(StopReason::Fatal(reason)) => fatal(&telemetry, "stopping after a fatal error", reason),
+        Ok(StopReason::Removed) => match config.initial_cluster_state {
+            ClusterState::Auto => return reexec::without_data(&config, &telemetry, &stop_signal),
             _ => warn!("this member has been removed from the cluster; stopping"),
         },
-        Ok(Ended::RolledBack) => {
+        Ok(StopReason::RolledBack) => {
             let path = config.data_dir.clone();
             let cause = quorate_datadir::Error::RolledBack { path }.to_string();
             if is_auto {
-                return again::damaged(&telemetry, &asked, &cause);
+                return reexec::with_corrupt_data(&telemetry, &stop_signal, &cause);
             }
             fatal(&telemetry, "stopping after a fatal error", &cause);
         }
-        Ok(Ended::Again) => return again::as_before(&telemetry, &asked),
+        Ok(StopReason::Restart) => return reexec::as_before(&telemetry, &stop_signal),
         Err(Failure::DataDir(OpenError::Corrupt(cause))) if is_auto => {
-            return again::damaged(&telemetry, &asked, &in_words(cause));
+            return reexec::with_corrupt_data(&telemetry, &stop_signal, &describe(cause));
         }
-        Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &in_words(error)),
-        Err(failure) => fatal(&telemetry, "discovery failed", &in_words(failure)),
+        Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &describe(error)),
+        Err(failure) => fatal(&telemetry, "discovery failed", &describe(failure)),
     }
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     match ended {
-        Ok(Ended::Signal(signal)) => exit_by_signal(signal),
-        Ok(Ended::Removed) => ExitCode::SUCCESS,
+        Ok(StopReason::Signal(signal)) => exit_by_signal(signal),
+        Ok(StopReason::Removed) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
 }
@@ -117,7 +117,7 @@ fn fatal(telemetry: &Telemetry, msg: &'static str, error: &str) {
     telemetry.record(&Record::new(Level::Fatal, msg).field("error", error.to_owned()));
 }
 
-/// Ends the process by the signal that asked for it, so that its parent sees the cause. Process 1 exits normally,
+/// Terminates the process by the signal that it received, so that its parent sees the cause. Process 1 exits normally,
 /// because the kernel does not apply a signal's default action to it.
 fn exit_by_signal(signal: i32) -> ExitCode {
     if rustix::process::getpid().as_raw_nonzero().get() != 1 {
@@ -126,15 +126,20 @@ fn exit_by_signal(signal: i32) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn run(config: &Config, telemetry: &Telemetry, opening: &Arc<Opening>, asked: &Asked) -> Result<Ended, Failure> {
+fn run(
+    config: &Config,
+    telemetry: &Telemetry,
+    opening: &Arc<Opening>,
+    stop_signal: &StopSignal,
+) -> Result<StopReason, Failure> {
     let limit = quorate_runtime::memory::Limit::find(config.memory_limit.map(|limit| limit.0));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("serve")
-        .on_thread_park(move || reclaim::when_idle(limit))
+        .on_thread_park(move || reclaim_memory::when_idle(limit))
         .enable_all()
         .build()
         .context("start the runtime")?;
-    let ended = start(config, telemetry, &runtime, opening, asked);
+    let ended = start(config, telemetry, &runtime, opening, stop_signal);
     // Blocking reads may be cut off here, because they hold nothing that must be closed.
     runtime.shutdown_timeout(Duration::from_millis(100));
     ended
@@ -145,12 +150,12 @@ fn start(
     telemetry: &Telemetry,
     runtime: &Runtime,
     opening: &Arc<Opening>,
-    asked: &Asked,
-) -> Result<Ended, Failure> {
+    stop_signal: &StopSignal,
+) -> Result<StopReason, Failure> {
     telemetry.record(&config.start_record(DataDir::is_initialized(&config.data_dir)));
     let _in_runtime = runtime.enter();
     let mut events = Events::new()?;
-    asked.watch(&Events::SIGNALS).context("catch signals")?;
+    stop_signal.watch(&Events::SIGNALS).context("catch signals")?;
     let (frontend, starting) = bind::bind(config, telemetry, events.reporter.clone())?;
     let opened = runtime.block_on(async {
         tokio::select! {
@@ -159,7 +164,7 @@ fn start(
         }
     });
     let member = opening.end();
-    let copy = doubt::Left::default();
+    let copy = quarantine::PendingCopy::default();
     let ended = match opened {
         Ok(ControlFlow::Continue(member)) => {
             runtime.block_on(serve::serve(&member, config, &frontend, &mut events, copy.clone()))
@@ -172,7 +177,7 @@ fn start(
             return with_cause(failure, events.reported(), config);
         }
     };
-    // Without a member there is nothing to hand over or to answer. The next start recovers from the log.
+    // Without a member there is no leadership to transfer and no pending request. The next start recovers from the log.
     if let Some(member) = member {
         shutdown::shut_down(&member, &frontend, &ended, runtime, telemetry);
         if let Err(error) = copy.finish(&config.data_dir, member.node.log_first()) {
@@ -186,13 +191,13 @@ fn start(
 }
 
 /// An event that was reported before the start failed is the cause of that failure.
-fn with_cause(failure: Failure, reported: Option<Ended>, config: &Config) -> Result<Ended, Failure> {
+fn with_cause(failure: Failure, reported: Option<StopReason>, config: &Config) -> Result<StopReason, Failure> {
     match (failure, reported) {
-        (failure, Some(Ended::Fatal(why))) if DataDir::is_unchecked(&config.data_dir) => {
-            Ok(Ended::Fatal(format!("{}: {why}", in_words(&failure))))
+        (failure, Some(StopReason::Fatal(why))) if DataDir::is_unchecked(&config.data_dir) => {
+            Ok(StopReason::Fatal(format!("{}: {why}", describe(&failure))))
         }
-        (Failure::Other(error), Some(Ended::Fatal(why))) => Err(error.context(why).into()),
-        (failure, Some(Ended::Fatal(_)) | None) => Err(failure),
+        (Failure::Other(error), Some(StopReason::Fatal(why))) => Err(error.context(why).into()),
+        (failure, Some(StopReason::Fatal(_)) | None) => Err(failure),
         (_, Some(ended)) => Ok(ended),
     }
 }

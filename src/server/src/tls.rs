@@ -26,12 +26,12 @@ use quorate_types::Url;
 pub fn client_listeners(config: &Config) -> anyhow::Result<Option<Arc<ServerTls>>> {
     let files = &config.client_tls;
     let urls: Vec<_> = config.client_urls().collect();
-    make_certificate(files, config, "client", &urls)?;
+    generate_certificate(files, config, "client", &urls)?;
     let Some((cert_file, key_file)) = served(files, &config.data_dir, "client") else {
         return Ok(None);
     };
     if !urls.into_iter().chain(&config.listen_metrics_urls).any(Url::is_tls) {
-        if !files.is_self_made() {
+        if !files.is_self_signed() {
             warn!("certificates are configured but not used, because no listen URL is https");
         }
         return Ok(None);
@@ -65,7 +65,7 @@ pub fn metrics_listeners(config: &Config, clients: &Option<Arc<ServerTls>>) -> a
 pub fn peer_listeners(config: &Config) -> anyhow::Result<Option<Arc<ServerTls>>> {
     let files = &config.peer_tls;
     let urls: Vec<_> = config.listen_peer_urls.iter().collect();
-    make_certificate(files, config, "peer", &urls)?;
+    generate_certificate(files, config, "peer", &urls)?;
     let Some((cert_file, key_file)) = served(files, &config.data_dir, "peer") else {
         return Ok(None);
     };
@@ -116,7 +116,7 @@ pub fn peer_dialler(config: &Config) -> Option<ClientTlsOptions> {
         cipher_suites: config.cipher_suites.clone(),
         ..ClientTlsOptions::default()
     };
-    if files.is_self_made() {
+    if files.is_self_signed() {
         return Some(ClientTlsOptions {
             identity: served,
             trust: Trust::Anyone,
@@ -136,7 +136,7 @@ pub fn peer_dialler(config: &Config) -> Option<ClientTlsOptions> {
 
 /// The settings that all listeners share. With a generated certificate, no rules apply to the certificates of others.
 fn server_options(files: &TlsFiles, config: &Config) -> ServerTlsOptions {
-    let rules = if files.is_self_made() {
+    let rules = if files.is_self_signed() {
         TlsFiles::default()
     } else {
         files.clone()
@@ -154,9 +154,9 @@ fn server_options(files: &TlsFiles, config: &Config) -> ServerTlsOptions {
     }
 }
 
-/// The paths of certificate and key, if there are any. `whose`: the folder of a generated certificate.
+/// The paths of certificate and key, if there are any. `whose`: the directory of a generated certificate.
 fn served(files: &TlsFiles, data_dir: &Path, whose: &str) -> Option<(PathBuf, PathBuf)> {
-    if files.is_self_made() {
+    if files.is_self_signed() {
         return Some(self_made::files(&fixtures(data_dir, whose)));
     }
     files.cert_file.clone().zip(files.key_file.clone())
@@ -167,8 +167,8 @@ fn fixtures(data_dir: &Path, whose: &str) -> PathBuf {
 }
 
 /// Generates a certificate for the listen hosts. Unix sockets are left out, because they have no host name.
-fn make_certificate(files: &TlsFiles, config: &Config, whose: &str, urls: &[&Url]) -> anyhow::Result<()> {
-    if !files.is_self_made() {
+fn generate_certificate(files: &TlsFiles, config: &Config, whose: &str, urls: &[&Url]) -> anyhow::Result<()> {
+    if !files.is_self_signed() {
         return Ok(());
     }
     let mut hosts: Vec<String> = Vec::new();

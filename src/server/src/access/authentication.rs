@@ -4,8 +4,8 @@
 use quorate_edge::rpc::{Caller, Method};
 use quorate_types::Error;
 
-use super::sessions::Identity;
-use super::{catch_up, needs, recovery};
+use super::sessions::CallerIdentity;
+use super::{catch_up, recovery, requirements};
 use crate::member::Member;
 
 /// `Ok` if the caller has valid credentials, or needs none. The error is the response to a request that is too long for
@@ -13,7 +13,7 @@ use crate::member::Member;
 pub async fn authenticate(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), Error> {
     match identify(member, caller, method) {
         Ok(()) => Ok(()),
-        Err(_) if needs::is_open(method) => Err(Error::RequestTooLarge),
+        Err(_) if requirements::is_open(method) => Err(Error::RequestTooLarge),
         // This member may not know a new user yet.
         Err(_) if member.node.leader().is_some() => {
             Box::pin(catch_up(member)).await;
@@ -31,7 +31,7 @@ fn identify(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), E
         Err(Error::InvalidAuthToken) => identify_by_recovery_token(member, revision.get(), caller, method)?,
         identified => identified?.ok_or(Error::UserEmpty)?,
     };
-    identity.rights.map(drop).ok_or(Error::PermissionDenied)
+    identity.permissions.map(drop).ok_or(Error::PermissionDenied)
 }
 
 /// Recognises a caller whose token is not a regular one. With a leader the token is invalid, so clients log in again.
@@ -40,16 +40,16 @@ pub(super) fn identify_by_recovery_token(
     auth_revision: u64,
     caller: Caller<'_>,
     method: Method,
-) -> Result<Identity, Error> {
+) -> Result<CallerIdentity, Error> {
     let token = caller.token().filter(|_| member.node.leader().is_none());
     let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
     let user = user.ok_or(Error::InvalidAuthToken)?;
     if !recovery::allows(method) {
         return Err(Error::NoLeader);
     }
-    Ok(Identity {
-        rights: member.store.rights(user.as_bytes()),
-        is_old: false,
+    Ok(CallerIdentity {
+        permissions: member.store.rights(user.as_bytes()),
+        is_stale: false,
         is_ahead: false,
     })
 }

@@ -11,12 +11,12 @@ use crate::member::Member;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn run(member: Arc<Member>) {
-    tokio::join!(enforce(&member), follow_keys(&member));
+    tokio::join!(raise_feature_level(&member), reload_keys(&member));
 }
 
-/// Raises the cluster's level if its data say that users have to log in. Members that could not follow that may have
-/// restored them.
-async fn enforce(member: &Member) {
+/// Raises the cluster's level if its data say that authentication is enabled. Members that could not follow that may
+/// have restored them.
+async fn raise_feature_level(member: &Member) {
     while member.store.auth_revision().is_none() && member.store.auth(|auth| auth.is_enabled()) {
         // It fails until all members are upgraded.
         let _ = member.reach_level(AUTH_KNOWN).await;
@@ -25,7 +25,7 @@ async fn enforce(member: &Member) {
 }
 
 /// Lets tokens be signed by the keys that the files have now.
-async fn follow_keys(member: &Arc<Member>) {
+async fn reload_keys(member: &Arc<Member>) {
     while member.users.tokens.have_files() {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let member = member.clone();

@@ -1,16 +1,16 @@
 //! Checks and hashes passwords.
 //!
-//! Hashing is made to be slow, so callers take [`turns`], and equal [`attempts`] share one hash. A password that was right
-//! is remembered until it changes, and one that was wrong for a while, both as a keyed hash. So clients that log in with
+//! Hashing is slow by design, so callers wait in a [`fair_queue`], and equal [`attempts`] share one hash. A correct
+//! password is cached until it changes, and a wrong one for a while, both as a keyed hash. So clients that log in with
 //! every request cost no hashing, and neither do those with an outdated password.
 //!
 //! An unknown user costs as much time as a wrong password.
 
 mod attempts;
-mod guesses;
+mod brute_force;
+mod fair_queue;
 mod hashes;
-mod idle;
-mod turns;
+mod idle_priority;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
@@ -26,12 +26,12 @@ use quorate_types::Error;
 use zeroize::Zeroizing;
 
 use self::attempts::Attempts;
-use self::guesses::{Caller, Guesses};
-use self::idle::IdleTime;
-use self::turns::Turns;
+use self::brute_force::{BruteForceLimiter, Caller};
+use self::fair_queue::FairQueue;
+use self::idle_priority::IdleTime;
 
-/// How many passwords of each kind are remembered.
-const REMEMBERED_MAX: usize = 10_000;
+/// How many passwords of each kind are cached.
+const CACHE_ENTRIES_MAX: usize = 10_000;
 /// How long a throttled check waits for idle time, for each round of bcrypt. A round takes about an eighth of it.
 const IDLE_TIMEOUT_PER_ROUND: Duration = Duration::from_micros(500);
 
@@ -46,45 +46,46 @@ impl From<String> for Secret {
 }
 
 /// The keyed hash of a user, the stored hash of its password, and a password.
-type Seen = [u8; 32];
+type Fingerprint = [u8; 32];
 
 pub struct Passwords {
     cost: u32,
-    turns: Turns,
+    queue: FairQueue,
     /// A random key of this process.
     key: hmac::Key,
-    seen: Mutex<Remembered>,
+    cache: Mutex<PasswordCache>,
     attempts: Attempts,
     idle: IdleTime,
-    guesses: Guesses,
+    guesses: BruteForceLimiter,
 }
 
 #[derive(Default)]
-struct Remembered {
+struct PasswordCache {
     /// By user.
-    right: HashMap<String, Seen>,
-    wrong: HashSet<Seen>,
+    correct: HashMap<String, Fingerprint>,
+    wrong: HashSet<Fingerprint>,
     /// The wrong ones, the oldest first.
-    order: VecDeque<Seen>,
+    order: VecDeque<Fingerprint>,
 }
 
-impl Remembered {
-    /// Whether the password is right; `None` if that is not known.
-    fn verdict(&self, user: &str, seen: &Seen) -> Option<bool> {
-        let is_same = |right: &Seen| aws_lc_rs::constant_time::verify_slices_are_equal(right, seen).is_ok();
-        let is_right = self.right.get(user).is_some_and(is_same);
-        (is_right || self.wrong.contains(seen)).then_some(is_right)
+impl PasswordCache {
+    /// Whether the password is correct; `None` if that is not known.
+    fn lookup(&self, user: &str, fingerprint: &Fingerprint) -> Option<bool> {
+        let is_same =
+            |correct: &Fingerprint| aws_lc_rs::constant_time::verify_slices_are_equal(correct, fingerprint).is_ok();
+        let is_correct = self.correct.get(user).is_some_and(is_same);
+        (is_correct || self.wrong.contains(fingerprint)).then_some(is_correct)
     }
 
-    fn note(&mut self, user: &str, seen: Seen, is_right: bool) {
-        if is_right {
-            if self.right.len() >= REMEMBERED_MAX {
-                self.right.clear();
+    fn insert(&mut self, user: &str, fingerprint: Fingerprint, is_correct: bool) {
+        if is_correct {
+            if self.correct.len() >= CACHE_ENTRIES_MAX {
+                self.correct.clear();
             }
-            self.right.insert(user.to_owned(), seen);
-        } else if self.wrong.insert(seen) {
-            self.order.push_back(seen);
-            if self.order.len() > REMEMBERED_MAX
+            self.correct.insert(user.to_owned(), fingerprint);
+        } else if self.wrong.insert(fingerprint) {
+            self.order.push_back(fingerprint);
+            if self.order.len() > CACHE_ENTRIES_MAX
                 && let Some(oldest) = self.order.pop_front()
             {
                 self.wrong.remove(&oldest);
@@ -98,16 +99,17 @@ impl Passwords {
     pub fn new(cost: u32) -> Self {
         Self {
             cost,
-            turns: Turns::default(),
+            queue: FairQueue::default(),
             key: hmac::Key::new(HMAC_SHA256, &rand::random::<[u8; 32]>()),
-            seen: Mutex::default(),
+            cache: Mutex::default(),
             attempts: Attempts::default(),
             idle: IdleTime::default(),
-            guesses: Guesses::new(cost),
+            guesses: BruteForceLimiter::new(cost),
         }
     }
 
-    /// Whether this is the user's password. `stored` is `None` if there is no such user. `from` is the client's address.
+    /// Whether this is the user's password. `stored` is `None` if there is no such user. `from` is the client's
+    /// address.
     pub async fn check(
         self: &Arc<Self>,
         from: Option<IpAddr>,
@@ -120,15 +122,15 @@ impl Passwords {
             Some(Password::Hash(hash, _)) => Some(hash),
             None => None,
         };
-        let seen = self.seen(user, hash.as_deref(), &password);
-        let cached = || self.seen.lock().verdict(user, &seen);
-        let result = |is_right: bool| is_right.then_some(()).ok_or(Error::AuthFailed);
-        if let Some(is_right) = cached() {
-            return result(is_right);
+        let fingerprint = self.fingerprint(user, hash.as_deref(), &password);
+        let cached = || self.cache.lock().lookup(user, &fingerprint);
+        let result = |is_correct: bool| is_correct.then_some(()).ok_or(Error::AuthFailed);
+        if let Some(is_correct) = cached() {
+            return result(is_correct);
         }
-        let attempt = self.attempts.begin(seen).await;
-        if let Some(is_right) = cached() {
-            return result(is_right);
+        let attempt = self.attempts.begin(fingerprint).await;
+        if let Some(is_correct) = cached() {
+            return result(is_correct);
         }
         let caller = self.guesses.caller(from, user);
         let is_paced = self.must_pace(caller);
@@ -142,49 +144,52 @@ impl Passwords {
             if !is_paced && passwords.must_pace(caller) {
                 return Err(Error::TooManyRequests);
             }
-            let is_right = passwords.compare(hash, password);
-            passwords.seen.lock().note(&account.unwrap_or_default(), seen, is_right);
-            if !is_right {
-                passwords.turns.count_failure();
+            let is_correct = passwords.compare(hash, password);
+            passwords
+                .cache
+                .lock()
+                .insert(&account.unwrap_or_default(), fingerprint, is_correct);
+            if !is_correct {
+                passwords.queue.count_failure();
                 passwords.guesses.count_failure(caller);
             }
             drop(attempt);
-            Ok(is_right)
+            Ok(is_correct)
         };
-        result(self.in_turn(from, user, compare).await??)
+        result(self.run_queued(from, user, compare).await??)
     }
 
     fn must_pace(&self, caller: Caller) -> bool {
-        self.turns.is_throttled() && self.guesses.is_guessing(caller)
+        self.queue.is_throttled() && self.guesses.is_guessing(caller)
     }
 
-    /// The hash of a new password. This member already knows then that it is right, should it be stored.
+    /// The hash of a new password. This member already knows then that it is correct, should it be stored.
     pub async fn hash(self: &Arc<Self>, from: Option<IpAddr>, user: &str, password: Secret) -> Result<Bytes, Error> {
         if password.0.len() > hashes::PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
         let (cost, given) = (self.cost, password.clone());
         let hash = move || hashes::hash(given.0.as_bytes(), cost);
-        let hash = Bytes::from(self.in_turn(from, user, hash).await?);
-        let seen = self.seen(user, Some(&hash), &password);
-        self.seen.lock().note(user, seen, true);
+        let hash = Bytes::from(self.run_queued(from, user, hash).await?);
+        let fingerprint = self.fingerprint(user, Some(&hash), &password);
+        self.cache.lock().insert(user, fingerprint, true);
         Ok(hash)
     }
 
-    async fn in_turn<T: Send + 'static>(
+    async fn run_queued<T: Send + 'static>(
         &self,
         from: Option<IpAddr>,
         user: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = self.turns.take(from, user).await.ok_or(Error::TooManyRequests)?;
+        let permit = self.queue.take(from, user).await.ok_or(Error::TooManyRequests)?;
         let work = move || {
             let done = work();
             // Held until the work is done, even if its client has left.
-            drop(turn);
+            drop(permit);
             done
         };
-        let done = match self.turns.is_throttled() {
+        let done = match self.queue.is_throttled() {
             true => bulk::spawn("password", work).await.ok(),
             false => tokio::task::spawn_blocking(work).await.ok(),
         };
@@ -201,22 +206,22 @@ impl Passwords {
                 false
             })
         };
-        match self.turns.is_throttled() {
+        match self.queue.is_throttled() {
             true => self.idle.compute(IDLE_TIMEOUT_PER_ROUND * (1 << cost), compare),
             false => compare(),
         }
     }
 
-    fn seen(&self, user: &str, hash: Option<&[u8]>, password: &Secret) -> Seen {
+    fn fingerprint(&self, user: &str, hash: Option<&[u8]>, password: &Secret) -> Fingerprint {
         let mut context = hmac::Context::with_key(&self.key);
         for part in [user.as_bytes(), hash.unwrap_or_default()] {
             context.update(&(part.len() as u64).to_le_bytes());
             context.update(part);
         }
         context.update(&password.0.as_bytes()[..password.0.len().min(hashes::PASSWORD_BYTES_MAX)]);
-        let mut seen = Seen::default();
-        seen.copy_from_slice(context.sign().as_ref());
-        seen
+        let mut fingerprint = Fingerprint::default();
+        fingerprint.copy_from_slice(context.sign().as_ref());
+        fingerprint
     }
 }
 
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_right_password_passes() {
+    async fn only_the_correct_password_passes() {
         let passwords = passwords();
         let own = stored(&passwords, "right", 1).await;
         let check = async |user: &str, password: &str, stored: Option<Password>| {
@@ -253,7 +258,7 @@ mod tests {
             check("a", "right", Some(Password::None)).await,
             Err(Error::NoPasswordUser)
         );
-        // The password has changed, and then the user is made again with it.
+        // The password has changed, and then the user is created again with it.
         let changed = stored(&passwords, "other", 2).await;
         assert_eq!(check("a", "right", changed).await, Err(Error::AuthFailed));
         assert_eq!(check("b", "right", stored(&passwords, "right", 3).await).await, Ok(()));
@@ -305,21 +310,24 @@ mod tests {
             let results = join_all((0..1000).map(|_| check(password.into()))).await;
             assert!(results.iter().all(|result| *result == expected), "{password}");
         }
-        assert!(!passwords.turns.is_throttled());
+        assert!(!passwords.queue.is_throttled());
         let guesses = join_all((0..1000).map(|number| check(number.to_string()))).await;
         assert!(guesses.contains(&Err(Error::TooManyRequests)) && !guesses.contains(&Ok(())));
-        assert!(passwords.turns.is_throttled());
+        assert!(passwords.queue.is_throttled());
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
-        let mut known = Remembered::default();
-        for number in 0..REMEMBERED_MAX * 3 {
-            let mut seen = Seen::default();
-            seen[..8].copy_from_slice(&number.to_le_bytes());
-            known.note(&number.to_string(), seen, number % 2 == 0);
+    fn the_cache_is_bounded() {
+        let mut known = PasswordCache::default();
+        for number in 0..CACHE_ENTRIES_MAX * 3 {
+            let mut fingerprint = Fingerprint::default();
+            fingerprint[..8].copy_from_slice(&number.to_le_bytes());
+            known.insert(&number.to_string(), fingerprint, number % 2 == 0);
         }
-        assert!(known.right.len() <= REMEMBERED_MAX);
-        assert_eq!((known.wrong.len(), known.order.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
+        assert!(known.correct.len() <= CACHE_ENTRIES_MAX);
+        assert_eq!(
+            (known.wrong.len(), known.order.len()),
+            (CACHE_ENTRIES_MAX, CACHE_ENTRIES_MAX)
+        );
     }
 }

@@ -21,12 +21,12 @@ const SHARDS: usize = 16;
 /// Sessions of one shard. With more, the one that was not used for longest is forgotten. Its token is then checked
 /// again, by the time in it.
 const SHARD_MAX: usize = 4096;
-/// A shard looks for ended sessions when it has doubled since the last time, from this size on.
+/// A shard looks for expired sessions when it has doubled since the last time, from this size on.
 const SWEEP_MIN: usize = 64;
 
-/// What makes a caller a user.
+/// The credential that identifies a caller as a user.
 #[derive(Debug)]
-pub enum Proof {
+pub enum Credential {
     /// A simple token: a password of this revision, and the key that signed the token.
     Password {
         revision: u64,
@@ -34,10 +34,10 @@ pub enum Proof {
         /// How long it is valid after its last use.
         ttl_millis: u64,
     },
-    /// A JSON Web Token: the auth revision and the end (Unix time, in seconds) that it claims.
+    /// A JSON Web Token: the auth revision and the expiry (Unix time, in seconds) that it claims.
     Claims {
         auth_revision: u64,
-        end: u64,
+        expires_at: u64,
     },
     Certificate,
 }
@@ -47,30 +47,30 @@ pub struct Session {
     /// The signature of the token.
     signature: Box<str>,
     user: Bytes,
-    proof: Proof,
+    credential: Credential,
     /// Milliseconds from the start of the map to the last use.
     used: AtomicU64,
-    rights: ArcSwapOption<Rights>,
+    permissions: ArcSwapOption<Rights>,
 }
 
-/// What the gate judges a caller by.
-pub struct Identity {
+/// The facts by which a caller is authorized.
+pub struct CallerIdentity {
     /// `None` if there is no such user.
-    pub rights: Option<Arc<Rights>>,
-    /// Users or roles have changed since the token was made, and it does not say what follows.
-    pub is_old: bool,
+    pub permissions: Option<Arc<Rights>>,
+    /// Users or roles have changed since the token was issued.
+    pub is_stale: bool,
     /// The token claims an auth revision that this member has not reached, so it would outlive the next changes.
     pub is_ahead: bool,
 }
 
 impl Session {
-    pub fn new(signature: &str, user: Bytes, proof: Proof) -> Self {
+    pub fn new(signature: &str, user: Bytes, credential: Credential) -> Self {
         Self {
             signature: signature.into(),
             user,
-            proof,
+            credential,
             used: AtomicU64::new(0),
-            rights: ArcSwapOption::empty(),
+            permissions: ArcSwapOption::empty(),
         }
     }
 
@@ -80,56 +80,56 @@ impl Session {
     }
 
     /// `revision` is the store's auth revision.
-    pub fn identity(&self, store: &Store, revision: u64) -> Result<Identity, Error> {
-        let known = self.rights.load();
-        let rights = match &*known {
-            Some(rights) if rights.auth_revision == revision => Some(Arc::clone(rights)),
+    pub fn identity(&self, store: &Store, revision: u64) -> Result<CallerIdentity, Error> {
+        let known = self.permissions.load();
+        let permissions = match &*known {
+            Some(permissions) if permissions.auth_revision == revision => Some(Arc::clone(permissions)),
             _ => self.look_up(store)?,
         };
-        let is_old = match (&self.proof, &rights) {
-            (Proof::Claims { auth_revision, .. }, Some(rights)) => *auth_revision < rights.auth_revision,
+        let is_stale = match (&self.credential, &permissions) {
+            (Credential::Claims { auth_revision, .. }, Some(permissions)) => *auth_revision < permissions.auth_revision,
             _ => false,
         };
-        let is_ahead = matches!(self.proof, Proof::Claims { auth_revision, .. } if auth_revision > revision);
-        Ok(Identity {
-            rights,
-            is_old,
+        let is_ahead = matches!(self.credential, Credential::Claims { auth_revision, .. } if auth_revision > revision);
+        Ok(CallerIdentity {
+            permissions,
+            is_stale,
             is_ahead,
         })
     }
 
     fn look_up(&self, store: &Store) -> Result<Option<Arc<Rights>>, Error> {
-        let (rights, signs) = store.auth(|auth| (auth.rights(&self.user), auth.token_key()));
-        if let Proof::Password { revision, key, .. } = &self.proof {
-            let is_valid = rights
+        let (permissions, signs) = store.auth(|auth| (auth.rights(&self.user), auth.token_key()));
+        if let Credential::Password { revision, key, .. } = &self.credential {
+            let is_valid = permissions
                 .as_ref()
-                .is_some_and(|rights| rights.password_revision == *revision);
+                .is_some_and(|permissions| permissions.password_revision == *revision);
             if !is_valid || signs.as_ref() != Some(key) {
                 return Err(Error::InvalidAuthToken);
             }
         }
-        self.rights.store(rights.clone());
-        Ok(rights)
+        self.permissions.store(permissions.clone());
+        Ok(permissions)
     }
 
-    fn unused(&self, now: u64) -> u64 {
+    fn idle_millis(&self, now: u64) -> u64 {
         now.saturating_sub(self.used.load(Ordering::Relaxed))
     }
 
-    /// Notes a use. All threads that serve the user share the note, so it is made only now and then.
+    /// Records a use. All threads that serve the user share the timestamp, so it is updated only now and then.
     fn renew(&self, now: u64) {
-        if let Proof::Password { ttl_millis, .. } = self.proof
-            && self.unused(now) > (ttl_millis / 16).min(1000)
+        if let Credential::Password { ttl_millis, .. } = self.credential
+            && self.idle_millis(now) > (ttl_millis / 16).min(1000)
         {
             self.used.store(now, Ordering::Relaxed);
         }
     }
 
     fn is_alive(&self, now: u64) -> bool {
-        match &self.proof {
-            Proof::Password { ttl_millis, .. } => self.unused(now) < *ttl_millis,
-            Proof::Claims { end, .. } => unix_secs() < *end,
-            Proof::Certificate => true,
+        match &self.credential {
+            Credential::Password { ttl_millis, .. } => self.idle_millis(now) < *ttl_millis,
+            Credential::Claims { expires_at, .. } => unix_secs() < *expires_at,
+            Credential::Certificate => true,
         }
     }
 }
@@ -179,7 +179,7 @@ impl Sessions {
     }
 
     /// Keeps a session whose token was found valid.
-    pub fn keep(&self, name: &str, session: Session) -> Arc<Session> {
+    pub fn insert(&self, name: &str, session: Session) -> Arc<Session> {
         let now = self.now();
         session.used.store(now, Ordering::Relaxed);
         let session = Arc::new(session);
@@ -218,18 +218,18 @@ mod tests {
     use super::*;
 
     fn password(ttl_millis: u64) -> Session {
-        let proof = Proof::Password {
+        let credential = Credential::Password {
             revision: 1,
             key: Bytes::new(),
             ttl_millis,
         };
-        Session::new("signature", "user".into(), proof)
+        Session::new("signature", "user".into(), credential)
     }
 
     #[test]
     fn only_the_whole_token_finds_a_session() {
         let sessions = Sessions::default();
-        sessions.keep("name", password(60_000));
+        sessions.insert("name", password(60_000));
         assert!(sessions.find("name", "signature").is_some());
         for (name, signature) in [("name", "signaturE"), ("name", ""), ("other", "signature")] {
             assert!(sessions.find(name, signature).is_none());
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_when_it_is_not_used() {
+    fn an_unused_session_expires() {
         let session = password(1600);
         session.used.store(1000, Ordering::Relaxed);
         assert!(session.is_alive(2599) && !session.is_alive(2600));
@@ -255,7 +255,7 @@ mod tests {
         let names = (0u64..).map(|number| number.to_string());
         let names = names.filter(|name| std::ptr::eq(sessions.shard(name), shard));
         for (count, name) in (1..=SHARD_MAX + 16).zip(names) {
-            sessions.keep(&name, password(u64::MAX));
+            sessions.insert(&name, password(u64::MAX));
             assert_eq!(shard.read().by_name.len(), count.min(SHARD_MAX));
             assert!(sessions.find(&name, "signature").is_some());
         }

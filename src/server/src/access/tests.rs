@@ -1,4 +1,4 @@
-//! What the gate lets through.
+//! Tests of authorization.
 
 use quorate_store::tables::auth::Auth;
 use quorate_types::proto::authpb::permission::Type;
@@ -6,7 +6,7 @@ use quorate_types::proto::quorate::auth_write::Change;
 use quorate_types::proto::quorate::{AuthRoleAdd, AuthRolePermission, AuthUserAdd, AuthUserRole};
 use quorate_types::{Error, KeyRange};
 
-use super::keys::Right;
+use super::key_ranges::RangePermission;
 use super::*;
 
 /// Root, and `alice` who may read `a` to `c` and write `b`.
@@ -46,104 +46,110 @@ fn users() -> Auth {
     auth
 }
 
-fn identity(name: &str, is_old: bool) -> Identity {
-    Identity {
-        rights: users().rights(name.as_bytes()),
-        is_old,
+fn identity(name: &str, is_stale: bool) -> CallerIdentity {
+    CallerIdentity {
+        permissions: users().rights(name.as_bytes()),
+        is_stale,
         is_ahead: false,
     }
 }
 
-fn right(access: Access, key: &'static str) -> Right {
-    Right {
+fn permission(access: Access, key: &'static str) -> RangePermission {
+    RangePermission {
         access,
         range: KeyRange::single(key.into()),
     }
 }
 
 /// Each lease has the keys `b` and `c`.
-fn judge(identity: Option<&Identity>, needs: impl FnOnce() -> Needs) -> Result<Principal, Error> {
-    super::judge(identity, &vec!["b".into(), "c".into()], needs)
+fn authorize(identity: Option<&CallerIdentity>, requirement: impl FnOnce() -> Requirement) -> Result<Principal, Error> {
+    super::authorize(identity, &vec!["b".into(), "c".into()], requirement)
 }
 
-/// The refusal; `None` if the gate lets the request through.
-fn refusal(identity: &Identity, needs: Needs) -> Option<Error> {
-    judge(Some(identity), || needs).err()
+/// The refusal; `None` if the request is authorized.
+fn refusal(identity: &CallerIdentity, requirement: Requirement) -> Option<Error> {
+    authorize(Some(identity), || requirement).err()
 }
 
 #[test]
-fn users_may_do_what_they_have_rights_to() {
+fn users_are_limited_to_their_permissions() {
     let alice = identity("alice", false);
     let denied = Some(Error::PermissionDenied);
-    for (needs, expected) in [
-        (Needs::Nothing, None),
-        (Needs::Rights(Vec::new()), None),
-        (Needs::Rights(vec![right(Access::Read, "c")]), None),
+    for (requirement, expected) in [
+        (Requirement::Nothing, None),
+        (Requirement::Permissions(Vec::new()), None),
+        (Requirement::Permissions(vec![permission(Access::Read, "c")]), None),
         (
-            Needs::Rights(vec![right(Access::Read, "a"), right(Access::Write, "b")]),
+            Requirement::Permissions(vec![permission(Access::Read, "a"), permission(Access::Write, "b")]),
             None,
         ),
         (
-            Needs::Rights(vec![right(Access::Write, "b"), right(Access::Write, "a")]),
+            Requirement::Permissions(vec![permission(Access::Write, "b"), permission(Access::Write, "a")]),
             denied,
         ),
-        (Needs::Administration, denied),
-        (Needs::User("alice".into()), None),
-        (Needs::User("root".into()), denied),
-        (Needs::Role("some".into()), None),
-        (Needs::Role("root".into()), denied),
+        (Requirement::Administration, denied),
+        (Requirement::User("alice".into()), None),
+        (Requirement::User("root".into()), denied),
+        (Requirement::Role("some".into()), None),
+        (Requirement::Role("root".into()), denied),
     ] {
-        let shown = format!("{needs:?}");
-        assert_eq!(refusal(&alice, needs), expected, "{shown}");
+        let shown = format!("{requirement:?}");
+        assert_eq!(refusal(&alice, requirement), expected, "{shown}");
     }
 }
 
 #[test]
 fn root_may_do_everything() {
     let root = identity("root", false);
-    for needs in [
-        Needs::Rights(vec![right(Access::Write, "x")]),
-        Needs::Administration,
-        Needs::User("alice".into()),
-        Needs::Role("some".into()),
+    for requirement in [
+        Requirement::Permissions(vec![permission(Access::Write, "x")]),
+        Requirement::Administration,
+        Requirement::User("alice".into()),
+        Requirement::Role("some".into()),
     ] {
-        assert_eq!(refusal(&root, needs), None);
+        assert_eq!(refusal(&root, requirement), None);
     }
 }
 
-/// A JSON Web Token says nothing about keys after a change of users or roles. It still names an administrator. Otherwise
-/// an administrator would have to log in between two changes.
+/// A JSON Web Token says nothing about keys after a change of users or roles. It still names an administrator.
+/// Otherwise an administrator would have to log in between two changes.
 #[test]
 fn an_old_token_still_names_its_user() {
-    let of_keys = || Needs::Rights(vec![right(Access::Read, "a")]);
+    let of_keys = || Requirement::Permissions(vec![permission(Access::Read, "a")]);
     for name in ["alice", "root"] {
         let old = identity(name, true);
         assert_eq!(refusal(&old, of_keys()), Some(Error::AuthOldRevision), "{name}");
-        assert_eq!(refusal(&old, Needs::Rights(Vec::new())), None, "{name}");
+        assert_eq!(refusal(&old, Requirement::Permissions(Vec::new())), None, "{name}");
     }
-    assert_eq!(refusal(&identity("root", true), Needs::Administration), None);
+    assert_eq!(refusal(&identity("root", true), Requirement::Administration), None);
     assert_eq!(
-        refusal(&identity("alice", true), Needs::Administration),
+        refusal(&identity("alice", true), Requirement::Administration),
         Some(Error::PermissionDenied)
     );
 }
 
 #[test]
 fn callers_without_a_known_user_may_do_nothing() {
-    let of_keys = || Needs::Rights(vec![right(Access::Read, "a")]);
-    assert_eq!(judge(None, of_keys), Err(Error::UserEmpty));
-    assert_eq!(judge(None, || Needs::Nothing), Err(Error::UserEmpty));
+    let of_keys = || Requirement::Permissions(vec![permission(Access::Read, "a")]);
+    assert_eq!(authorize(None, of_keys), Err(Error::UserEmpty));
+    assert_eq!(authorize(None, || Requirement::Nothing), Err(Error::UserEmpty));
     let unknown = identity("bob", false);
     assert_eq!(refusal(&unknown, of_keys()), Some(Error::PermissionDenied));
-    assert_eq!(refusal(&unknown, Needs::Administration), Some(Error::UserNotFound));
-    assert_eq!(refusal(&unknown, Needs::User("bob".into())), Some(Error::UserNotFound));
+    assert_eq!(
+        refusal(&unknown, Requirement::Administration),
+        Some(Error::UserNotFound)
+    );
+    assert_eq!(
+        refusal(&unknown, Requirement::User("bob".into())),
+        Some(Error::UserNotFound)
+    );
 }
 
-/// The command carries the revision by which it was judged.
+/// The command carries the revision by which it was authorized.
 #[test]
 fn the_principal_names_user_and_revision() {
     let revision = users().revision();
-    let principal = judge(Some(&identity("alice", false)), || Needs::Nothing);
+    let principal = authorize(Some(&identity("alice", false)), || Requirement::Nothing);
     let expected = Principal::User {
         name: "alice".into(),
         auth_revision: revision,
@@ -167,7 +173,7 @@ fn a_lease_needs_permission_for_all_its_keys() {
         (&listed, [None, old]),
     ];
     for (request, expected) in cases {
-        let refusals = [false, true].map(|is_old| refusal(&identity("alice", is_old), request.needs()));
-        assert_eq!(refusals, expected, "{:?}", request.needs());
+        let refusals = [false, true].map(|is_stale| refusal(&identity("alice", is_stale), request.requirement()));
+        assert_eq!(refusals, expected, "{:?}", request.requirement());
     }
 }

@@ -1,6 +1,6 @@
 //! The tokens that users get when they log in.
 //!
-//! * [`simple`] — signed with a replicated key. They end with the password, and when they are not used;
+//! * [`simple`] — signed with a replicated key. They expire when the password changes, and when they are not used;
 //! * [`jwt`] — JSON Web Tokens, whose keys the operator provides; [`keys`] reads them.
 
 mod jwt;
@@ -16,7 +16,7 @@ use quorate_store::command::TOKENS_BOUND;
 use quorate_types::Error;
 
 use self::jwt::WebTokens;
-use self::simple::{ClusterFacts, SimpleTokens};
+use self::simple::{ClusterContext, SimpleTokens};
 use super::sessions::{Session, Sessions};
 use crate::config::AuthToken;
 use crate::peer::handshake::Handshake;
@@ -68,8 +68,8 @@ impl Tokens {
         self.cluster = Some((node, handshake));
     }
 
-    fn cluster_facts(&self) -> ClusterFacts {
-        let facts = self.cluster.as_ref().map(|(node, handshake)| ClusterFacts {
+    fn cluster_context(&self) -> ClusterContext {
+        let facts = self.cluster.as_ref().map(|(node, handshake)| ClusterContext {
             lineage: handshake.lineage.get(),
             has_older_member: node.has_member_below(TOKENS_BOUND),
         });
@@ -90,27 +90,27 @@ impl Tokens {
     pub fn issue(&self, login: &Login<'_>, key: &[u8]) -> Result<String, Error> {
         match &self.kind {
             Kind::None => Err(Error::AuthFailed),
-            Kind::Simple(simple) => Ok(simple.issue(login, key, self.cluster_facts())),
+            Kind::Simple(simple) => Ok(simple.issue(login, key, self.cluster_context())),
             Kind::Jwt(jwt) => jwt.issue(login),
         }
     }
 
     /// The session of a token; `None` if the token is not valid.
     pub fn session(&self, store: &Store, token: &str) -> Option<Arc<Session>> {
-        // Before the last dot is what the token says, behind it the signature.
-        let (said, signature) = token.rsplit_once('.')?;
-        if let Some(session) = self.sessions.find(said, signature) {
+        // Before the last dot is the payload, after it the signature.
+        let (payload, signature) = token.rsplit_once('.')?;
+        if let Some(session) = self.sessions.find(payload, signature) {
             return Some(session);
         }
         let session = match &self.kind {
             Kind::None => None,
             Kind::Simple(simple) => {
-                let cluster = self.cluster_facts();
-                store.auth(|auth| simple.verify(auth, cluster, said, signature))
+                let cluster = self.cluster_context();
+                store.auth(|auth| simple.verify(auth, cluster, payload, signature))
             }
-            Kind::Jwt(jwt) => jwt.verify(said, signature),
+            Kind::Jwt(jwt) => jwt.verify(payload, signature),
         };
-        Some(self.sessions.keep(said, session?))
+        Some(self.sessions.insert(payload, session?))
     }
 
     /// Reads changed key files again. Blocks.

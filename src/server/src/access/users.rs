@@ -1,4 +1,4 @@
-//! How this member recognises users: by a token, or else by the certificate of the client's own connection.
+//! Identifies users: by a token, or else by the certificate of the client's own connection.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use quorate_types::Error;
 
 use super::passwords::{Passwords, Secret};
 use super::recovery::RecoveryTokens;
-use super::sessions::{Identity, Proof, Session, Sessions};
+use super::sessions::{CallerIdentity, Credential, Session, Sessions};
 use super::tokens::{Login, Tokens};
 use crate::config::Config;
 
@@ -35,7 +35,7 @@ impl Users {
     }
 
     /// The user who makes a request; `None` if the caller names none. `revision` is the store's auth revision.
-    pub fn identify(&self, store: &Store, revision: u64, caller: Caller<'_>) -> Result<Option<Identity>, Error> {
+    pub fn identify(&self, store: &Store, revision: u64, caller: Caller<'_>) -> Result<Option<CallerIdentity>, Error> {
         let session = match caller.token() {
             Some(token) => self
                 .tokens
@@ -77,7 +77,7 @@ impl Users {
     }
 
     /// Whether certificates name users.
-    pub fn know_certificates(&self) -> bool {
+    pub fn accepts_certificates(&self) -> bool {
         self.certificates.is_some()
     }
 
@@ -112,6 +112,6 @@ fn v2_account(user: &str) -> String {
 fn of_certificate(sessions: &Sessions, name: &str) -> Arc<Session> {
     sessions.find(name, "").unwrap_or_else(|| {
         let user = bytes::Bytes::copy_from_slice(name.as_bytes());
-        sessions.keep(name, Session::new("", user, Proof::Certificate))
+        sessions.insert(name, Session::new("", user, Credential::Certificate))
     })
 }

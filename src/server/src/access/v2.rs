@@ -1,14 +1,14 @@
-//! The gate of the v2 API. Its users are apart from those of the v3 API, and log in with each request.
+//! Authorization for the v2 API. Its users are separate from those of the v3 API, and log in with each request.
 //!
 //! | who has to log in | what a request needs |
 //! |---|---|
 //! | no users | nothing |
-//! | v2 users | its right, as in etcd 3.4. Callers without a user have the role `guest` |
+//! | v2 users | its permission, as in etcd 3.4. Callers without a user have the role `guest` |
 //! | v3 users | a v3 user with the role `root` |
-//! | both | a v3 user with the role `root`, or a v2 user with the right. Only the former changes members |
+//! | both | a v3 user with the role `root`, or a v2 user with the permission. Only the former changes members |
 //!
-//! So the v2 API never shows anything to callers without a user while v3 users have to log in. Only `/v2/machines` is
-//! always open, because clients look there for the members.
+//! So the v2 API never shows anything to callers without a user while v3 authentication is enabled. Only `/v2/machines`
+//! is always open, because clients look there for the members.
 
 pub mod records;
 
@@ -30,12 +30,13 @@ use self::records::{GUEST, ROOT, Role, User};
 use super::{ATTEMPTS_MAX, Access, Secret, catch_up};
 use crate::member::Member;
 
-/// What a request of the v2 API needs.
+/// The permission that a request of the v2 API requires.
 #[derive(Clone, Copy, Debug)]
-pub enum V2Needs<'a> {
-    /// Callers without a user may do this, too, as long as v3 users do not have to log in.
+pub enum V2Requirement<'a> {
+    /// Callers without a user may do this, too, as long as v3 authentication is disabled.
     Nothing,
-    /// The right to read or write a key, and with `recursive` everything below it. The path is as the client wrote it.
+    /// The permission to read or write a key, and with `recursive` everything below it. The path is as the client wrote
+    /// it.
     Keys {
         access: Access,
         path: &'a [u8],
@@ -51,22 +52,22 @@ pub enum V2Needs<'a> {
 #[derive(Clone, Copy)]
 pub struct OwnRequest;
 
-/// Who makes a request of the v2 API.
+/// The caller of the v2 API.
 pub struct V2Caller {
     authorization: Option<HeaderValue>,
     peer: Arc<PeerInfo>,
     is_member: bool,
 }
 
-/// The users and roles that a request was judged by.
+/// The users and roles that a request was authorized by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Basis {
+pub struct AuthVersions {
     v3: Option<NonZeroU64>,
-    /// The version of the v2 users; 0 while they do not have to log in.
+    /// The version of the v2 users; 0 while v2 authentication is disabled.
     pub v2: u64,
 }
 
-impl Basis {
+impl AuthVersions {
     /// Neither API has users, so no caller has to log in.
     const NO_USERS: Self = Self { v3: None, v2: 0 };
 
@@ -78,25 +79,25 @@ impl Basis {
     }
 }
 
-/// A request that may go on.
+/// A request that may continue.
 pub struct Granted {
     pub principal: Principal,
-    pub basis: Basis,
+    pub versions: AuthVersions,
 }
 
-/// Why a request may not go on.
+/// Why a request may not continue.
 pub enum Refused {
-    /// The caller has no right to it.
+    /// The caller lacks the permission.
     Credentials,
     /// This member can't tell.
-    Unjudged(Status),
+    Undecided(Status),
 }
 
 impl From<Error> for Refused {
     fn from(error: Error) -> Self {
         match error {
             Error::PermissionDenied => Self::Credentials,
-            error => Self::Unjudged(error.into()),
+            error => Self::Undecided(error.into()),
         }
     }
 }
@@ -110,51 +111,61 @@ impl V2Caller {
         }
     }
 
-    /// Refuses the request if the caller has no right to it.
-    pub async fn check(&self, member: &Member, needs: V2Needs<'_>) -> Result<Granted, Refused> {
-        let basis = Basis::of(&member.store);
-        if basis == Basis::NO_USERS && !matches!(needs, V2Needs::Administration | V2Needs::Membership) {
+    /// Refuses the request if the caller lacks the permission.
+    pub async fn check(&self, member: &Member, requirement: V2Requirement<'_>) -> Result<Granted, Refused> {
+        let versions = AuthVersions::of(&member.store);
+        if versions == AuthVersions::NO_USERS
+            && !matches!(requirement, V2Requirement::Administration | V2Requirement::Membership)
+        {
             let principal = Principal::Unnamed;
-            return Ok(Granted { principal, basis });
+            return Ok(Granted { principal, versions });
         }
         // Boxed, because each request would otherwise take the memory that few need.
-        Box::pin(self.check_user(member, needs)).await
+        Box::pin(self.check_user(member, requirement)).await
     }
 
-    async fn check_user(&self, member: &Member, needs: V2Needs<'_>) -> Result<Granted, Refused> {
-        // Changes of keys name the basis, and are judged by it again when they are applied. Others are not.
-        if matches!(needs, V2Needs::Administration | V2Needs::Membership) && member.store.level() >= AUTH_KNOWN {
-            member.linearize().await.map_err(Refused::Unjudged)?;
+    async fn check_user(&self, member: &Member, requirement: V2Requirement<'_>) -> Result<Granted, Refused> {
+        // Changes of keys carry these versions, and are checked against them again when they are applied. Others are
+        // not.
+        if matches!(requirement, V2Requirement::Administration | V2Requirement::Membership)
+            && member.store.level() >= AUTH_KNOWN
+        {
+            member.linearize().await.map_err(Refused::Undecided)?;
         }
         for _ in 0..ATTEMPTS_MAX {
-            let basis = Basis::of(&member.store);
-            let judged = self.judge(member, basis, needs).await;
+            let versions = AuthVersions::of(&member.store);
+            let authorized = self.authorize(member, versions, requirement).await;
             // A refusal counts only after this member has caught up.
-            if judged == Err(Error::PermissionDenied) {
+            if authorized == Err(Error::PermissionDenied) {
                 catch_up(member).await;
             }
             // Users may also have changed while the password was checked.
-            if Basis::of(&member.store) == basis {
+            if AuthVersions::of(&member.store) == versions {
                 return Ok(Granted {
-                    principal: judged?,
-                    basis,
+                    principal: authorized?,
+                    versions,
                 });
             }
         }
         Err(Refused::Credentials)
     }
 
-    async fn judge(&self, member: &Member, basis: Basis, needs: V2Needs<'_>) -> Result<Principal, Error> {
-        let has_v3_users = basis.v3.is_some();
-        let is_permitted = match basis {
-            Basis::NO_USERS => true,
+    async fn authorize(
+        &self,
+        member: &Member,
+        versions: AuthVersions,
+        requirement: V2Requirement<'_>,
+    ) -> Result<Principal, Error> {
+        let has_v3_users = versions.v3.is_some();
+        let is_permitted = match versions {
+            AuthVersions::NO_USERS => true,
             _ if self.is_member => true,
-            Basis { v2: 0, .. } => false,
-            _ if has_v3_users && matches!(needs, V2Needs::Membership) => false,
-            _ => match self.holds(member, has_v3_users, needs).await {
+            AuthVersions { v2: 0, .. } => false,
+            _ if has_v3_users && matches!(requirement, V2Requirement::Membership) => false,
+            _ => match self.has_permission(member, has_v3_users, requirement).await {
                 // The password may be that of a v3 user.
                 Err(Error::PermissionDenied) => false,
-                holds => holds?,
+                result => result?,
             },
         };
         match (is_permitted, has_v3_users) {
@@ -170,17 +181,24 @@ impl V2Caller {
         let (user, password) = self.credentials().ok_or(Error::PermissionDenied)?;
         let login = member.users.log_in(&member.store, self.address(), &user, password);
         login.await.map_err(refused)?;
-        let rights = member.store.rights(user.as_bytes());
-        let rights = rights.filter(|rights| rights.is_root).ok_or(Error::PermissionDenied)?;
+        let permissions = member.store.rights(user.as_bytes());
+        let permissions = permissions
+            .filter(|permissions| permissions.is_root)
+            .ok_or(Error::PermissionDenied)?;
         Ok(Principal::User {
-            name: rights.user.clone(),
-            auth_revision: rights.auth_revision,
+            name: permissions.user.clone(),
+            auth_revision: permissions.auth_revision,
         })
     }
 
-    /// Whether the caller has the right as a v2 user, or as a guest.
-    async fn holds(&self, member: &Member, needs_user: bool, needs: V2Needs<'_>) -> Result<bool, Error> {
-        if matches!(needs, V2Needs::Nothing) && !needs_user {
+    /// Whether the caller has the permission as a v2 user, or as a guest.
+    async fn has_permission(
+        &self,
+        member: &Member,
+        needs_user: bool,
+        requirement: V2Requirement<'_>,
+    ) -> Result<bool, Error> {
+        if matches!(requirement, V2Requirement::Nothing) && !needs_user {
             return Ok(true);
         }
         let user = self.user(member).await?;
@@ -188,13 +206,13 @@ impl V2Caller {
             Some(user) => user.roles().filter_map(|role| Role::find(&auth.v2, role)).collect(),
             None => Vec::from_iter(Role::find(&auth.v2, GUEST)),
         });
-        Ok(match needs {
+        Ok(match requirement {
             _ if needs_user && user.is_none() => false,
-            V2Needs::Nothing => true,
-            V2Needs::Administration | V2Needs::Membership => {
+            V2Requirement::Nothing => true,
+            V2Requirement::Administration | V2Requirement::Membership => {
                 user.is_some() && roles.iter().any(|role| role.role == ROOT)
             }
-            V2Needs::Keys {
+            V2Requirement::Keys {
                 access,
                 path,
                 recursive,
@@ -206,7 +224,7 @@ impl V2Caller {
     async fn user(&self, member: &Member) -> Result<Option<User>, Error> {
         let find = |name: &str| member.store.auth(|auth| User::find(&auth.v2, name));
         if self.authorization.is_none() {
-            let peer = Some(&self.peer).filter(|_| member.users.know_certificates());
+            let peer = Some(&self.peer).filter(|_| member.users.accepts_certificates());
             let name = peer.and_then(|peer| peer.tls.as_ref()?.common_name.as_deref());
             return Ok(name.and_then(find));
         }
@@ -235,7 +253,7 @@ impl V2Caller {
     }
 }
 
-/// A wrong password is a missing right here.
+/// A wrong password is a missing permission here.
 fn refused(error: Error) -> Error {
     match error {
         Error::AuthFailed | Error::NoPasswordUser => Error::PermissionDenied,

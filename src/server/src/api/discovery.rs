@@ -52,16 +52,16 @@ const RATE_WINDOW: Duration = Duration::from_secs(60);
 
 struct Service {
     keys: Arc<V2>,
-    writes: Mutex<Writes>,
+    writes: Mutex<WriteRateLimiter>,
 }
 
 /// Counts the writes of each address.
-struct Writes {
+struct WriteRateLimiter {
     since: Instant,
     by_address: HashMap<Option<IpAddr>, u32>,
 }
 
-impl Writes {
+impl WriteRateLimiter {
     fn admits(&mut self, address: Option<IpAddr>) -> bool {
         if self.since.elapsed() > RATE_WINDOW {
             self.since = Instant::now();
@@ -74,7 +74,7 @@ impl Writes {
 }
 
 pub fn router(keys: Arc<V2>) -> Router {
-    let writes = Mutex::new(Writes {
+    let writes = Mutex::new(WriteRateLimiter {
         since: Instant::now(),
         by_address: HashMap::new(),
     });
@@ -122,11 +122,11 @@ async fn new_token(
         (format!("/{token}?prevExist=false"), format!("dir=true&ttl={ttl}")),
         (format!("/{token}/_config/size"), format!("value={size}")),
     ] {
-        let answer = service.put(&ticket, &target, form).await;
-        if answer.status() == StatusCode::INSUFFICIENT_STORAGE {
-            return answer;
+        let response = service.put(&ticket, &target, form).await;
+        if response.status() == StatusCode::INSUFFICIENT_STORAGE {
+            return response;
         }
-        if !answer.status().is_success() {
+        if !response.status().is_success() {
             return plain_error(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unable to make a token; try again later",
@@ -158,7 +158,7 @@ async fn entries(
         _ if may_write => return only_methods("GET, HEAD, PUT, DELETE"),
         _ => return only_methods("GET, HEAD"),
     }
-    // Writes below a token that does not exist would make a directory that never expires.
+    // Writes below a token that does not exist would create a directory that never expires.
     if request.method() == Method::PUT && !service.exists(&ticket, token).await {
         return plain_error(
             StatusCode::NOT_FOUND,
@@ -175,7 +175,9 @@ async fn entries(
         let text = format!("http: POST too large: an entry may have {ENTRY_BYTES_MAX} bytes");
         return plain_error(StatusCode::BAD_REQUEST, &text);
     }
-    service.ask(&ticket, request, &format!("/{token}{below}{query}")).await
+    service
+        .forward(&ticket, request, &format!("/{token}{below}{query}"))
+        .await
 }
 
 fn is_hex(text: &str) -> bool {
@@ -190,7 +192,7 @@ fn own_url(request: &Request) -> Option<String> {
         .extensions()
         .get::<Arc<PeerInfo>>()
         .is_some_and(|peer| peer.tls.is_some());
-    // A proxy that ends TLS says so.
+    // A proxy that terminates TLS says so.
     let forwarded = request.headers().get("x-forwarded-proto");
     let is_tls = is_tls || forwarded.is_some_and(|scheme| scheme == "https");
     Some(format!("{}://{host}", if is_tls { "https" } else { "http" }))
@@ -211,7 +213,10 @@ impl Service {
 
     async fn exists(&self, ticket: &Ticket, token: &str) -> bool {
         let target = format!("/{token}/_config/size?quorum=true");
-        self.ask(ticket, Request::new(Body::empty()), &target).await.status() == StatusCode::OK
+        self.forward(ticket, Request::new(Body::empty()), &target)
+            .await
+            .status()
+            == StatusCode::OK
     }
 
     async fn put(&self, ticket: &Ticket, target: &str, form: String) -> Response {
@@ -219,11 +224,11 @@ impl Service {
         *request.method_mut() = Method::PUT;
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         request.headers_mut().insert(CONTENT_TYPE, kind);
-        self.ask(ticket, request, target).await
+        self.forward(ticket, request, target).await
     }
 
     /// Sends a request to the v2 keys.
-    async fn ask(&self, ticket: &Ticket, mut request: Request, target: &str) -> Response {
+    async fn forward(&self, ticket: &Ticket, mut request: Request, target: &str) -> Response {
         match Uri::try_from(format!("{REGISTRY}{target}")) {
             Ok(uri) => *request.uri_mut() = uri,
             Err(_) => return plain_error(StatusCode::BAD_REQUEST, "the URL is invalid"),
@@ -251,7 +256,7 @@ mod tests {
 
     #[test]
     fn each_address_has_its_own_limit() {
-        let mut writes = Writes {
+        let mut writes = WriteRateLimiter {
             since: Instant::now(),
             by_address: HashMap::new(),
         };

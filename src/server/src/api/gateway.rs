@@ -1,29 +1,29 @@
 //! The JSON gateway: the gRPC methods over plain HTTP, with JSON texts instead of protobuf messages.
 //!
 //! ```text
-//! POST /v3/kv/range ─► routes ─► request: scan ─► read ─┐                    ┌─► write ─► answer
-//!                        call: headers ─► metadata      └─► handlers of v3 ──┘
-//! GET, Upgrade ─► websocket: texts as the body, lines of the answer as texts
+//! POST /v3/kv/range ─► routes ─► request: json_scanner ─► json_to_proto ─┐                 ┌─► proto_to_json
+//!                        call: headers ─► metadata                       └─► v3 handlers ──┘
+//! GET, Upgrade ─► websocket: texts as the body, lines of the response as texts
 //! ```
 //!
-//! The handlers are those of gRPC, so the gateway checks no rights and knows no keys. It reads and writes JSON by the
-//! tables of [`schema`], which the build makes from `proto/`. Nothing is executed before its JSON text is complete and
-//! valid.
+//! The handlers are those of gRPC, so the gateway checks no permissions and knows no keys. It reads and writes JSON by
+//! the tables of [`schema`], which the build makes from `proto/`. Nothing is executed before its JSON text is complete
+//! and valid.
 //!
-//! Memory is bounded: requests pass [admission](quorate_edge::admission), and the answer to a unary call is turned into
-//! JSON piece by piece, as its client reads it.
+//! Memory is bounded: requests pass [admission](quorate_edge::admission), and the response to a unary call is turned
+//! into JSON piece by piece, as its client reads it.
 
-mod answer;
 mod call;
+mod json_scanner;
+mod json_to_proto;
 #[cfg(any(test, feature = "testing"))]
 pub mod properties;
-mod read;
+mod proto_to_json;
 mod request;
+mod response;
 mod routes;
-mod scan;
 mod stream;
 mod websocket;
-mod write;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,9 +45,9 @@ use quorate_types::schema::{self, Message};
 use quorate_types::{Code, Error, Status};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use self::answer::{Produced, json, refuse, refuse_stream};
+use self::proto_to_json::{Malformed, Writer};
 use self::request::Decoder;
-use self::write::{Malformed, Writer};
+use self::response::{StreamedBody, json, refuse, refuse_stream};
 use super::ops::state::State;
 use super::v3::Services;
 use crate::member::Member;
@@ -57,7 +57,7 @@ pub use self::routes::PREFIXES;
 /// Bytes of a message that are turned into JSON at a time. Their text may be six times as long.
 const PART_BYTES: usize = 32 << 10;
 
-/// Memory that a long answer takes beside the text in its connection: a piece of the message, and the next two texts.
+/// Memory that a long response takes beside the text in its connection: a piece of the message, and the next two texts.
 const HELD_BYTES: usize = 192 << 10;
 
 /// Estimated memory of an open stream: its task, its channels and its handler.
@@ -179,7 +179,7 @@ impl Gateway {
             (Kind::ServerStream | Kind::Bidi, Err(status)) => refuse_stream(&status),
             (Kind::ServerStream | Kind::Bidi, Ok(())) => {
                 let gateway = self.clone();
-                Produced::by(async move |feed| gateway.stream(call, body, feed).await)
+                StreamedBody::spawn(async move |feed| gateway.stream(call, body, feed).await)
                     .lines()
                     .await
             }
@@ -190,7 +190,7 @@ impl Gateway {
         let rpc = &self.0.rpc;
         let mut decoded = call.decoder(rpc).only(body).await?;
         let message = std::mem::take(&mut decoded.message.bytes);
-        let _turn = self.turn(&call.context).await?;
+        let _permit = self.acquire_permit(&call.context).await?;
         let mut counted = rpc.begin(call.method, &call.context);
         counted.received(message.len());
         let replied = rpc.unary(call.method, &call.context, message).await;
@@ -201,15 +201,15 @@ impl Gateway {
     }
 
     /// Waits until the gateway may make another call.
-    async fn turn(&self, context: &CallContext) -> Result<SemaphorePermit<'_>, Status> {
-        let turn = self.0.calls.acquire();
-        let turn = match context.deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline, turn)
+    async fn acquire_permit(&self, context: &CallContext) -> Result<SemaphorePermit<'_>, Status> {
+        let permit = self.0.calls.acquire();
+        let permit = match context.deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, permit)
                 .await
                 .map_err(|_| Error::DeadlineExceeded)?,
-            None => turn.await,
+            None => permit.await,
         };
-        turn.map_err(|_| Error::Stopped.into())
+        permit.map_err(|_| Error::Stopped.into())
     }
 
     async fn show(&self, of: &'static Message, reply: Reply, ticket: &Ticket) -> Result<Response, Status> {
@@ -225,7 +225,7 @@ impl Gateway {
         }
         let held = ticket.charge_response(HELD_BYTES).await?;
         let mut pace = self.0.rpc.pace();
-        let produced = Produced::by(async move |feed| {
+        let produced = StreamedBody::spawn(async move |feed| {
             let _held = held;
             let mut writer = Writer::new(of, len);
             while let Some(piece) = pieces.next().await {

@@ -31,7 +31,7 @@ use quorate_edge::http::{HttpService, gzip};
 use quorate_types::version::ETCD_VERSION;
 
 use self::node::{NodeState, Probe};
-use crate::bootstrap::auto::said;
+use crate::bootstrap::auto::peer_status;
 
 /// Produces the page of `/metrics`: its content type and its bytes.
 pub type MetricsPage = Arc<dyn Fn() -> (String, Bytes) + Send + Sync>;
@@ -57,30 +57,30 @@ pub fn client(ops: Ops, more: Router) -> HttpService {
     HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX).with_early(report::PATH)
 }
 
-/// A peer port: only what members ask each other before they are connected, and neither probes nor metrics.
+/// A peer port: only the endpoints that members query before they are connected, and neither probes nor metrics.
 pub fn peer(ops: Ops) -> HttpService {
     let router = Router::new()
-        .route("/members", any(members::answer))
-        .route(said::PATH, any(founding::answer))
+        .route("/members", any(members::handle))
+        .route(peer_status::PATH, any(founding::handle))
         .route("/version", any(version));
     HttpService::new(router.with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }
 
-/// A metrics port: only probes, metrics and what the member says of itself.
+/// A metrics port: only probes, metrics and the member's status report.
 pub fn metrics(ops: Ops) -> HttpService {
     HttpService::new(probes().with_state(Arc::new(ops)), ANONYMOUS_BYTES_MAX)
 }
 
 fn probes() -> Router<Arc<Ops>> {
     let mut router = Router::new()
-        .route("/health", any(health::answer))
+        .route("/health", any(health::handle))
         .route("/metrics", any(metrics_page))
-        .route(report::PATH, any(report::answer));
+        .route(report::PATH, any(report::handle));
     for probe in [Probe::Livez, Probe::Readyz] {
-        let all = move |state: State<Arc<Ops>>, request: Request| checks::answer_all(probe, state, request);
+        let all = move |state: State<Arc<Ops>>, request: Request| checks::handle_all(probe, state, request);
         router = router.route(&format!("/{}", probe.name()), any(all));
         for &check in probe.checks() {
-            let one = move |state: State<Arc<Ops>>, request: Request| checks::answer_one(probe, check, state, request);
+            let one = move |state: State<Arc<Ops>>, request: Request| checks::handle_one(probe, check, state, request);
             router = router.route(&format!("/{}/{}", probe.name(), check.name()), any(one));
         }
     }

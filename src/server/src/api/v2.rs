@@ -1,7 +1,7 @@
 //! etcd's v2 API, as etcd 3.4 serves it: the keys, the members, users and roles, and statistics.
 //!
 //! ```text
-//!   V2::answer ─┬─ /v2/keys      form ─► request ─┬─ write: command, through the log
+//!   V2 ─────────┬─ /v2/keys      form ─► request ─┬─ write: command, through the log
 //!               │                                 ├─ read: listing, in parts
 //!               │                                 └─ wait: history, then waiters
 //!               ├─ /v2/members, /v2/machines
@@ -9,19 +9,19 @@
 //!               └─ /v2/stats
 //! ```
 
-mod answer;
 mod auth;
+mod backlog;
 mod body;
 mod clock;
 pub mod counts;
+pub mod discovery_limits;
 mod error;
 pub mod events;
 pub mod form;
 mod keys;
 mod members;
-mod notice;
-pub mod registry;
 mod request;
+mod response;
 mod stats;
 pub mod waiters;
 
@@ -44,11 +44,11 @@ use quorate_store::tables::v2::path;
 
 use quorate_types::Error;
 
-use self::clock::Difference;
+use self::clock::ClockOffset;
 use self::counts::KeyCounts;
 use self::form::{Plus, shown, unescape};
 use self::waiters::Waiters;
-use crate::access::v2::{V2Caller, V2Needs};
+use crate::access::v2::{V2Caller, V2Requirement};
 use crate::api::ops::state::State;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
@@ -63,9 +63,9 @@ pub struct V2 {
     pub counts: Arc<KeyCounts>,
     pub peers: Arc<Peers>,
     /// Set if this member serves discovery.
-    pub registry: Option<registry::Registry>,
+    pub registry: Option<discovery_limits::Registry>,
     started: SystemTime,
-    clock: Difference,
+    clock: ClockOffset,
 }
 
 impl V2 {
@@ -77,18 +77,18 @@ impl V2 {
             peers,
             registry: None,
             started: SystemTime::now(),
-            clock: Difference::default(),
+            clock: ClockOffset::default(),
         }
     }
 
-    /// The member that answers, and the unescaped path. `Err`: an answer that needs neither.
+    /// The member that responds, and the unescaped path. `Err`: a response that needs neither.
     fn route<'h>(&self, head: &'h Parts) -> Result<(&Arc<Member>, Cow<'h, [u8]>), Response> {
         let Ok(path) = unescape(head.uri.path().as_bytes(), Plus::IsPlus) else {
             return Err(bad_request());
         };
         let clean = clean(&path);
         if clean != path {
-            // Never go on with this path: permissions would be checked for it, and the clean one would be used.
+            // Never continue with this path: permissions would be checked for it, and the clean one would be used.
             let redirect = moved(&head.method, StatusCode::MOVED_PERMANENTLY, &clean, &head.uri);
             return Err(redirect.unwrap_or_else(bad_request));
         }
@@ -102,8 +102,8 @@ impl V2 {
         Ok((member, path))
     }
 
-    /// Answers what is not about keys.
-    async fn beside_keys(
+    /// Handles the paths outside `/v2/keys`.
+    async fn handle_other(
         &self,
         member: &Arc<Member>,
         caller: &V2Caller,
@@ -111,16 +111,16 @@ impl V2 {
         request: Request<RequestBody>,
     ) -> Response {
         if let Some(rest) = below(path, b"/v2/members") {
-            return members::answer(member, caller, &shown(rest), request).await;
+            return members::handle(member, caller, &shown(rest), request).await;
         }
         if let Some(rest) = below(path, b"/v2/auth") {
-            return auth::answer(member, caller, &shown(rest), request).await;
+            return auth::handle(member, caller, &shown(rest), request).await;
         }
         let method = request.method();
         if path != b"/v2/machines"
-            && let Err(refused) = caller.check(member, V2Needs::Nothing).await
+            && let Err(refused) = caller.check(member, V2Requirement::Nothing).await
         {
-            return answer::refused(refused);
+            return response::refused(refused);
         }
         match path {
             b"/v2/machines" => members::machines(member, method),
@@ -144,18 +144,18 @@ impl Handler for V2 {
         Box::pin(async move {
             let (member, path) = match self.route(&head) {
                 Ok(found) => found,
-                Err(answer) => return answer,
+                Err(response) => return response,
             };
             if let Some(rest) = below(&path, b"/v2/keys") {
                 return self.keys(member, &caller, rest, &head, body).await;
             }
             let path = path.into_owned();
-            Box::pin(self.beside_keys(member, &caller, &path, Request::from_parts(head, body))).await
+            Box::pin(self.handle_other(member, &caller, &path, Request::from_parts(head, body))).await
         })
     }
 
     fn refuse(&self, refusal: Refusal) -> Response {
-        error::KeyError::from(refusal).answer()
+        error::KeyError::from(refusal).to_response()
     }
 
     fn allows_half_close(&self) -> bool {
@@ -163,7 +163,7 @@ impl Handler for V2 {
     }
 }
 
-/// What follows `prefix`, if the path is it or lies below it.
+/// The rest after `prefix`, if the path is it or lies below it.
 fn below<'a>(path: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let rest = path.strip_prefix(prefix)?;
     (rest.is_empty() || rest.starts_with(b"/")).then_some(rest)
@@ -178,9 +178,9 @@ fn clean(given: &[u8]) -> Cow<'_, [u8]> {
     clean
 }
 
-/// Adds the cluster's id. etcd sends it with the answers about keys, members and users, errors included. Only early
+/// Adds the cluster's id. etcd sends it with the responses about keys, members and users, errors included. Only early
 /// refusals have none.
-fn of_cluster(mut response: Response, member: &Member) -> Response {
+fn with_cluster_id(mut response: Response, member: &Member) -> Response {
     let mut digits = [0; 16];
     if let Ok(id) = HeaderValue::from_bytes(hex(member.cluster.0, &mut digits)) {
         let name = HeaderName::from_static("x-etcd-cluster-id");
@@ -189,15 +189,15 @@ fn of_cluster(mut response: Response, member: &Member) -> Response {
     response
 }
 
-/// The digits of a number. A formatter takes several times as long, and every answer has one.
+/// The digits of a number. A formatter takes several times as long, and every response has one.
 fn hex(number: u64, digits: &mut [u8; 16]) -> &[u8] {
-    for (place, digit) in digits.iter_mut().rev().enumerate() {
-        *digit = b"0123456789abcdef"[(number >> (4 * place) & 15) as usize];
+    for (position, digit) in digits.iter_mut().rev().enumerate() {
+        *digit = b"0123456789abcdef"[(number >> (4 * position) & 15) as usize];
     }
     &digits[(number.leading_zeros() as usize / 4).min(15)..]
 }
 
-/// Go's answer to a path with an invalid escape.
+/// Go's response to a path with an invalid escape.
 fn bad_request() -> Response {
     let mut response = plain(StatusCode::BAD_REQUEST, "400 Bad Request".to_owned());
     let close = HeaderValue::from_static("close");

@@ -1,21 +1,21 @@
 //! The gRPC services, with one handler per method. A handler checks the request, proposes a write or reads behind a
-//! barrier, and encodes the answer once.
+//! barrier, and encodes the response once.
 
 mod auth;
+mod chunked_response;
 mod cluster;
 mod downgrade;
 mod election;
 mod health;
 mod kv;
-mod leader;
 mod lease;
 mod lock;
 mod maintenance;
-mod parts;
 mod queue;
 mod range;
 mod reflection;
 mod request_size;
+mod require_leader;
 mod snapshot;
 mod watch;
 
@@ -92,17 +92,17 @@ impl rpc::Api for Services {
             Box::pin(self.wait_until_serving(method, call)).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
-        let may_judge = member.store.level() >= AUTH_KNOWN;
-        let mut attempts = if may_judge { access::ATTEMPTS_MAX } else { 1 };
+        let supports_auth = member.store.level() >= AUTH_KNOWN;
+        let mut attempts = if supports_auth { access::ATTEMPTS_MAX } else { 1 };
         loop {
             attempts -= 1;
-            let (judged_by, request) = match attempts {
+            let (authorized_at, request) = match attempts {
                 0 => (None, std::mem::take(&mut message)),
                 _ => (member.store.auth_revision(), message.clone()),
             };
-            let answered = answer(member, method, call.caller(), request).await;
-            if attempts == 0 || access::is_final(member, method, answered.as_ref().err(), judged_by).await {
-                return answered;
+            let result = handle(member, method, call.caller(), request).await;
+            if attempts == 0 || access::is_final(member, method, result.as_ref().err(), authorized_at).await {
+                return result;
             }
         }
     }
@@ -134,18 +134,18 @@ impl rpc::Api for Services {
     }
 }
 
-/// Answers a unary call.
-async fn answer(member: &Arc<Member>, method: Method, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+/// Responds to a unary call.
+async fn handle(member: &Arc<Member>, method: Method, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     match method {
         Method::KvPut => kv::put(member, caller, message).await,
         Method::KvRange => range::range(member, caller, message).await,
         // Boxed, because the future of each call is as large as the largest one here, and is copied several times.
         Method::KvTxn => Box::pin(kv::txn(member, caller, message)).await,
-        _ => Box::pin(answer_other(member, method, caller, message)).await,
+        _ => Box::pin(handle_other(member, method, caller, message)).await,
     }
 }
 
-async fn answer_other(
+async fn handle_other(
     member: &Arc<Member>,
     method: Method,
     caller: Caller<'_>,
@@ -211,7 +211,7 @@ fn is_for_learners(method: Method, message: Option<&Bytes>) -> bool {
     }
 }
 
-/// Whether the answer derives from keys or leases.
+/// Whether the response derives from keys or leases.
 fn serves_data(method: Method) -> bool {
     matches!(
         method.service(),
@@ -225,7 +225,7 @@ fn misrouted(method: Method) -> Status {
     Status::new(Code::Internal, format!("{service}/{name} was called the wrong way"))
 }
 
-/// Decodes a request, and checks that the caller has a right to it.
+/// Decodes a request, and checks that the caller has the permission.
 fn decode<M: Message + Default + access::Request>(
     member: &Member,
     caller: Caller<'_>,
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_in_doubt_answers_what_concerns_the_cluster() {
+    fn a_quarantined_member_serves_only_cluster_requests() {
         let served: Vec<_> = Method::ALL.iter().filter(|method| !serves_data(**method)).collect();
         for method in [
             Method::MaintenanceAlarm,

@@ -1,13 +1,13 @@
 //! `--initial-cluster-state=auto`: a member without data finds out whether it founds a cluster or joins one, with the
-//! same command line at each start. It waits until it may do either, and says for what.
+//! same command line at each start. It waits until it may do either, and logs why.
 //!
 //! * [`quorate_raft::founding`] — decides;
-//! * [`sources`] — whom to ask, and who the founders are;
-//! * [`said`] — what members answer each other on their peer ports;
-//! * [`damaged`] — a member whose data can't be read waits until it is removed.
+//! * [`sources`] — finds the founders and the peers to query;
+//! * [`peer_status`] — the status that members exchange on their peer ports;
+//! * [`corrupt_data`] — a member whose data can't be read waits until it is removed.
 
-pub mod damaged;
-pub mod said;
+pub mod corrupt_data;
+pub mod peer_status;
 mod sources;
 
 use std::time::{Duration, Instant};
@@ -16,44 +16,44 @@ use quorate_raft::founding::{self, Heard, List, Newcomer, Part, Row, Verdict, Wo
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::{info, warn};
 
-use self::said::{Listed, Said, Table};
-use self::sources::{Contact, Seeker, Sought};
+use self::peer_status::{MemberRow, PeerStatus, Table};
+use self::sources::{Candidates, Contact, PeerFinder};
 use super::peers::{Failure, Reply};
-use super::standing::{Lost, Stage, Standing};
+use super::startup_status::{DiskLoss, Stage, StartupStatus};
 use super::{Error, Sources};
 use crate::config::Config;
 use quorate_datadir::addresses::Addresses;
 use quorate_datadir::{DataDir, Origin, Promise, Promised, Record};
 
-/// Pause between two rounds of questions. It doubles up to the maximum, because founders usually start together.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Pause between two rounds of requests. It doubles up to the maximum, because founders usually start together.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long the others may take to answer. A member with data first asks its leader.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// How long the others may take to respond. A member with data first queries its leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The reasons for waiting are logged again after this time, even if they are the same.
-const REPEAT: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Refuses settings with which this member could never start. Writes nothing.
 pub fn check(config: &Config, sources: &Sources<'_>) -> Result<(), Error> {
-    Seeker::new(config, sources).map(drop)
+    PeerFinder::new(config, sources).map(drop)
 }
 
 /// Blocks without limit.
 pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Result<Record, Error> {
-    let mut seeker = Seeker::new(config, sources)?;
+    let mut finder = PeerFinder::new(config, sources)?;
     let mut written = data_dir.promise()?;
     let expected = config.expected_cluster;
     let expected = expected.or(written.as_ref().and_then(|promise| promise.belongs_to));
     let add = how_to_add(config);
     info!("this member has no data, and finds out whether it founds a cluster or joins one");
-    let mut waiting = Waiting::default();
+    let mut waiting = WaitLog::default();
     loop {
-        let mut sought = seeker.seek(expected.is_none());
+        let mut candidates = finder.find(expected.is_none());
         // The flag says that data exist elsewhere, so an empty cluster must not take their place.
-        if config.force_new_cluster && sought.founders.take().is_some() {
-            sought.missing = Some("with --force-new-cluster, a member without data founds no cluster".to_owned());
+        if config.force_new_cluster && candidates.founders.take().is_some() {
+            candidates.missing = Some("with --force-new-cluster, a member without data founds no cluster".to_owned());
         }
         let mut promise = written.clone().unwrap_or_else(|| Promise {
             incarnation: rand::random(),
@@ -61,17 +61,17 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             belongs_to: None,
         });
         if expected.is_none() {
-            promise_founders(config, &mut sought, &mut promise);
+            promise_founders(config, &mut candidates, &mut promise);
         }
-        // The others may rely on the promise as soon as they know it. And their answers count only if they were asked
-        // for after this directory had its number.
+        // The others may rely on the promise as soon as they know it. And their responses count only if they were
+        // requested after this directory had its number.
         if written.as_ref() != Some(&promise) {
             data_dir.write_promise(&promise)?;
             written = Some(promise.clone());
         }
         let own = Newcomer {
             incarnation: promise.incarnation,
-            list: sought.founders.as_ref().map(|founders| List {
+            list: candidates.founders.as_ref().map(|founders| List {
                 cluster: founders.cluster_id,
                 own: founders.member_id,
                 founders: founders.members.iter().map(|member| member.id).collect(),
@@ -79,13 +79,13 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             expected: expected.map(|cluster| cluster.0),
             add: add.clone(),
         };
-        (sources.say)(Some(match own.founds() {
-            Some(list) => Said::promise(list.cluster, own.incarnation),
-            None => Said::Waits,
+        (sources.publish_peer_status)(Some(match own.founds() {
+            Some(list) => PeerStatus::promise(list.cluster, own.incarnation),
+            None => PeerStatus::Waits,
         }));
-        let asked = Instant::now();
-        let (heard, told) = ask(config, sources, &sought.contacts);
-        let is_confirmed = told.iter().any(Option::is_some);
+        let queried_at = Instant::now();
+        let (reports, tables) = query_peers(config, sources, &candidates.contacts);
+        let is_confirmed = tables.iter().any(Option::is_some);
         let record = |cluster, member, origin| Record {
             cluster: ClusterId(cluster),
             member: MemberId(member),
@@ -95,7 +95,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             founded_with: Default::default(),
             history: Default::default(),
         };
-        let decided = match (founding::decide(&own, &heard), sought.founders) {
+        let decided = match (founding::decide(&own, &reports), candidates.founders) {
             (Verdict::Found(founded_with), Some(founders)) => {
                 let members = founders.membership().members;
                 Record {
@@ -103,25 +103,31 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
                     ..record(founders.cluster_id, founders.member_id, Origin::Founded(members))
                 }
             }
-            (Verdict::Join { heard: place, member }, _) => {
-                let Table { cluster, members, .. } = told.into_iter().nth(place).flatten().unwrap_or_default();
-                let members = members.iter().map(Listed::member).collect();
+            (
+                Verdict::Join {
+                    heard: position,
+                    member,
+                },
+                _,
+            ) => {
+                let Table { cluster, members, .. } = tables.into_iter().nth(position).flatten().unwrap_or_default();
+                let members = members.iter().map(MemberRow::member).collect();
                 record(cluster, member, Origin::Joined(members))
             }
             (Verdict::Wait(mut reasons), _) => {
                 // With a quorum, it does not matter who the founders were.
-                reasons.extend(sought.missing.filter(|_| !is_confirmed));
-                if let Some(reasons) = waiting.news(&reasons) {
+                reasons.extend(candidates.missing.filter(|_| !is_confirmed));
+                if let Some(reasons) = waiting.due_message(&reasons) {
                     warn!(reasons, "waiting before this member founds or joins a cluster");
                 }
-                (sources.stands)(Standing {
-                    stage: Stage::Waits,
+                (sources.publish_startup_status)(StartupStatus {
+                    stage: Stage::Waiting,
                     cluster: expected,
                     member: None,
-                    lost: founding::lost(&own, &heard).map(|lost| Lost {
+                    lost: founding::lost(&own, &reports).map(|lost| DiskLoss {
                         cluster: ClusterId(lost.cluster),
                         member: MemberId(lost.member),
-                        asked,
+                        queried_at,
                     }),
                     reasons,
                 });
@@ -130,9 +136,9 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             }
             (Verdict::Found(_), None) => unreachable!("a member without a list founds nothing"),
         };
-        // From here on its data speaks for it.
-        (sources.say)(None);
-        (sources.stands)(Standing::starts(decided.cluster, decided.member));
+        // From here on its status comes from its data.
+        (sources.publish_peer_status)(None);
+        (sources.publish_startup_status)(StartupStatus::starting(decided.cluster, decided.member));
         return Ok(decided);
     }
 }
@@ -143,61 +149,63 @@ fn how_to_add(config: &Config) -> String {
     format!("etcdctl member add {} --peer-urls={}", config.name, urls.join(","))
 }
 
-/// Keeps to the list of founders that this member has promised, unless the settings have changed. An answer of DNS may
+/// Keeps to the list of founders that this member has promised, unless the settings have changed. A DNS response may
 /// change by itself, and others may have founded a cluster with the first one.
-fn promise_founders(config: &Config, sought: &mut Sought, promise: &mut Promise) {
-    let Some(founders) = &sought.founders else { return };
+fn promise_founders(config: &Config, candidates: &mut Candidates, promise: &mut Promise) {
+    let Some(founders) = &candidates.founders else { return };
     let now = Promised {
         cluster_id: ClusterId(founders.cluster_id).to_string(),
-        members: sought.members.clone(),
-        source: sought.source.clone(),
+        members: candidates.members.clone(),
+        source: candidates.source.clone(),
     };
     match &promise.list {
         Some(before) if before.source == now.source && before.cluster_id != now.cluster_id => {
-            sought.missing = Some(format!(
+            candidates.missing = Some(format!(
                 "the founding members were {} before and are {} now; this member keeps to the first list, because others \
                  may have founded a cluster with it. If none has, remove {}",
                 before.members,
                 now.members,
                 config.data_dir.join("member/promise.json").display()
             ));
-            sought.founders = None;
+            candidates.founders = None;
         }
         _ => promise.list = Some(now),
     }
 }
 
-/// Asks all contacts at once. Of a contact with several URLs, the first answer counts.
-fn ask(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Heard>, Vec<Option<Table>>) {
+/// Queries all contacts at once. Of a contact with several URLs, the first response counts.
+fn query_peers(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Heard>, Vec<Option<Table>>) {
     let urls: Vec<Url> = contacts
         .iter()
         .flat_map(|contact| contact.urls.iter().cloned())
         .collect();
-    let mut said: Vec<Result<Said, String>> = vec![Err("no answer".to_owned()); contacts.len()];
-    for (url, answer) in sources.peers.get(&urls, said::PATH, PATIENCE) {
-        let answer = answer
-            .map_err(in_words)
-            .and_then(|reply: Reply| Said::parse(&reply.body));
-        for (contact, said) in contacts.iter().zip(&mut said) {
-            if contact.urls.contains(&url) && said.is_err() {
-                said.clone_from(&answer);
+    let mut statuses: Vec<Result<PeerStatus, String>> = vec![Err("no answer".to_owned()); contacts.len()];
+    for (url, response) in sources.peers.get(&urls, peer_status::PATH, REQUEST_TIMEOUT) {
+        let response = response
+            .map_err(describe)
+            .and_then(|reply: Reply| PeerStatus::parse(&reply.body));
+        for (contact, status) in contacts.iter().zip(&mut statuses) {
+            if contact.urls.contains(&url) && status.is_err() {
+                status.clone_from(&response);
             }
         }
     }
-    let heard = contacts.iter().zip(&said).map(|(contact, said)| Heard {
+    let reports = contacts.iter().zip(&statuses).map(|(contact, status)| Heard {
         who: contact.name.clone(),
         founder: contact.founder,
-        said: said
+        said: status
             .as_ref()
-            .map(|said| word(config, sources, said))
+            .map(|status| interpret(config, sources, status))
             .map_err(Clone::clone),
     });
-    let heard = heard.collect();
-    let told = said.into_iter().map(|said| said.ok().and_then(Said::into_table));
-    (heard, told.collect())
+    let reports = reports.collect();
+    let tables = statuses
+        .into_iter()
+        .map(|status| status.ok().and_then(PeerStatus::into_table));
+    (reports, tables.collect())
 }
 
-fn in_words(failure: Failure) -> String {
+fn describe(failure: Failure) -> String {
     match failure {
         Failure::Status(http::StatusCode::NOT_FOUND) => {
             "it does not know --initial-cluster-state=auto: upgrade it, or \
@@ -205,22 +213,22 @@ fn in_words(failure: Failure) -> String {
                 .to_owned()
         }
         Failure::Status(http::StatusCode::SERVICE_UNAVAILABLE) => "it is starting".to_owned(),
-        failure => failure.whole(),
+        failure => failure.with_causes(),
     }
 }
 
-/// What an answer means for this member.
-fn word(config: &Config, sources: &Sources<'_>, said: &Said) -> Word {
-    match said {
-        Said::Promise {
+/// Converts a peer's status into the input of the founding decision.
+fn interpret(config: &Config, sources: &Sources<'_>, status: &PeerStatus) -> Word {
+    match status {
+        PeerStatus::Promise {
             cluster_id,
             incarnation,
         } => Word::Promise {
             cluster: cluster_id.0,
             incarnation: incarnation.0,
         },
-        Said::Waits => Word::Waits,
-        Said::Member {
+        PeerStatus::Waits => Word::Waits,
+        PeerStatus::Member {
             cluster_id,
             founded_with,
             members,
@@ -237,10 +245,10 @@ fn word(config: &Config, sources: &Sources<'_>, said: &Said) -> Word {
 }
 
 /// Finds this member in the table by its peer URLs.
-fn row(config: &Config, sources: &Sources<'_>, members: &[Listed]) -> Row {
+fn row(config: &Config, sources: &Sources<'_>, members: &[MemberRow]) -> Row {
     let mut ours = config.initial_advertise_peer_urls.clone();
     ours.sort();
-    let is_ours = |member: &&Listed| {
+    let is_ours = |member: &&MemberRow| {
         let urls: Result<Vec<_>, _> = member.peer_urls.iter().map(|url| Url::parse(url)).collect();
         urls.is_ok_and(|mut urls| {
             urls.sort();
@@ -258,27 +266,27 @@ fn row(config: &Config, sources: &Sources<'_>, members: &[Listed]) -> Row {
     }
 }
 
-/// What was logged about the wait, and how long the last pause was.
+/// The last logged reasons for waiting, and the current backoff.
 #[derive(Default)]
-struct Waiting {
-    told: Option<(String, Instant)>,
+struct WaitLog {
+    logged: Option<(String, Instant)>,
     paused: Duration,
 }
 
-impl Waiting {
+impl WaitLog {
     fn pause(&mut self) {
-        self.paused = (self.paused * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.paused = (self.paused * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
         std::thread::sleep(self.paused);
     }
 
     /// The reasons in one text, if it is time to log them.
-    fn news(&mut self, reasons: &[String]) -> Option<String> {
+    fn due_message(&mut self, reasons: &[String]) -> Option<String> {
         let reasons = reasons.join("; ");
-        let is_known = |(told, at): &(String, Instant)| *told == reasons && at.elapsed() < REPEAT;
-        if self.told.as_ref().is_some_and(is_known) {
+        let is_known = |(logged, at): &(String, Instant)| *logged == reasons && at.elapsed() < LOG_INTERVAL;
+        if self.logged.as_ref().is_some_and(is_known) {
             return None;
         }
-        self.told = Some((reasons.clone(), Instant::now()));
+        self.logged = Some((reasons.clone(), Instant::now()));
         Some(reasons)
     }
 }

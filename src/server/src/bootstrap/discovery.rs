@@ -22,8 +22,8 @@ use crate::config::Discovery;
 
 /// Longest wait for a change of the entries. Then they are read again, because a proxy may have lost the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
@@ -41,11 +41,11 @@ pub enum Error {
     #[error("discovery: bad discovery endpoint: {url} does not answer as a discovery service does: {reason}")]
     BadEndpoint { url: String, reason: String },
     #[error(
-        "discovery: found duplicate id: {place}/{id} is the entry of another member, {theirs:?}: each member needs its own \
+        "discovery: found duplicate id: {location}/{id} is the entry of another member, {theirs:?}: each member needs its own \
          --initial-advertise-peer-urls"
     )]
     Duplicate {
-        place: String,
+        location: String,
         id: MemberId,
         theirs: String,
     },
@@ -55,10 +55,10 @@ pub enum Error {
     )]
     DuplicateName(String),
     #[error(
-        "discovery: cluster is full: {size} other members have used {place}; add this one with 'etcdctl member add', and \
+        "discovery: cluster is full: {size} other members have used {location}; add this one with 'etcdctl member add', and \
          start it with --initial-cluster and --initial-cluster-state=existing"
     )]
-    Full { place: String, size: usize },
+    Full { location: String, size: usize },
     #[error(
         "discovery: {0} runs etcd, not Quorate, and members of both can't form a cluster: use a new discovery token for \
          members of one kind"
@@ -76,7 +76,7 @@ pub struct Entry {
 
 /// An entry as the service has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct StoredEntry {
     /// The id in hexadecimal digits.
     pub id: String,
     pub value: String,
@@ -86,13 +86,13 @@ pub struct Found {
 
 /// Why a request did not succeed.
 #[derive(Debug)]
-pub enum Failed {
-    /// The service can't be reached, or has an error of its own. It is asked again.
+pub enum RequestError {
+    /// The service can't be reached, or has an error of its own. The request is retried.
     Retry(String),
     Refused(Error),
 }
 
-impl From<Error> for Failed {
+impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         Self::Refused(error)
     }
@@ -101,22 +101,22 @@ impl From<Error> for Failed {
 /// The discovery service, as a member reaches it. All calls block.
 pub trait Service {
     /// The URL or key below which the entries are, for messages.
-    fn place(&self) -> &str;
+    fn location(&self) -> &str;
 
     /// The value of the size key, if it exists.
-    fn size(&self) -> Result<Option<String>, Failed>;
+    fn size(&self) -> Result<Option<String>, RequestError>;
 
     /// All entries, and the index at which they were read.
-    fn entries(&self) -> Result<(Vec<Found>, u64), Failed>;
+    fn entries(&self) -> Result<(Vec<StoredEntry>, u64), RequestError>;
 
     /// Adds the entry of this member, and marks it as one of Quorate. If there is one with its id, it may stay.
-    fn register(&self, ours: &Entry) -> Result<(), Failed>;
+    fn register(&self, ours: &Entry) -> Result<(), RequestError>;
 
     /// The ids that are marked as members of Quorate. A service that does not keep the marks has none.
-    fn marked(&self) -> Result<BTreeSet<String>, Failed>;
+    fn marked(&self) -> Result<BTreeSet<String>, RequestError>;
 
     /// Waits until an entry may have been added after `index`, or `timeout` has passed.
-    fn wait(&self, index: u64, timeout: Duration) -> Result<(), Failed>;
+    fn wait(&self, index: u64, timeout: Duration) -> Result<(), RequestError>;
 
     /// Waits before the next attempt.
     fn pause(&self, long: Duration) {
@@ -136,27 +136,26 @@ pub fn connect(runtime: &Handle, settings: &Discovery) -> Result<Box<dyn Service
 /// Adds this member's entry and waits for those of the others. Returns all in the form of `--initial-cluster`. Blocks,
 /// without limit while the service can't be reached or founders are missing.
 ///
-/// A member that ended half-way finds its own entry and goes on.
+/// A member that exited half-way finds its own entry and continues.
 pub fn join(service: &dyn Service, ours: &Entry) -> Result<String, Error> {
-    let mut pause = RETRY_PAUSE_MIN;
+    let mut pause = BACKOFF_MIN;
     loop {
         match attempt(service, ours) {
             Ok(Some(members)) => return Ok(members),
             // Some founders are still missing.
-            Ok(None) => pause = RETRY_PAUSE_MIN,
-            Err(Failed::Refused(error)) => return Err(error),
-            Err(Failed::Retry(reason)) => {
-                let place = service.place();
-                warn!(place, reason, backoff = ?pause, "retry connecting to discovery service");
+            Ok(None) => pause = BACKOFF_MIN,
+            Err(RequestError::Refused(error)) => return Err(error),
+            Err(RequestError::Retry(reason)) => {
+                warn!(place = service.location(), reason, backoff = ?pause, "retry connecting to discovery service");
                 service.pause(pause);
-                pause = (pause * 2).min(RETRY_PAUSE_MAX);
+                pause = (pause * 2).min(BACKOFF_MAX);
             }
         }
     }
 }
 
 /// The entries of the founders, if there are enough. Adds none.
-pub fn founders(service: &dyn Service) -> Result<Option<Vec<Found>>, Failed> {
+pub fn founders(service: &dyn Service) -> Result<Option<Vec<StoredEntry>>, RequestError> {
     let size = size(service)?;
     let (mut entries, _) = sorted(service)?;
     let is_complete = entries.len() >= size;
@@ -164,8 +163,9 @@ pub fn founders(service: &dyn Service) -> Result<Option<Vec<Found>>, Failed> {
     Ok(is_complete.then_some(entries))
 }
 
-/// Adds this member's entry if it is missing, and returns all founders if they are complete. Otherwise waits for a while.
-pub fn attempt(service: &dyn Service, ours: &Entry) -> Result<Option<String>, Failed> {
+/// Adds this member's entry if it is missing, and returns all founders if they are complete. Otherwise waits for a
+/// while.
+pub fn attempt(service: &dyn Service, ours: &Entry) -> Result<Option<String>, RequestError> {
     let size = size(service)?;
     let (mut entries, mut index) = sorted(service)?;
     let id = ours.id.to_string();
@@ -176,17 +176,17 @@ pub fn attempt(service: &dyn Service, ours: &Entry) -> Result<Option<String>, Fa
         service.register(ours)?;
         (entries, index) = sorted(service)?;
     }
-    let Some(place) = entries.iter().position(|entry| entry.id == id) else {
-        return Err(Failed::Retry("the entry of this member was removed".to_owned()));
+    let Some(position) = entries.iter().position(|entry| entry.id == id) else {
+        return Err(RequestError::Retry("the entry of this member was removed".to_owned()));
     };
-    if entries[place].value != ours.value {
-        return Err(Failed::Refused(Error::Duplicate {
-            place: service.place().to_owned(),
+    if entries[position].value != ours.value {
+        return Err(RequestError::Refused(Error::Duplicate {
+            location: service.location().to_owned(),
             id: ours.id,
-            theirs: entries[place].value.clone(),
+            theirs: entries[position].value.clone(),
         }));
     }
-    if place >= size {
+    if position >= size {
         return Err(full(service, size));
     }
     if entries.len() >= size {
@@ -205,28 +205,28 @@ pub fn attempt(service: &dyn Service, ours: &Entry) -> Result<Option<String>, Fa
     Ok(None)
 }
 
-fn size(service: &dyn Service) -> Result<usize, Failed> {
-    let place = || service.place().to_owned();
-    let text = service.size()?.ok_or_else(|| Error::SizeNotFound(place()))?;
+fn size(service: &dyn Service) -> Result<usize, RequestError> {
+    let location = || service.location().to_owned();
+    let text = service.size()?.ok_or_else(|| Error::SizeNotFound(location()))?;
     match text.trim().parse() {
         Ok(size) if size > 0 => Ok(size),
-        _ => Err(Error::BadSize(place(), text).into()),
+        _ => Err(Error::BadSize(location(), text).into()),
     }
 }
 
-fn sorted(service: &dyn Service) -> Result<(Vec<Found>, u64), Failed> {
+fn sorted(service: &dyn Service) -> Result<(Vec<StoredEntry>, u64), RequestError> {
     let (mut entries, index) = service.entries()?;
     entries.sort_by_key(|entry| entry.created);
     Ok((entries, index))
 }
 
-fn full(service: &dyn Service, size: usize) -> Failed {
-    let place = service.place().to_owned();
-    Error::Full { place, size }.into()
+fn full(service: &dyn Service, size: usize) -> RequestError {
+    let location = service.location().to_owned();
+    Error::Full { location, size }.into()
 }
 
 /// Checks that the founders can form a cluster.
-fn check(service: &dyn Service, founders: &[Found], ours: &str) -> Result<(), Failed> {
+fn check(service: &dyn Service, founders: &[StoredEntry], ours: &str) -> Result<(), RequestError> {
     let mut names: Vec<_> = founders.iter().map(|entry| entry.value.split('=').next()).collect();
     names.sort_unstable();
     if let Some(&[Some(name), _]) = names.windows(2).find(|pair| pair[0] == pair[1]) {

@@ -5,8 +5,8 @@
 //!                                       (cluster id, ids, URLs)
 //! ```
 //!
-//! The checks and texts are etcd's. etcd uses the answer of the first member that responds. This code uses the first
-//! answer whose member list matches, because a follower may not have applied a recent `member add` yet.
+//! The checks and texts are etcd's. etcd uses the response of the first member that responds. This code uses the first
+//! response whose member list matches, because a follower may not have applied a recent `member add` yet.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,14 +24,14 @@ use quorate_datadir::initial_cluster::{self, FoundingMember, InitialCluster};
 use quorate_types::Url;
 
 /// How long other members may take to return the member list. Connecting alone may take five seconds.
-const MEMBERS_PATIENCE: Duration = Duration::from_secs(10);
-const VERSION_PATIENCE: Duration = Duration::from_secs(7);
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The oldest cluster version that etcd joins.
 const VERSION_MIN: (u64, u64) = (3, 0);
 
 /// The member list of another member is cut off in messages after this length.
-const TOLD_BYTES_MAX: usize = 8 << 10;
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
@@ -39,8 +39,8 @@ pub enum Error {
     InitialCluster(#[from] initial_cluster::Error),
     #[error("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs")]
     NoMemberList,
-    #[error("error validating peerURLs {told}: {reason}")]
-    Mismatch { told: String, reason: String },
+    #[error("error validating peerURLs {membership}: {reason}")]
+    Mismatch { membership: String, reason: String },
     /// This member has served before and its data is missing. The other members still count on what it acknowledged.
     #[error("member {0} has already been bootstrapped")]
     AlreadyBootstrapped(MemberId),
@@ -53,63 +53,67 @@ pub enum Error {
 pub struct JoinInfo {
     pub member: MemberId,
     /// All members, including this one.
-    pub told: Membership,
+    pub membership: Membership,
     /// The member that returned the list, and its Quorate version. Members of etcd have none.
     pub by: Url,
     pub quorate: Option<String>,
 }
 
 /// Finds this member in the cluster and checks that it may join. Blocks.
-pub fn join(config: &Config, resolve: Resolve<'_>, peers: &dyn Peers, patience: Duration) -> Result<JoinInfo, Error> {
-    let place = find_place(config, resolve, peers, patience)?;
-    let known = place.told.members.iter().find(|known| known.id == place.member.0);
+pub fn join(config: &Config, resolve: Resolve<'_>, peers: &dyn Peers, timeout: Duration) -> Result<JoinInfo, Error> {
+    let joined = find_own_member(config, resolve, peers, timeout)?;
+    let known = joined
+        .membership
+        .members
+        .iter()
+        .find(|known| known.id == joined.member.0);
     // A member has client URLs only after it has served.
     if known.is_some_and(|known| !known.client_ur_ls.is_empty()) {
-        return Err(Error::AlreadyBootstrapped(place.member));
+        return Err(Error::AlreadyBootstrapped(joined.member));
     }
-    if place.quorate.is_none() {
+    if joined.quorate.is_none() {
         return Err(Error::Incompatible(format!(
             "{} is a member of etcd, and Quorate {QUORATE_VERSION} forms clusters with Quorate only",
-            place.by
+            joined.by
         )));
     }
     check_versions(&initial_cluster::join(&config.founding())?.other_urls(), peers)?;
-    Ok(place)
+    Ok(joined)
 }
 
 /// Requests the member list from the members in `--initial-cluster`, and finds this member in it.
-pub fn find_place(
+pub fn find_own_member(
     config: &Config,
     resolve: Resolve<'_>,
     peers: &dyn Peers,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<JoinInfo, Error> {
     let listed = initial_cluster::join(&config.founding())?;
-    let addresses = Addresses::new(resolve, patience);
+    let addresses = Addresses::new(resolve, timeout);
     let mut refused = BTreeMap::new();
     let mut found = None;
-    for (url, answer) in peers.get(&listed.other_urls(), peers::MEMBERS, MEMBERS_PATIENCE) {
-        let (reply, told) = match answer.and_then(read) {
+    for (url, response) in peers.get(&listed.other_urls(), peers::MEMBERS, MEMBERS_TIMEOUT) {
+        let (reply, membership) = match response.and_then(read) {
             Ok(read) => read,
             Err(failure) => {
-                let reason = failure.whole();
+                let reason = failure.with_causes();
                 warn!(%url, reason, "member did not return the member list");
                 continue;
             }
         };
-        match recognise(&listed, &told, addresses) {
+        match recognise(&listed, &membership, addresses) {
             Ok(member) => {
                 found = Some(JoinInfo {
                     member,
-                    told,
+                    membership,
                     by: url,
                     quorate: reply.quorate,
                 });
                 break;
             }
             Err(reason) => {
-                let told = go_text(&told);
-                refused.insert(url, Error::Mismatch { told, reason });
+                let membership = go_text(&membership);
+                refused.insert(url, Error::Mismatch { membership, reason });
             }
         }
     }
@@ -122,19 +126,19 @@ pub fn find_place(
         warn!(%url, %reason, "the cluster of this member does not match --initial-cluster");
     }
     match (found, ends_it) {
-        (Some(place), _) => Ok(place),
+        (Some(joined), _) => Ok(joined),
         (None, error) => Err(error.unwrap_or(Error::NoMemberList)),
     }
 }
 
 fn read(reply: Reply) -> Result<(Reply, Membership), Failure> {
-    let told = peers::membership(&reply)?;
-    Ok((reply, told))
+    let membership = peers::membership(&reply)?;
+    Ok((reply, membership))
 }
 
 /// Pairs the members in `--initial-cluster` with those of the cluster, one to one, and returns this member's id there.
-fn recognise(listed: &InitialCluster, told: &Membership, addresses: Addresses<'_>) -> Result<MemberId, String> {
-    let (existing, local) = (&told.members, &listed.members);
+fn recognise(listed: &InitialCluster, membership: &Membership, addresses: Addresses<'_>) -> Result<MemberId, String> {
+    let (existing, local) = (&membership.members, &listed.members);
     if existing.len() != local.len() {
         return Err(format!(
             "member count is unequal (the cluster has {}, --initial-cluster names {})",
@@ -193,9 +197,9 @@ fn peer_urls(member: &Member) -> Result<Vec<Url>, String> {
 }
 
 /// Formats the cluster as etcd prints it.
-fn go_text(told: &Membership) -> String {
-    let mut text = format!("{{ClusterID:{} Members:[", told.cluster);
-    for (index, member) in told.members.iter().enumerate() {
+fn go_text(membership: &Membership) -> String {
+    let mut text = format!("{{ClusterID:{} Members:[", membership.cluster);
+    for (index, member) in membership.members.iter().enumerate() {
         let gap = if index > 0 { " " } else { "" };
         let _ = write!(
             text,
@@ -206,8 +210,8 @@ fn go_text(told: &Membership) -> String {
             member.name,
             member.client_ur_ls.join(" ")
         );
-        if text.len() > TOLD_BYTES_MAX {
-            text.truncate(text.floor_char_boundary(TOLD_BYTES_MAX));
+        if text.len() > MESSAGE_BYTES_MAX {
+            text.truncate(text.floor_char_boundary(MESSAGE_BYTES_MAX));
             text.push('…');
             return text;
         }
@@ -217,15 +221,15 @@ fn go_text(told: &Membership) -> String {
 }
 
 /// At least one other member must have a cluster version that this one supports, and none an unsupported version. A
-/// member that does not answer may be down, so it is ignored.
+/// member that does not respond may be down, so it is ignored.
 fn check_versions(others: &[Url], peers: &dyn Peers) -> Result<(), Error> {
     let max = minor_version(CLUSTER_VERSION).unwrap_or(VERSION_MIN);
     let mut compatible = false;
-    for (url, answer) in peers.get(others, peers::VERSION, VERSION_PATIENCE) {
-        let versions = match answer.and_then(|reply| peers::versions(&reply)) {
+    for (url, response) in peers.get(others, peers::VERSION, VERSION_TIMEOUT) {
+        let versions = match response.and_then(|reply| peers::versions(&reply)) {
             Ok(versions) => versions,
             Err(failure) => {
-                let reason = failure.whole();
+                let reason = failure.with_causes();
                 warn!(%url, reason, "member did not return its version");
                 continue;
             }

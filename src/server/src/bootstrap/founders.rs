@@ -13,26 +13,26 @@ pub fn settle<'c>(config: &'c Config, sources: &Sources<'_>) -> Result<Cow<'c, C
         Discovery::None => Ok(Cow::Borrowed(config)),
         Discovery::Srv(srv) => {
             let Sources { lookup, resolve, .. } = *sources;
-            let initial_cluster = srv::initial_cluster(config, srv, lookup, resolve, sources.patience)?;
+            let initial_cluster = srv::initial_cluster(config, srv, lookup, resolve, sources.resolve_timeout)?;
             Ok(Cow::Owned(Config {
                 initial_cluster,
                 ..config.clone()
             }))
         }
-        Discovery::Url { url, .. } => meet(config, url, sources),
-        Discovery::Keys(keys) => meet(config, &keys.token.0, sources),
+        Discovery::Url { url, .. } => discover(config, url, sources),
+        Discovery::Keys(keys) => discover(config, &keys.token.0, sources),
     }
 }
 
-/// This member's entry at a discovery service, and the settings as if the member were alone. As in etcd, `token` is also
-/// the one from which the ids are computed.
+/// This member's entry at a discovery service, and the settings as if the member were alone. As in etcd, `token` is
+/// also the one from which the ids are computed.
 pub fn entry(config: &Config, token: &str, sources: &Sources<'_>) -> Result<(Config, Entry), Error> {
     let settings = Config {
         initial_cluster: config.own_entry(),
         initial_cluster_token: token.to_owned(),
         ..config.clone()
     };
-    let alone = initial_cluster::found(&settings.founding(), sources.resolve, sources.patience)?;
+    let alone = initial_cluster::found(&settings.founding(), sources.resolve, sources.resolve_timeout)?;
     let ours = Entry {
         id: alone.member_id(),
         value: settings.initial_cluster.clone(),
@@ -41,7 +41,7 @@ pub fn entry(config: &Config, token: &str, sources: &Sources<'_>) -> Result<(Con
 }
 
 /// Finds the other founders at a discovery service.
-fn meet<'c>(config: &Config, token: &str, sources: &Sources<'_>) -> Result<Cow<'c, Config>, Error> {
+fn discover<'c>(config: &Config, token: &str, sources: &Sources<'_>) -> Result<Cow<'c, Config>, Error> {
     let (mut settings, ours) = entry(config, token, sources)?;
     // A member that joins a running cluster is not one of its founders.
     if config.initial_cluster_state == ClusterState::New {

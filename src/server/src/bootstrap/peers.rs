@@ -18,12 +18,12 @@ use quorate_types::Url;
 
 /// Sends requests to other members while this one starts.
 pub trait Peers {
-    /// Sends `GET path` to all URLs at once and yields one answer for each, in the order in which they arrive, at most
-    /// `patience` later. Dropping the iterator cancels the pending requests. Its `next` blocks.
-    fn get(&self, urls: &[Url], path: &'static str, patience: Duration) -> Answers;
+    /// Sends `GET path` to all URLs at once and yields one response for each, in the order in which they arrive, at
+    /// most `timeout` later. Dropping the iterator cancels the pending requests. Its `next` blocks.
+    fn get(&self, urls: &[Url], path: &'static str, timeout: Duration) -> Responses;
 }
 
-pub type Answers = Box<dyn Iterator<Item = (Url, Result<Reply, Failure>)>>;
+pub type Responses = Box<dyn Iterator<Item = (Url, Result<Reply, Failure>)>>;
 
 /// A response with status 200. Its content is not checked yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub enum Failure {
 
 impl Failure {
     /// The error with all its causes, in plain words.
-    pub(super) fn whole(self) -> String {
+    pub(super) fn with_causes(self) -> String {
         format!("{:#}", anyhow::Error::new(self))
     }
 }
@@ -86,27 +86,27 @@ struct MemberJson {
 
 /// Parses the response to `/members`.
 pub(super) fn membership(reply: &Reply) -> Result<Membership, Failure> {
-    let heard: Vec<MemberJson> = serde_json::from_slice(&reply.body).map_err(|error| Failure::Json(MEMBERS, error))?;
+    let listed: Vec<MemberJson> = serde_json::from_slice(&reply.body).map_err(|error| Failure::Json(MEMBERS, error))?;
     let cluster = reply
         .cluster
         .as_deref()
         .and_then(cluster_id)
         .ok_or(Failure::ClusterId)?;
-    if heard.is_empty() {
+    if listed.is_empty() {
         return Err(Failure::NoMembers);
     }
-    let ids: BTreeSet<_> = heard.iter().map(|member| member.id).collect();
-    if ids.len() != heard.len() || ids.contains(&0) {
+    let ids: BTreeSet<_> = listed.iter().map(|member| member.id).collect();
+    if ids.len() != listed.len() || ids.contains(&0) {
         return Err(Failure::MemberIds);
     }
-    let member = |heard: MemberJson| Member {
-        id: heard.id,
-        name: heard.name,
-        peer_ur_ls: heard.peer_urls.unwrap_or_default(),
-        client_ur_ls: heard.client_urls.unwrap_or_default(),
-        is_learner: heard.is_learner,
+    let member = |listed: MemberJson| Member {
+        id: listed.id,
+        name: listed.name,
+        peer_ur_ls: listed.peer_urls.unwrap_or_default(),
+        client_ur_ls: listed.client_urls.unwrap_or_default(),
+        is_learner: listed.is_learner,
     };
-    let mut members: Vec<_> = heard.into_iter().map(member).collect();
+    let mut members: Vec<_> = listed.into_iter().map(member).collect();
     members.sort_by_key(|member| member.id);
     Ok(Membership { cluster, members })
 }

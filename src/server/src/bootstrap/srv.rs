@@ -24,25 +24,25 @@ use crate::config::{ClusterState, Config, Srv};
 use quorate_datadir::addresses::Resolve;
 
 /// Pause between two attempts.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the log repeats which targets have no address.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the targets of an SRV name.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Target>, String>;
 
-/// What DNS said.
+/// The result of the SRV queries.
 #[derive(Default)]
-pub struct Answer {
+pub struct SrvMembers {
     /// Each member, in the form of `--initial-cluster`.
     pub members: Vec<String>,
     /// Whether this member is among them.
     pub is_listed: bool,
     /// The error for each target without an address. These targets are not in `members`.
     pub unresolved: Vec<String>,
-    /// What the operator should know of records that don't prevent the start.
+    /// Warnings about records that don't prevent the start.
     pub warnings: Vec<String>,
-    /// What was wrong with the records.
+    /// The errors of the records.
     pub reasons: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ pub enum Error {
     NotListed { name: String, reasons: String },
 }
 
-/// Returns the founding members in the form of `--initial-cluster`. Blocks. Repeats the queries for `patience` while
+/// Returns the founding members in the form of `--initial-cluster`. Blocks. Repeats the queries for `timeout` while
 /// they don't name this member, because DNS may learn of it later than it starts. A founder waits without limit for
 /// targets that have no address, because it would found another cluster than they do.
 pub fn initial_cluster(
@@ -62,31 +62,31 @@ pub fn initial_cluster(
     srv: &Srv,
     lookup: Lookup<'_>,
     resolve: Resolve<'_>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<String, Error> {
     let mut reminded: Option<Instant> = None;
     loop {
-        let answer = wait_until_listed(config, patience, || query(config, srv, lookup, resolve))?;
+        let response = wait_until_listed(config, timeout, || query(config, srv, lookup, resolve))?;
         // The running cluster checks the list of a member that joins.
-        if answer.unresolved.is_empty() || config.initial_cluster_state == ClusterState::Existing {
-            answer
+        if response.unresolved.is_empty() || config.initial_cluster_state == ClusterState::Existing {
+            response
                 .warnings
                 .iter()
-                .chain(&answer.unresolved)
+                .chain(&response.unresolved)
                 .for_each(|reason| warn_of(reason));
-            for node in &answer.members {
+            for node in &response.members {
                 info!(%node, "got bootstrap from DNS for etcd-server");
             }
-            return Ok(answer.members.join(","));
+            return Ok(response.members.join(","));
         }
         if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
             warn!(
-                targets = answer.unresolved.join("; "),
+                targets = response.unresolved.join("; "),
                 "founding waits for SRV targets without an address; add their A or AAAA records, or remove their SRV records"
             );
             reminded = Some(Instant::now());
         }
-        std::thread::sleep(RETRY_PAUSE);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
@@ -96,14 +96,14 @@ pub fn warn_of(reason: &str) {
 
 fn wait_until_listed(
     config: &Config,
-    patience: Duration,
-    query: impl Fn() -> Result<Answer, Error>,
-) -> Result<Answer, Error> {
-    let deadline = Instant::now() + patience;
+    timeout: Duration,
+    query: impl Fn() -> Result<SrvMembers, Error>,
+) -> Result<SrvMembers, Error> {
+    let deadline = Instant::now() + timeout;
     loop {
         let error = match query() {
-            Ok(answer) if answer.is_listed => return Ok(answer),
-            Ok(answer) => not_listed(config, answer),
+            Ok(response) if response.is_listed => return Ok(response),
+            Ok(response) => not_listed(config, response),
             Err(error) => error,
         };
         let left = deadline.saturating_duration_since(Instant::now());
@@ -111,12 +111,12 @@ fn wait_until_listed(
             return Err(error);
         }
         warn!(%error, "failed to resolve during SRV discovery; retrying");
-        std::thread::sleep(RETRY_PAUSE.min(left));
+        std::thread::sleep(RETRY_INTERVAL.min(left));
     }
 }
 
 /// Queries the records of both schemes once. Fails only if this member's own URLs have no address.
-pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_>) -> Result<Answer, Error> {
+pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_>) -> Result<SrvMembers, Error> {
     let mut ours = BTreeMap::new();
     for url in &config.initial_advertise_peer_urls {
         let address = address(resolve, &url.host, url.port).map_err(Error::NoRecords)?;
@@ -124,48 +124,48 @@ pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_
     }
     let advertises = |scheme| ours.values().any(|url| url.scheme == scheme);
     let uses_both = advertises(Scheme::Https) && advertises(Scheme::Http);
-    let mut answer = Answer::default();
-    let all = records(srv, lookup, &mut answer.reasons);
+    let mut response = SrvMembers::default();
+    let all = records(srv, lookup, &mut response.reasons);
     let (repeated, records): (Vec<_>, Vec<_>) = all
         .iter()
         .cloned()
         .partition(|record| !advertises(record.scheme) && schemes::is_repeated(record, &all));
     for record in repeated {
         let url = record.url();
-        answer.warnings.push(format!(
+        response.warnings.push(format!(
             "{url} is ignored, because it also has a record with the scheme of this member"
         ));
     }
-    let mut names = Names::default();
+    let mut names = MemberNames::default();
     for record in &records {
         let (name, url) = (&record.name, record.url());
-        answer.warnings.extend(unverified(config, srv, record));
+        response.warnings.extend(unverified(config, srv, record));
         match address(resolve, &record.target.host, record.target.port).map(|address| ours.get(&address)) {
-            Err(reason) => answer.unresolved.push(format!("{name} names {url}: {reason}")),
-            Ok(Some(own)) if own.scheme != record.scheme => answer.reasons.push(format!(
+            Err(reason) => response.unresolved.push(format!("{name} names {url}: {reason}")),
+            Ok(Some(own)) if own.scheme != record.scheme => response.reasons.push(format!(
                 "bootstrap at {url} from DNS for {} has scheme mismatch with expected peer {own}",
                 service(record.scheme)
             )),
             Ok(Some(_)) => {
-                answer.is_listed = true;
-                answer.members.push(format!("{}={url}", config.name));
+                response.is_listed = true;
+                response.members.push(format!("{}={url}", config.name));
             }
             Ok(None) => {
                 let first = schemes::https_partner(record, &records, uses_both).unwrap_or(record);
-                answer
+                response
                     .members
                     .push(format!("{}={url}", names.of(first.url(), &config.name)));
             }
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Numbers the other members by their first URL.
 #[derive(Default)]
-struct Names(BTreeMap<String, usize>);
+struct MemberNames(BTreeMap<String, usize>);
 
-impl Names {
+impl MemberNames {
     fn of(&mut self, url: String, own_name: &str) -> usize {
         let next = self.0.len();
         let number = *self.0.entry(url).or_insert(next);
@@ -206,23 +206,23 @@ fn records(srv: &Srv, lookup: Lookup<'_>, reasons: &mut Vec<String>) -> Vec<Reco
 /// With the system's roots, a certificate proves only the name that DNS has chosen.
 fn unverified(config: &Config, srv: &Srv, record: &Record) -> Option<String> {
     let uses_system_roots =
-        record.scheme.is_tls() && config.peer_tls.trusted_ca_file.is_none() && !config.peer_tls.is_self_made();
+        record.scheme.is_tls() && config.peer_tls.trusted_ca_file.is_none() && !config.peer_tls.is_self_signed();
     (uses_system_roots && !is_in_domain(&record.target.host, &srv.domain)).then(|| {
         let (url, domain) = (record.url(), &srv.domain);
         format!("{url} is outside {domain}, and any public certificate for it is accepted: set --peer-trusted-ca-file")
     })
 }
 
-fn not_listed(config: &Config, answer: Answer) -> Error {
-    let mut reasons = [answer.reasons, answer.unresolved].concat();
-    if answer.members.is_empty() {
+fn not_listed(config: &Config, response: SrvMembers) -> Error {
+    let mut reasons = [response.reasons, response.unresolved].concat();
+    if response.members.is_empty() {
         return Error::NoRecords(reasons.join("; "));
     }
     let urls: Vec<_> = config.initial_advertise_peer_urls.iter().map(Url::to_string).collect();
     reasons.push(format!(
         "no record leads to --initial-advertise-peer-urls={}; DNS has {}",
         urls.join(","),
-        answer.members.join(",")
+        response.members.join(",")
     ));
     Error::NotListed {
         name: config.name.clone(),

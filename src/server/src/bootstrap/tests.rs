@@ -1,6 +1,6 @@
 mod initial_cluster;
 
-use super::scripted::{Scripted, config, member, nowhere};
+use super::mock_peers::{MockPeers, config, member, nowhere};
 use super::*;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ const EXISTING: [&str; 3] = [
     "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.2:1",
 ];
 
-fn prepare_with(root: &Path, args: &[&str], peers: &Scripted) -> Result<Prepared, Error> {
+fn prepare_with(root: &Path, args: &[&str], peers: &MockPeers) -> Result<Prepared, Error> {
     let data_dir = format!("--data-dir={}", root.display());
     let args: Vec<_> = [data_dir.as_str()].into_iter().chain(args.iter().copied()).collect();
     let sources = Sources {
@@ -25,16 +25,16 @@ fn prepare_with(root: &Path, args: &[&str], peers: &Scripted) -> Result<Prepared
         lookup: &|name| Err(format!("lookup {name}: no such host")),
         discovery: &|_| Err(discovery::Error::SizeNotFound("token".to_owned())),
         peers,
-        say: &|_| {},
-        stands: &|_| {},
-        patience: Duration::ZERO,
+        publish_peer_status: &|_| {},
+        publish_startup_status: &|_| {},
+        resolve_timeout: Duration::ZERO,
     };
     prepare(&config(&args), &sources)
 }
 
 /// A running cluster with member `a`, to which `b` was added.
-fn running() -> Scripted {
-    Scripted::default()
+fn running() -> MockPeers {
+    MockPeers::default()
         .members(A, 0xc1, &[member(1, &[A], true), member(2, &[B], false)])
         .version(A, "3.7.0")
 }
@@ -43,7 +43,7 @@ fn running() -> Scripted {
 fn nothing_is_written_before_a_refusal() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().join("data");
-    let refused = |args: &[&str], peers: &Scripted| {
+    let refused = |args: &[&str], peers: &MockPeers| {
         let refused = prepare_with(&root, args, peers).unwrap_err();
         assert!(!matches!(refused, Error::DataDir(_)), "{refused}");
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0, "{args:?}");
@@ -56,16 +56,16 @@ fn nothing_is_written_before_a_refusal() {
         &["--discovery=http://discovery/token"],
         &EXISTING,
     ] {
-        refused(bad, &Scripted::default());
+        refused(bad, &MockPeers::default());
     }
-    // Other members are asked before any file is written.
-    refused(&NEW, &Scripted::default().members(B, 0xc1, &[member(7, &[B], true)]));
+    // Other members are queried before any file is written.
+    refused(&NEW, &MockPeers::default().members(B, 0xc1, &[member(7, &[B], true)]));
     refused(
         &EXISTING,
-        &Scripted::default().members(A, 0xc1, &[member(1, &[A], true)]),
+        &MockPeers::default().members(A, 0xc1, &[member(1, &[A], true)]),
     );
     let members = [member(1, &[A], true), member(2, &[B], false)];
-    let running = || Scripted::default().members(A, 0xc1, &members);
+    let running = || MockPeers::default().members(A, 0xc1, &members);
     refused(&EXISTING, &running().version(A, "3.8.0"));
     refused(&EXISTING, &running().of_etcd().version(A, "3.7.0"));
 }
@@ -73,7 +73,7 @@ fn nothing_is_written_before_a_refusal() {
 #[test]
 fn founders_remember_each_other() {
     let temp = tempfile::tempdir().unwrap();
-    let first = prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap();
+    let first = prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap();
     assert_eq!((first.start, first.identity.boot), (Start::Found, 1));
     let Origin::Founded(founders) = &first.record.origin else {
         panic!("{:?}", first.record.origin)
@@ -85,7 +85,7 @@ fn founders_remember_each_other() {
     let (identity, origin) = (first.identity, first.record.origin.clone());
     drop(first);
 
-    // The member stopped before its first log entry. Flags and other members' answers have changed, but it founds the
+    // The member stopped before its first log entry. Flags and other members' responses have changed, but it founds the
     // same cluster.
     let peers = running();
     let mut boot = identity.boot;
@@ -97,11 +97,11 @@ fn founders_remember_each_other() {
         assert_eq!(again.identity, Identity { boot, ..identity });
         assert_eq!(again.record.origin, origin);
     }
-    assert!(peers.asked.borrow().is_empty(), "a member with data asks nobody");
+    assert!(peers.requests.borrow().is_empty(), "a member with data asks nobody");
 }
 
 #[test]
-fn a_joining_member_remembers_whom_it_was_told_of() {
+fn a_joining_member_stores_the_member_list() {
     let temp = tempfile::tempdir().unwrap();
     let first = prepare_with(temp.path(), &EXISTING, &running()).unwrap();
     assert_eq!((first.start, first.identity.boot), (Start::Join, 1));
@@ -110,12 +110,12 @@ fn a_joining_member_remembers_whom_it_was_told_of() {
         (MemberId(2), ClusterId(0xc1))
     );
     let origin = first.record.origin.clone();
-    let Origin::Joined(told) = &origin else {
+    let Origin::Joined(listed) = &origin else {
         panic!("{origin:?}")
     };
-    assert_eq!(told[0].peer_ur_ls, [A]);
+    assert_eq!(listed[0].peer_ur_ls, [A]);
     drop(first);
-    let again = prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap();
+    let again = prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap();
     assert_eq!((again.start, again.record.origin), (Start::Restart, origin));
 }
 
@@ -128,15 +128,15 @@ fn a_member_of_the_first_format_goes_on() {
     std::fs::write(&path, old).unwrap();
     for previous_boot in 0..2 {
         let args: &[&str] = if previous_boot == 0 { &NEW } else { &[] };
-        let prepared = prepare_with(temp.path(), args, &Scripted::default()).unwrap();
-        let wanted = Identity {
+        let prepared = prepare_with(temp.path(), args, &MockPeers::default()).unwrap();
+        let expected = Identity {
             cluster: ClusterId(0xc1),
             member: MemberId(0x8e9),
             incarnation: 7,
             boot: prepared.identity.boot,
         };
         assert_eq!(prepared.previous_boot, previous_boot);
-        assert_eq!((prepared.start, prepared.identity), (Start::Restart, wanted));
+        assert_eq!((prepared.start, prepared.identity), (Start::Restart, expected));
         let Origin::Founded(founders) = prepared.record.origin else {
             panic!()
         };
@@ -153,9 +153,9 @@ fn a_member_of_the_first_format_goes_on() {
 #[test]
 fn a_lost_count_of_starts_is_refused() {
     let temp = tempfile::tempdir().unwrap();
-    drop(prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap());
+    drop(prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap());
     std::fs::remove_file(temp.path().join("member/boot")).unwrap();
-    let refused = prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap_err();
+    let refused = prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap_err();
     assert!(refused.to_string().contains("member/boot"), "{refused}");
 }
 
@@ -163,7 +163,7 @@ fn a_lost_count_of_starts_is_refused() {
 #[test]
 fn a_crash_before_the_identity_leaves_nothing_decided() {
     let temp = tempfile::tempdir().unwrap();
-    drop(prepare_with(temp.path(), &NEW, &Scripted::default()).unwrap());
+    drop(prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap());
     std::fs::remove_file(temp.path().join("member/identity.json")).unwrap();
     let again = prepare_with(temp.path(), &EXISTING, &running()).unwrap();
     assert_eq!((again.start, again.previous_boot), (Start::Join, 1));

@@ -11,26 +11,26 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 const HOUR: Duration = Duration::from_secs(3600);
-const NOTES_IN_INTERVAL: u32 = 10;
+const SAMPLES_PER_INTERVAL: u32 = 10;
 /// Shortest pause between two records. etcd has no minimum and would spin with a very short period.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 pub(super) async fn run(history: &impl History, period: Duration) {
     let interval = period.min(HOUR);
-    let pause = (interval / NOTES_IN_INTERVAL).max(PAUSE_MIN);
-    let notes_max = usize::try_from(period.as_nanos() / pause.as_nanos()).map_or(usize::MAX, |count| count + 1);
+    let pause = (interval / SAMPLES_PER_INTERVAL).max(SAMPLE_INTERVAL_MIN);
+    let samples_max = usize::try_from(period.as_nanos() / pause.as_nanos()).map_or(usize::MAX, |count| count + 1);
     // Grows as revisions are recorded, so a period of years needs no memory at the start.
-    let mut noted = VecDeque::new();
+    let mut samples = VecDeque::new();
     let (mut last_revision, mut last_success) = (0, Instant::now());
     let mut wait = period;
     let shown = GoDuration(period);
     loop {
-        noted.push_back(history.revision());
-        if noted.len() > notes_max {
-            noted.pop_front();
+        samples.push_back(history.revision());
+        if samples.len() > samples_max {
+            samples.pop_front();
         }
         sleep(pause).await;
-        let Some(&revision) = noted.front().filter(|_| history.leads()) else {
+        let Some(&revision) = samples.front().filter(|_| history.leads()) else {
             continue;
         };
         if last_success.elapsed() < wait || revision == last_revision {

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use quorate_client::http::{Location, Proxy};
 use quorate_runtime::telemetry::{Level, Record};
 
+use super::flags::{TABLE, find};
 use super::renamed::{Renamed, Successor};
-use super::settings::{Origin, Settings};
-use super::table::{TABLE, find};
+use super::settings::{SettingSource, Settings};
 use super::value::Kind;
 use super::{Exit, usage};
 
@@ -46,11 +46,11 @@ pub(super) fn read_args(settings: &mut Settings, words: &[String]) -> Result<Opt
         };
         match kind.parse(value) {
             Ok(value) => match current {
-                Some(index) => settings.set(index, Origin::CommandLine, value),
+                Some(index) => settings.set(index, SettingSource::CommandLine, value),
                 None => settings.renamed.push(Renamed {
                     name: name.to_owned(),
                     successor,
-                    origin: Origin::CommandLine,
+                    origin: SettingSource::CommandLine,
                     value,
                 }),
             },
@@ -71,7 +71,7 @@ pub(super) fn read_args(settings: &mut Settings, words: &[String]) -> Result<Opt
 }
 
 /// Reads the variables into `settings` and adds a notice for each. An empty variable counts as unset. A variable whose
-/// setting is also given as a flag ends the process, even if the values are equal.
+/// setting is also given as a flag terminates the process, even if the values are equal.
 pub(super) fn read_env(
     settings: &mut Settings,
     env: &[(String, OsString)],
@@ -101,7 +101,7 @@ pub(super) fn read_env(
         };
         match flag.kind.parse(value) {
             Ok(parsed) => {
-                settings.set(index, Origin::Environment, parsed);
+                settings.set(index, SettingSource::Environment, parsed);
                 let record = Record::new(Level::Info, "recognized and used environment variable");
                 notices.push(record.field("variable-name", name).field("variable-value", shown));
             }
@@ -145,7 +145,7 @@ fn renamed_variable(name: &str, value: &str) -> Option<Renamed> {
     Some(Renamed {
         name: name.to_owned(),
         successor,
-        origin: Origin::Environment,
+        origin: SettingSource::Environment,
         value: successor.kind().parse(value).ok()?,
     })
 }
@@ -262,7 +262,8 @@ mod tests {
         ];
         let words: Vec<_> = words.iter().map(|word| (*word).to_owned()).collect();
         let shown = loggable(&words).join(" ");
-        let wanted = "q --discovery-password=(hidden) -discovery-user (hidden) --name=m http://(hidden)@h:1,http://i:1";
-        assert_eq!(shown, wanted);
+        let expected =
+            "q --discovery-password=(hidden) -discovery-user (hidden) --name=m http://(hidden)@h:1,http://i:1";
+        assert_eq!(shown, expected);
     }
 }

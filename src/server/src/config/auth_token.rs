@@ -146,7 +146,7 @@ mod tests {
         };
         assert_eq!(parse("simple"), Ok(simple));
         assert_eq!(parse(""), Ok(AuthToken::None));
-        let wanted = Jwt {
+        let expected = Jwt {
             method: SignMethod::Ps384,
             public: Some("a.pem".into()),
             private: None,
@@ -154,7 +154,7 @@ mod tests {
         };
         assert_eq!(
             parse("jwt,pub-key=a.pem,priv-key=,sign-method=PS384,ttl=10m"),
-            Ok(AuthToken::Jwt(wanted))
+            Ok(AuthToken::Jwt(expected))
         );
         for (text, why) in [
             ("jwt", "sign-method is missing"),
@@ -165,8 +165,8 @@ mod tests {
             ("jwt,sign-method=RS256,ttl=soon", "ttl: "),
             ("other", "\"other\" is no type of tokens"),
         ] {
-            let said = parse(text).unwrap_err();
-            assert!(said.starts_with(why), "{text}: {said}");
+            let message = parse(text).unwrap_err();
+            assert!(message.starts_with(why), "{text}: {message}");
         }
     }
 }

@@ -257,15 +257,15 @@ fn duration(settings: &Settings, name: &str) -> Option<Duration> {
 }
 
 fn batch_interval(settings: &Settings, notices: &mut Vec<Record>) -> Option<Duration> {
-    let asked = duration(settings, "backend-batch-interval")?;
-    if asked < BATCH_INTERVAL_MIN {
+    let requested = duration(settings, "backend-batch-interval")?;
+    if requested < BATCH_INTERVAL_MIN {
         let text = format!(
             "backend-batch-interval increased to minimum value: {}",
             GoDuration(BATCH_INTERVAL_MIN)
         );
         notices.push(Record::new(Level::Info, text));
     }
-    Some(asked.max(BATCH_INTERVAL_MIN))
+    Some(requested.max(BATCH_INTERVAL_MIN))
 }
 
 fn data_dir(settings: &Settings, notices: &mut Vec<Record>) -> PathBuf {

@@ -92,7 +92,7 @@ mod tests {
         let periodic = |secs| Ok(AutoCompaction::Periodic(Duration::from_secs(secs)));
         let revision = |count| Ok(AutoCompaction::Revision(count));
         let refused = |reason: &str| Err(Error::Retention(format!("error parsing CompactionRetention: {reason}")));
-        for (mode, retention, wanted) in [
+        for (mode, retention, expected) in [
             ("periodic", "0", periodic(0)),
             ("periodic", "", periodic(0)),
             ("periodic", "8", periodic(8 * 3600)),
@@ -120,7 +120,7 @@ mod tests {
                 Err(Error::Mode(r#"unknown auto-compaction-mode "Periodic""#.to_owned())),
             ),
         ] {
-            assert_eq!(AutoCompaction::parse(mode, retention), wanted, "{mode} {retention}");
+            assert_eq!(AutoCompaction::parse(mode, retention), expected, "{mode} {retention}");
         }
     }
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use quorate_runtime::telemetry::plain_io_error;
 
 use super::Exit;
+use super::flags::{FileKey, Flag, TABLE};
 use super::renamed::{Renamed, Successor};
-use super::settings::{Origin, Settings};
-use super::table::{FileKey, Flag, TABLE};
+use super::settings::{SettingSource, Settings};
 use super::value::{Kind, Value, unique};
 use super::yaml::{Document, Node};
 use quorate_types::encoding::decode;
@@ -85,7 +85,7 @@ fn read_text(settings: &mut Settings, text: &str) -> Result<Vec<String>, Problem
             continue;
         };
         let value = value_of(flag, &document, at)?;
-        settings.set(index, Origin::File, value);
+        settings.set(index, SettingSource::File, value);
     }
     let mut unknown = Vec::new();
     find_unknown(&document, root, "", &mut unknown);
@@ -108,7 +108,7 @@ fn renamed_key(document: &Document, root: usize, key: &str) -> Option<Renamed> {
     Some(Renamed {
         name: key.to_owned(),
         successor,
-        origin: Origin::File,
+        origin: SettingSource::File,
         value,
     })
 }
@@ -138,9 +138,12 @@ fn find_unknown(document: &Document, map: usize, block: &str, unknown: &mut Vec<
 
 fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>, Problem> {
     let node = document.node(at);
-    let wrong = |wanted: &str| {
+    let wrong = |expected: &str| {
         let (key, line) = (key_path(flag), document.line(at));
-        Problem::Other(format!("line {line}: {key}: expected {wanted}, found {}", node.kind()))
+        Problem::Other(format!(
+            "line {line}: {key}: expected {expected}, found {}",
+            node.kind()
+        ))
     };
     // A number such as 1e3 is accepted as an integer, 5.5 is not.
     let whole = match node {

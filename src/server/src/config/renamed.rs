@@ -1,11 +1,11 @@
-//! The `experimental-…` settings of etcd 3.5, which became ordinary flags or feature gates. etcd 3.7 refuses them, but the
-//! manifests of kubeadm and others still have them.
+//! The `experimental-…` settings of etcd 3.5, which became ordinary flags or feature gates. etcd 3.7 refuses them, but
+//! the manifests of kubeadm and others still have them.
 
 use quorate_runtime::telemetry::{Level, Record};
 
-use super::gates;
-use super::settings::{Origin, Settings};
-use super::table::{TABLE, find};
+use super::feature_gates;
+use super::flags::{TABLE, find};
+use super::settings::{SettingSource, Settings};
 use super::value::{Kind, Value};
 
 const PREFIX: &str = "experimental-";
@@ -34,13 +34,19 @@ const FLAGS: [&str; 19] = [
 ];
 
 const GATES: [(&str, &str); 7] = [
-    ("compact-hash-check-enabled", gates::COMPACT_HASH_CHECK),
-    ("enable-lease-checkpoint", gates::LEASE_CHECKPOINT),
-    ("enable-lease-checkpoint-persist", gates::LEASE_CHECKPOINT_PERSIST),
-    ("initial-corrupt-check", gates::INITIAL_CORRUPT_CHECK),
-    ("set-member-localaddr", gates::SET_MEMBER_LOCAL_ADDR),
-    ("stop-grpc-service-on-defrag", gates::STOP_GRPC_SERVICE_ON_DEFRAG),
-    ("txn-mode-write-with-shared-buffer", gates::TXN_SHARED_BUFFER),
+    ("compact-hash-check-enabled", feature_gates::COMPACT_HASH_CHECK),
+    ("enable-lease-checkpoint", feature_gates::LEASE_CHECKPOINT),
+    (
+        "enable-lease-checkpoint-persist",
+        feature_gates::LEASE_CHECKPOINT_PERSIST,
+    ),
+    ("initial-corrupt-check", feature_gates::INITIAL_CORRUPT_CHECK),
+    ("set-member-localaddr", feature_gates::SET_MEMBER_LOCAL_ADDR),
+    (
+        "stop-grpc-service-on-defrag",
+        feature_gates::STOP_GRPC_SERVICE_ON_DEFRAG,
+    ),
+    ("txn-mode-write-with-shared-buffer", feature_gates::TXN_SHARED_BUFFER),
 ];
 
 /// The setting that an old name stands for.
@@ -81,7 +87,7 @@ pub(super) struct Renamed {
     /// The flag, variable or key.
     pub name: String,
     pub successor: Successor,
-    pub origin: Origin,
+    pub origin: SettingSource,
     pub value: Option<Value>,
 }
 
@@ -89,7 +95,7 @@ pub(super) struct Renamed {
 /// flag over a variable, and a later flag over an earlier one.
 pub(super) fn apply(settings: &mut Settings, notices: &mut Vec<Record>) {
     let mut renamed = std::mem::take(&mut settings.renamed);
-    renamed.sort_by_key(|old| old.origin == Origin::CommandLine);
+    renamed.sort_by_key(|old| old.origin == SettingSource::CommandLine);
     for old in renamed.into_iter().rev() {
         let (successor, is_used) = match old.successor {
             Successor::Flag(index) => {

@@ -2,14 +2,14 @@
 
 use quorate_runtime::telemetry::Record;
 
-use super::gates::Gates;
+use super::feature_gates::Gates;
+use super::flags::{Support, TABLE, find};
 use super::renamed::Renamed;
-use super::table::{Support, TABLE, find};
 use super::value::{Kind, Value};
 use quorate_types::Url;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum SettingSource {
     CommandLine,
     Environment,
     File,
@@ -33,7 +33,7 @@ pub(super) struct Settings {
 
 #[derive(Debug, Clone, Default)]
 struct Slot {
-    origin: Option<Origin>,
+    origin: Option<SettingSource>,
     /// `None` if the setting is not given, or is given as a text that keeps the default.
     value: Option<Value>,
 }
@@ -47,7 +47,7 @@ impl Settings {
     }
 
     /// A later value replaces an earlier one. Feature gates add up, as in etcd.
-    pub fn set(&mut self, index: usize, origin: Origin, value: Option<Value>) {
+    pub fn set(&mut self, index: usize, origin: SettingSource, value: Option<Value>) {
         let slot = &mut self.slots[index];
         slot.origin = Some(origin);
         match (&mut slot.value, value) {
@@ -57,7 +57,7 @@ impl Settings {
         }
     }
 
-    pub fn origin(&self, index: usize) -> Option<Origin> {
+    pub fn origin(&self, index: usize) -> Option<SettingSource> {
         self.slots[index].origin
     }
 

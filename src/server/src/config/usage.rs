@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::table::{Flag, Section, Support, TABLE};
+use super::flags::{Flag, Section, Support, TABLE};
 
 pub use quorate_runtime::metrics::GO_VERSION;
 pub use quorate_types::version::{ETCD_VERSION, QUORATE_VERSION};

@@ -142,7 +142,7 @@ fn check_peer_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<()
                 "scheme is HTTP while key and cert files are present; ignoring key and cert files",
             ),
             (
-                tls.client_cert_auth && !tls.is_self_made(),
+                tls.client_cert_auth && !tls.is_self_signed(),
                 "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert auth for this URL",
             ),
         ];
@@ -194,7 +194,7 @@ fn check_client_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<
                 "scheme is http or unix while key and cert files are present; ignoring key and cert files",
             ),
             (
-                tls.client_cert_auth && !tls.is_self_made(),
+                tls.client_cert_auth && !tls.is_self_signed(),
                 "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for this URL",
             ),
         ];

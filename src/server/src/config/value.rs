@@ -1,7 +1,7 @@
 //! The types of flags, and how their text is parsed. Rules and error texts are those of Go's `flag` package and of
 //! etcd's own flag types.
 
-use super::gates::Gates;
+use super::feature_gates::Gates;
 use quorate_types::go;
 use quorate_types::url::{Url, parse_list};
 
@@ -56,9 +56,8 @@ impl Kind {
             Kind::Uint => Value::Uint(go::parse_uint(text, 64).map_err(go::NumberError::flag_text)?),
             Kind::Uint32 => {
                 // etcd returns the error text of its library here.
-                let complain =
-                    |error: go::NumberError| format!("strconv.ParseUint: parsing {text:?}: {}", error.text());
-                Value::Uint(go::parse_uint(text, 32).map_err(complain)?)
+                let invalid = |error: go::NumberError| format!("strconv.ParseUint: parsing {text:?}: {}", error.text());
+                Value::Uint(go::parse_uint(text, 32).map_err(invalid)?)
             }
             Kind::Duration => Value::Duration(go::parse_duration(text).map_err(|_| "parse error")?),
             Kind::Size => Value::Uint(parse_size(text)?),
@@ -102,11 +101,11 @@ fn parse_size(text: &str) -> Result<u64, String> {
         .ok_or_else(|| go::NumberError::Range.flag_text())
 }
 
-fn choice(text: &str, known: &[&str], complaint: impl FnOnce() -> String) -> Result<Value, String> {
+fn choice(text: &str, known: &[&str], error_text: impl FnOnce() -> String) -> Result<Value, String> {
     if known.contains(&text) {
         Ok(Value::Text(text.to_owned()))
     } else {
-        Err(complaint())
+        Err(error_text())
     }
 }
 

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_transactions_do_inside_is_counted() {
+    fn operations_inside_transactions_are_counted() {
         let registry = Registry::new();
         let counter = |name| registry.counter(name, name).unwrap();
         let (ranges, txns) = (counter("ranges"), counter("txns"));

@@ -21,17 +21,17 @@ pub struct Disk {
     compaction_total_ms: Histogram,
     index_pause_ms: Histogram,
     on_fatal: Arc<dyn Fn(String) + Send + Sync>,
-    on_damage: OnDamage,
+    on_corruption: OnCorruption,
 }
 
-/// Called before `on_fatal`, if a read may have found damage.
-pub type OnDamage = Arc<dyn Fn() + Send + Sync>;
+/// Called before `on_fatal`, if a read may have found corruption.
+pub type OnCorruption = Arc<dyn Fn() + Send + Sync>;
 
 impl Disk {
     pub fn new(
         registry: &Registry,
         on_fatal: Arc<dyn Fn(String) + Send + Sync>,
-        on_damage: OnDamage,
+        on_corruption: OnCorruption,
     ) -> prometheus::Result<Self> {
         let histogram = |name, help| registry.histogram(name, help, &buckets::REQUEST_SECONDS);
         Ok(Self {
@@ -72,7 +72,7 @@ impl Disk {
                 &buckets::INDEX_COMPACTION_MS,
             )?,
             on_fatal,
-            on_damage,
+            on_corruption,
         })
     }
 }
@@ -114,9 +114,9 @@ impl quorate_store::backend::Observer for Disk {
     }
 
     fn fatal(&self, error: &quorate_store::backend::Error) {
-        // Once redb has read damage, it answers other readers with an error that does not name it.
+        // Once redb has read corrupt data, it gives other readers an error that does not name the corruption.
         if error.is_damage() || matches!(error, quorate_store::backend::Error::Database { .. }) {
-            (self.on_damage)();
+            (self.on_corruption)();
         }
         (self.on_fatal)(format!("backend: {:#}", anyhow::Error::new(error.clone())));
     }
@@ -130,11 +130,11 @@ mod tests {
 
     #[test]
     fn the_last_message_names_the_cause() {
-        let said = Arc::new(Mutex::new(String::new()));
-        let heard = said.clone();
+        let last = Arc::new(Mutex::new(String::new()));
+        let reported = last.clone();
         let disk = Disk::new(
             &Registry::new(),
-            Arc::new(move |reason| *heard.lock() = reason),
+            Arc::new(move |reason| *reported.lock() = reason),
             Arc::new(|| ()),
         );
         disk.unwrap().fatal(&Error::Disk {
@@ -142,7 +142,7 @@ mod tests {
             source: Arc::new(std::io::Error::from_raw_os_error(5)),
         });
         assert_eq!(
-            *said.lock(),
+            *last.lock(),
             "backend: sync the backend file: Input/output error (os error 5)"
         );
     }

@@ -184,7 +184,7 @@ pub struct Peer {
     id: String,
     sent_bytes: IntCounter,
     received_bytes: IntCounter,
-    /// Created at the first answer, so that the metric is absent before.
+    /// Created at the first response, so that the metric is absent before.
     round_trip: OnceLock<Histogram>,
     pub stats: FollowerStats,
     /// The last heartbeat sent to this peer.
@@ -194,8 +194,8 @@ pub struct Peer {
 struct Heartbeat {
     /// Term of the leader that sent it.
     term: u64,
-    /// When the peer answered. The next heartbeat is due only after that.
-    answered: Option<Instant>,
+    /// When the peer responded. The next heartbeat is due only after that.
+    acknowledged: Option<Instant>,
 }
 
 impl Peer {
@@ -233,7 +233,7 @@ impl Peer {
         self.families.received_failures.with_label_values(&[&self.id[..]]).inc();
     }
 
-    /// Records the time from a ping to its answer.
+    /// Records the time from a ping to its response.
     pub fn round_trip(&self, took: Duration) {
         self.stats.took(took);
         let new = || self.families.round_trip.with_label_values(&[&self.id[..]]);
@@ -241,12 +241,16 @@ impl Peer {
     }
 
     /// Records that the leader of `term` sends a heartbeat, and logs a late one. The first heartbeat of a term is never
-    /// late. Only the time since the peer answered the last one counts, so a slow peer does not make the leader late.
+    /// late. Only the time since the peer responded to the last one counts, so a slow peer does not make the leader
+    /// late.
     pub fn heartbeat(&self, term: u64, now: Instant) {
-        let before = self.heartbeat.lock().replace(Heartbeat { term, answered: None });
+        let before = self.heartbeat.lock().replace(Heartbeat {
+            term,
+            acknowledged: None,
+        });
         let Some(at) = before
             .filter(|before| before.term == term)
-            .and_then(|before| before.answered)
+            .and_then(|before| before.acknowledged)
         else {
             return;
         };
@@ -267,10 +271,10 @@ impl Peer {
         }
     }
 
-    pub fn heartbeat_answered(&self, now: Instant) {
+    pub fn heartbeat_acknowledged(&self, now: Instant) {
         self.stats.succeeded();
         if let Some(heartbeat) = &mut *self.heartbeat.lock() {
-            heartbeat.answered.get_or_insert(now);
+            heartbeat.acknowledged.get_or_insert(now);
         }
     }
 
@@ -398,7 +402,7 @@ mod tests {
 
     /// As in etcd, a peer's metric is absent before its first event.
     #[test]
-    fn what_never_happened_is_not_on_the_page() {
+    fn a_metric_is_absent_before_its_first_event() {
         let (registry, peers) = peers();
         peers.peer(0xab);
         let page = registry.scrape();
@@ -496,19 +500,19 @@ mod tests {
         let late = |count: u64| has(&registry, &format!("etcd_server_heartbeat_send_failures_total {count}"));
         one.heartbeat(7, start);
         other.heartbeat(7, start);
-        one.heartbeat_answered(start);
-        other.heartbeat_answered(start);
+        one.heartbeat_acknowledged(start);
+        other.heartbeat_acknowledged(start);
         one.heartbeat(7, start + HEARTBEAT * 2);
         assert!(late(0));
         other.heartbeat(7, start + HEARTBEAT * 3);
         assert!(late(1));
-        // The peer answered late, so the leader's heartbeat was not late.
-        one.heartbeat_answered(start + HEARTBEAT * 9);
+        // The peer responded late, so the leader's heartbeat was not late.
+        one.heartbeat_acknowledged(start + HEARTBEAT * 9);
         one.heartbeat(7, start + HEARTBEAT * 10);
         one.heartbeat(7, start + HEARTBEAT * 20);
         assert!(late(1));
         // A member that leads again in a later term had no heartbeats to send in between.
-        other.heartbeat_answered(start + HEARTBEAT * 3);
+        other.heartbeat_acknowledged(start + HEARTBEAT * 3);
         other.heartbeat(9, start + HEARTBEAT * 100);
         assert!(late(1));
     }

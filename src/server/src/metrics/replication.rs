@@ -10,7 +10,7 @@ use quorate_types::proto::quorate::peer::Append;
 /// Rates are those of the last messages, this many at most; etcd's value.
 const RECENT: usize = 200;
 /// After this long without a message the rates are 0.
-const SILENCE: Duration = Duration::from_secs(1);
+const RATE_EXPIRY: Duration = Duration::from_secs(1);
 
 /// Messages with log entries, in one direction.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub struct Appends {
 
 impl Appends {
     /// Counts a message, unless it has no entries: then it only reports a commit, or that the leader lives.
-    pub fn note(&self, append: &Append) {
+    pub fn record(&self, append: &Append) {
         if append.entries.is_empty() {
             return;
         }
@@ -45,7 +45,7 @@ impl Appends {
             return (0.0, 0.0);
         };
         let secs = last.duration_since(*first).as_secs_f64();
-        if secs == 0.0 || last.elapsed() > SILENCE {
+        if secs == 0.0 || last.elapsed() > RATE_EXPIRY {
             return (0.0, 0.0);
         }
         let bytes: usize = recent.iter().map(|(_, bytes)| bytes).sum();
@@ -53,7 +53,7 @@ impl Appends {
     }
 }
 
-/// What the leader knows about its exchange with one follower.
+/// Statistics of the leader's exchange with one follower.
 #[derive(Debug, Default)]
 pub struct FollowerStats {
     succeeded: AtomicU64,
@@ -104,7 +104,7 @@ impl FollowerStats {
         delays.squares += millis * millis;
     }
 
-    /// Answered and failed messages.
+    /// Acknowledged and failed messages.
     pub fn counts(&self) -> (u64, u64) {
         (
             self.succeeded.load(Ordering::Relaxed),
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn only_messages_with_entries_count() {
         let appends = Appends::default();
-        appends.note(&Append::default());
+        appends.record(&Append::default());
         let payload = vec![0; 100].into();
         let entry = Entry {
             payload,
@@ -137,7 +137,7 @@ mod tests {
         };
         assert_eq!((appends.count(), appends.rates()), (0, (0.0, 0.0)));
         for _ in 0..3 {
-            appends.note(&append);
+            appends.record(&append);
             std::thread::sleep(Duration::from_millis(1));
         }
         let (messages, bytes) = appends.rates();

@@ -201,9 +201,9 @@ fn shown(key: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn lines(registry: &Registry, wanted: &[&str]) {
+    fn lines(registry: &Registry, expected: &[&str]) {
         let page = registry.scrape();
-        for line in wanted {
+        for line in expected {
             assert!(page.lines().any(|have| have == *line), "{line}\n{page}");
         }
     }

@@ -12,7 +12,7 @@ impl Source for Certificates {
         if self.0.is_empty() {
             return;
         }
-        let standings: Vec<(String, ReloadStatus)> = self
+        let statuses: Vec<(String, ReloadStatus)> = self
             .0
             .iter()
             .map(|(listener, tls)| (labels(&[("listener", listener)]), tls.reload_status()))
@@ -22,7 +22,7 @@ impl Source for Certificates {
             "Unix time at which the certificate in use expires.",
             Kind::Gauge,
         );
-        for (labels, reload_status) in &standings {
+        for (labels, reload_status) in &statuses {
             ends.sample(labels, reload_status.not_after.unwrap_or_default() as f64);
         }
         let mut refused = page.family(
@@ -30,7 +30,7 @@ impl Source for Certificates {
             "1 while the changed TLS files can't be loaded; the last good ones stay in use.",
             Kind::Gauge,
         );
-        for (labels, reload_status) in &standings {
+        for (labels, reload_status) in &statuses {
             refused.sample(labels, f64::from(u8::from(reload_status.refused)));
         }
     }

@@ -6,7 +6,7 @@
 //!                            theirs must be valid for the URL's host ─► TLS
 //! ```
 //!
-//! If a host name has several addresses, the first one that answers is used: see `tcp`.
+//! If a host name has several addresses, the first one that responds is used: see `tcp`.
 //!
 //! Only the URL's scheme decides about TLS: there is no fallback to plaintext.
 
@@ -32,7 +32,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tracing::warn;
 
-pub use self::tcp::Names;
+pub use self::tcp::Resolver;
 
 use crate::config::{Config, SET_MEMBER_LOCAL_ADDR};
 
@@ -55,7 +55,7 @@ pub use quorate_client::http::Stream as PeerStream;
 pub struct Dialer {
     /// Without TLS settings it is created from the system's root certificates for the first URL that needs it.
     tls: Arc<OnceCell<Arc<ClientTls>>>,
-    names: Names,
+    names: Resolver,
     /// The address that peers see, with the feature gate `SetMemberLocalAddr`.
     from: Option<IpAddr>,
     timeout: Duration,
@@ -81,24 +81,24 @@ impl Dialer {
         };
         Ok(Self {
             tls: Arc::new(tls),
-            names: Names::System,
+            names: Resolver::System,
             from: local_address(config),
             timeout: DIAL_TIMEOUT,
         })
     }
 
     /// Connects to servers that are no members: without a certificate of our own, and with the system's roots.
-    pub fn to_the_public() -> Self {
+    pub fn for_external_servers() -> Self {
         Self {
             tls: Arc::default(),
-            names: Names::System,
+            names: Resolver::System,
             from: None,
             timeout: DIAL_TIMEOUT,
         }
     }
 
     /// Replaces the source of addresses.
-    pub fn with_names(self, names: Names) -> Self {
+    pub fn with_resolver(self, names: Resolver) -> Self {
         Self { names, ..self }
     }
 
@@ -142,7 +142,7 @@ impl Dialer {
         }
         let tls = self.tls.get_or_try_init(load_default).await?;
         let stream = tls.connect(server_name(url)?, alpn, stream).await?;
-        Ok(Box::new(Explained {
+        Ok(Box::new(TlsErrorContext {
             url: url.clone(),
             stream,
         }))
@@ -163,8 +163,8 @@ impl Dial for Dialer {
     }
 }
 
-/// The first advertised peer address that others can reach. Certificates may be valid for that one only, and a host can have
-/// several.
+/// The first advertised peer address that others can reach. Certificates may be valid for that one only, and a host can
+/// have several.
 fn local_address(config: &Config) -> Option<IpAddr> {
     if !config.gates.is_on(SET_MEMBER_LOCAL_ADDR) {
         return None;
@@ -191,8 +191,8 @@ fn server_name(url: &Url) -> io::Result<ServerName<'static>> {
     let name = match url.scheme.is_unix() {
         false => url.host.as_str(),
         true => {
-            let place = url.host.split('/').next().unwrap_or_default();
-            let host = place.split(':').next().unwrap_or_default();
+            let authority = url.host.split('/').next().unwrap_or_default();
+            let host = authority.split(':').next().unwrap_or_default();
             if host.is_empty() { "localhost" } else { host }
         }
     };
@@ -215,13 +215,13 @@ fn failed(url: &Url, error: &io::Error) -> io::Error {
 
 /// Translates TLS errors of an open connection into plain text. With TLS 1.3, a peer's rejection of our certificate
 /// arrives only after the handshake.
-struct Explained<S> {
+struct TlsErrorContext<S> {
     url: Url,
     stream: S,
 }
 
-impl<S> Explained<S> {
-    fn in_words<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+impl<S> TlsErrorContext<S> {
+    fn describe<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         result.map_err(|error| match is_tls(&error) {
             true => io::Error::new(error.kind(), format!("{}: {}", self.url, explain(&error))),
             false => error,
@@ -229,17 +229,17 @@ impl<S> Explained<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Explained<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TlsErrorContext<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        self.in_words(read)
+        self.describe(read)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Explained<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TlsErrorContext<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.in_words(written)
+        self.describe(written)
     }
 
     fn poll_write_vectored(
@@ -248,7 +248,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Explained<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.in_words(written)
+        self.describe(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -257,11 +257,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Explained<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.in_words(flushed)
+        self.describe(flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let shut = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.in_words(shut)
+        self.describe(shut)
     }
 }

@@ -23,12 +23,12 @@ const AHEAD_BYTES: usize = 1 << 20;
 const PREFIX: usize = 5;
 
 /// Every message ends with its CRC-32C, encoded as protobuf field 14, so that the whole is still a valid message.
-const CHECK: usize = 1 + size_of::<u32>();
-const CHECK_TAG: u8 = 14 << 3 | 5;
+const CHECKSUM_BYTES: usize = 1 + size_of::<u32>();
+const CHECKSUM_TAG: u8 = 14 << 3 | 5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{}", in_words(.0))]
+    #[error("{}", describe(.0))]
     Http(#[from] h2::Error),
     #[error("a message of {0} bytes exceeds the limit")]
     TooLong(usize),
@@ -55,7 +55,7 @@ impl Error {
 }
 
 /// The reason why a connection ended, without the terms of HTTP/2 and TLS.
-pub fn in_words(error: &h2::Error) -> String {
+pub fn describe(error: &h2::Error) -> String {
     match error.get_io() {
         Some(io) if matches!(io.kind(), ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe) => {
             "the other side closed the connection".to_owned()
@@ -67,7 +67,7 @@ pub fn in_words(error: &h2::Error) -> String {
 
 /// Appends the prefix and a message to `out`.
 pub fn put(out: &mut BytesMut, message: &impl Message) {
-    let len = message.encoded_len() + CHECK;
+    let len = message.encoded_len() + CHECKSUM_BYTES;
     out.reserve(PREFIX + len);
     out.put_u8(0);
     out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
@@ -75,15 +75,15 @@ pub fn put(out: &mut BytesMut, message: &impl Message) {
     // Encoding can't fail, because the buffer has enough room.
     let _ = message.encode(out);
     let sum = crc32c::crc32c(&out[begin..]);
-    out.put_u8(CHECK_TAG);
+    out.put_u8(CHECKSUM_TAG);
     out.put_u32_le(sum);
 }
 
 /// Verifies the checksum of a message and removes it.
 fn checked(mut message: Bytes) -> Result<Bytes, Error> {
-    let at = message.len().checked_sub(CHECK).ok_or(Error::Unchecked)?;
+    let at = message.len().checked_sub(CHECKSUM_BYTES).ok_or(Error::Unchecked)?;
     let mut check = message.split_off(at);
-    if check.get_u8() != CHECK_TAG {
+    if check.get_u8() != CHECKSUM_TAG {
         return Err(Error::Unchecked);
     }
     if check.get_u32_le() != crc32c::crc32c(&message) {
@@ -249,16 +249,16 @@ mod tests {
         let stream = stream.freeze();
         for cut in [1, 2, 5, 6, 7, 100, 311, 4096, 5015, 60_000, stream.len()] {
             let mut messages = Messages::default();
-            let mut came = Vec::new();
+            let mut arrived = Vec::new();
             let mut rest = stream.clone();
             while !rest.is_empty() {
                 messages.data = rest.split_to(cut.min(rest.len()));
                 while let Some(bytes) = messages.take().unwrap() {
-                    came.push(Forward::decode(bytes).unwrap().batch.len());
+                    arrived.push(Forward::decode(bytes).unwrap().batch.len());
                 }
                 assert!(messages.data.is_empty(), "all of it was taken");
             }
-            assert_eq!(came, lens, "pieces of {cut} bytes");
+            assert_eq!(arrived, lens, "pieces of {cut} bytes");
             assert!(messages.buffer.is_empty());
         }
     }
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused_by_its_prefix() {
+    fn invalid_prefixes_are_refused() {
         let refused = |prefix: [u8; PREFIX]| {
             let data = Bytes::copy_from_slice(&prefix);
             let buffer = BytesMut::new();

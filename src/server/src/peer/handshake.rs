@@ -3,7 +3,7 @@
 //!
 //! * [`crate::lineage`] — whether the peer is of the same history;
 //! * [`rollback`] — whether this member's data are an older copy;
-//! * [`refusal`] — whether a peer's refusal ends this member.
+//! * [`refusal`] — whether a peer's refusal stops this member.
 
 mod refusal;
 mod rollback;
@@ -160,7 +160,7 @@ impl Handshake {
     }
 
     fn rollback_evidence(&self, witnessed: Witnessed) -> Option<String> {
-        let own = rollback::Remembered {
+        let own = rollback::LocalState {
             incarnation: self.identity.incarnation,
             previous_boot: self.previous_boot,
             boot: self.identity.boot,

@@ -1,9 +1,9 @@
 //! One lane of a link, on the requesting side. It keeps a connection open, sends requests on it and hands out the
-//! answers.
+//! responses.
 //!
 //! ```text
 //!   call ─► queue ─┐  one task: requests framed together ─► HTTP/2 stream ─► peer
-//!   reply ◄────────┴─ answers by their number ◄──────────────────┘
+//!   reply ◄────────┴─ responses by their number ◄────────────────┘
 //! ```
 //!
 //! Without a connection, calls fail at once with an error that says that nothing was sent. If the connection ends,
@@ -11,8 +11,8 @@
 //! on a connection that it opened itself ([`reverse`](super::reverse)).
 
 use super::dial::Dialer;
-use super::local_member::Identity;
-use super::session::{Call, Ended, Session, SessionOptions};
+use super::local_member::LocalMember;
+use super::session::{Call, Session, SessionEnd, SessionOptions};
 use crate::metrics::peers::Peer;
 use parking_lot::Mutex;
 use quorate_raft::peer::{self, Answer, PeerError, Reason};
@@ -30,14 +30,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 /// Pause before the next connection attempt. It doubles after each failure, up to the maximum.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// Maximum number of different connection errors that are logged before the peer is reached again.
-const REASONS_TOLD_MAX: usize = 8;
+const LOGGED_REASONS_MAX: usize = 8;
 
-/// How long a peer may take to answer the hello.
-const WELCOME_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a peer may take to respond to the hello.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this time without a connection, requests are sent on a connection that the peer opened, if there is one. With
 /// a distant peer, the handshakes of TCP, TLS and HTTP/2 alone take more than a second.
@@ -83,55 +83,55 @@ impl CallSender {
 pub struct Lane {
     pub to: u64,
     pub kind: peer::Lane,
-    pub identity: Arc<Identity>,
+    pub local: Arc<LocalMember>,
     pub dialer: Dialer,
     pub urls: watch::Receiver<Vec<Url>>,
-    pub entrance: Arc<CallSender>,
+    pub sender: Arc<CallSender>,
     /// When the current connection was opened.
     pub up_since: Arc<Mutex<Option<Instant>>>,
     pub metrics: Arc<Peer>,
-    /// A connection on which the peer does not answer for this long is closed.
-    pub patience: Duration,
+    /// A connection on which the peer does not respond for this long is closed.
+    pub idle_timeout: Duration,
 }
 
 impl Lane {
     /// Keeps the connection open until the future is dropped.
     pub async fn run(mut self) {
-        let mut pause = PAUSE_MIN;
-        let mut told = BTreeSet::new();
-        let mut turn = 0;
-        // The peer closed the last connection in order, as a member does that stops. Failing to reconnect is then
+        let mut pause = BACKOFF_MIN;
+        let mut logged = BTreeSet::new();
+        let mut attempt = 0;
+        // The peer closed the last connection gracefully, as a member does that stops. Failing to reconnect is then
         // expected.
-        let mut parted = false;
+        let mut closed_gracefully = false;
         loop {
-            let ended = self.session(&mut turn).await;
+            let ended = self.session(&mut attempt).await;
             let was_up = self.up_since.lock().take().is_some();
-            self.entrance.close(ended.to_string());
+            self.sender.close(ended.to_string());
             if was_up {
-                pause = PAUSE_MIN;
-                told.clear();
-                parted = matches!(ended, Ended::Closed);
+                pause = BACKOFF_MIN;
+                logged.clear();
+                closed_gracefully = matches!(ended, SessionEnd::Closed);
             }
             let expected = match &ended {
-                Ended::Dial(_) => parted,
-                Ended::Refused(refused) => refused.reason() == Reason::NotReady,
+                SessionEnd::Dial(_) => closed_gracefully,
+                SessionEnd::Refused(refused) => refused.reason() == Reason::NotReady,
                 _ => false,
             };
-            self.tell(&ended, was_up, expected, &mut told);
+            self.log_end(&ended, was_up, expected, &mut logged);
             tokio::select! {
                 () = sleep(pause) => {}
                 // The peer's URLs have changed, so retry at once. The sender is dropped only when this task is aborted.
                 _ = self.urls.changed() => {}
             }
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(BACKOFF_MAX);
         }
     }
 
     /// Logs each connection error once, not for every attempt and not for both lanes.
-    fn tell(&self, ended: &Ended, was_up: bool, expected: bool, told: &mut BTreeSet<String>) {
+    fn log_end(&self, ended: &SessionEnd, was_up: bool, expected: bool, logged: &mut BTreeSet<String>) {
         let to = format!("{:x}", self.to);
-        let is_news = was_up || told.len() < REASONS_TOLD_MAX && told.insert(ended.to_string());
-        if !is_news || self.kind == peer::Lane::Log {
+        let is_new = was_up || logged.len() < LOGGED_REASONS_MAX && logged.insert(ended.to_string());
+        if !is_new || self.kind == peer::Lane::Log {
             debug!(peer = %to, lane = ?self.kind, reason = %ended, "no connection to a peer");
         } else if was_up {
             info!(peer = %to, reason = %ended, "lost the connection to a peer");
@@ -143,14 +143,14 @@ impl Lane {
     }
 
     /// Opens one connection and uses it until it ends. Each attempt uses the next URL of the peer.
-    async fn session(&mut self, turn: &mut usize) -> Ended {
-        let session = match self.connect(turn).await {
+    async fn session(&mut self, attempt: &mut usize) -> SessionEnd {
+        let session = match self.connect(attempt).await {
             Ok(session) => session,
             Err(ended) => return ended,
         };
         let session = match session.replaced() {
             None => session,
-            Some(replaced) => match self.ask_reverse(turn, session, &replaced).await {
+            Some(replaced) => match self.run_reverse(attempt, session, &replaced).await {
                 Ok(dialled) => dialled,
                 Err(ended) => return ended,
             },
@@ -161,7 +161,7 @@ impl Lane {
         // `Network::connected`.
         let _up = (self.kind == peer::Lane::Control).then(|| {
             info!(peer = format_args!("{:x}", self.to), "connected to a peer");
-            self.metrics.link_up(self.identity.member)
+            self.metrics.link_up(self.local.member)
         });
         session.run(queue).await
     }
@@ -169,69 +169,69 @@ impl Lane {
     fn session_options(&self) -> SessionOptions<'_> {
         SessionOptions {
             to: self.to,
-            identity: &self.identity,
+            local: &self.local,
             metrics: &self.metrics,
-            patience: self.patience,
+            idle_timeout: self.idle_timeout,
         }
     }
 
     fn open(&self) -> mpsc::UnboundedReceiver<Call> {
         let (calls, queue) = mpsc::unbounded_channel();
-        *self.entrance.open.lock() = Ok(calls);
+        *self.sender.open.lock() = Ok(calls);
         queue
     }
 
     /// Sends requests on a connection that the peer opened, until the peer can be dialled. Meanwhile the peer does not
     /// count as connected: other members can't dial it either, and a member that all can reach should lead.
-    async fn ask_reverse(
+    async fn run_reverse(
         &mut self,
-        turn: &mut usize,
+        attempt: &mut usize,
         session: Session,
         replaced: &CancellationToken,
-    ) -> Result<Session, Ended> {
+    ) -> Result<Session, SessionEnd> {
         if self.kind == peer::Lane::Control {
             info!(
                 peer = format_args!("{:x}", self.to),
                 "can't dial a peer; sending requests on a connection that it opened"
             );
         }
-        let mut asking = pin!(session.run(self.open()));
+        let mut running = pin!(session.run(self.open()));
         let dialled = async {
             loop {
                 sleep(REDIAL_INTERVAL).await;
-                if let Ok(dialled) = self.dial(turn).await {
+                if let Ok(dialled) = self.dial(attempt).await {
                     return dialled;
                 }
             }
         };
         let dialled = tokio::select! {
-            ended = &mut asking => return Err(ended),
+            ended = &mut running => return Err(ended),
             dialled = dialled => dialled,
         };
         replaced.cancel();
-        asking.await;
+        running.await;
         Ok(dialled)
     }
 
-    async fn connect(&mut self, turn: &mut usize) -> Result<Session, Ended> {
-        let offers = self.identity.port.offers.clone();
+    async fn connect(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
+        let offers = self.local.port.offers.clone();
         let (to, kind) = (self.to, self.kind);
         let offered = tokio::select! {
-            dialled = self.dial(turn) => match dialled {
+            dialled = self.dial(attempt) => match dialled {
                 Ok(session) => return Ok(session),
-                Err(ended @ (Ended::Refused(_) | Ended::OtherIncarnation | Ended::OlderVersion)) => return Err(ended),
+                Err(ended @ (SessionEnd::Refused(_) | SessionEnd::OtherIncarnation | SessionEnd::OlderVersion)) => return Err(ended),
                 Err(ended) => offers.take(to, kind).ok_or(ended)?,
             },
             offered = offers.wait(to, kind, REVERSE_DELAY) => offered,
         };
         let mut session = Session::reverse(offered, self.session_options());
-        let welcomed = tokio::time::timeout(WELCOME_PATIENCE, self.greet(&mut session)).await;
-        welcomed.unwrap_or(Err(Ended::Silent)).map(|()| session)
+        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, self.greet(&mut session)).await;
+        welcomed.unwrap_or(Err(SessionEnd::TimedOut)).map(|()| session)
     }
 
-    async fn greet(&self, session: &mut Session) -> Result<(), Ended> {
-        let handshake = &self.identity.handshake;
-        let response = session.greet(self.identity.hello(self.to)).await?;
+    async fn greet(&self, session: &mut Session) -> Result<(), SessionEnd> {
+        let handshake = &self.local.handshake;
+        let response = session.greet(self.local.hello(self.to)).await?;
         let state = response.state.map(|state| *state);
         match response.body {
             Some(Answer::Welcome(welcome)) => {
@@ -246,41 +246,46 @@ impl Lane {
             }
             Some(Answer::Refused(refused)) => {
                 handshake.refused(self.to, state, &refused);
-                Err(Ended::Refused(refused))
+                Err(SessionEnd::Refused(refused))
             }
-            _ => Err(Ended::Protocol),
+            _ => Err(SessionEnd::Protocol),
         }
     }
 
-    fn accept(&self, welcome: &Welcome, state: Option<MemberState>) -> Result<(), Ended> {
-        self.identity.handshake.check(self.to, state).map_err(Ended::Refused)?;
-        if welcome.level.max(FIRST_LEVEL) < (self.identity.needed_level)() {
-            return Err(Ended::OlderVersion);
+    fn accept(&self, welcome: &Welcome, state: Option<MemberState>) -> Result<(), SessionEnd> {
+        self.local
+            .handshake
+            .check(self.to, state)
+            .map_err(SessionEnd::Refused)?;
+        if welcome.level.max(FIRST_LEVEL) < (self.local.needed_level)() {
+            return Err(SessionEnd::OlderVersion);
         }
-        if !(self.identity.is_known)(self.to, welcome.incarnation) {
-            return Err(Ended::OtherIncarnation);
+        if !(self.local.is_known)(self.to, welcome.incarnation) {
+            return Err(SessionEnd::OtherIncarnation);
         }
-        self.identity.clocks.heard(self.to, welcome.now);
+        self.local.clocks.heard(self.to, welcome.now);
         Ok(())
     }
 
-    async fn dial(&mut self, turn: &mut usize) -> Result<Session, Ended> {
+    async fn dial(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
         let url = {
             let urls = self.urls.borrow_and_update();
-            *turn += 1;
-            urls.get(*turn % urls.len().max(1)).cloned().ok_or(Ended::NoUrl)?
+            *attempt += 1;
+            urls.get(*attempt % urls.len().max(1))
+                .cloned()
+                .ok_or(SessionEnd::NoUrl)?
         };
         let io = self.dialer.dial_for(&url, Alpn::H2).await?;
         let welcomed = async {
             let (mut session, calls) = Session::open(io, self.session_options()).await?;
             self.greet(&mut session).await?;
             // Offer the connection only now, because the peer would rely on it although the hello may still fail.
-            session.offer(&self.identity, self.kind, calls);
+            session.offer(&self.local, self.kind, calls);
             Ok(session)
         };
-        let welcomed = tokio::time::timeout(WELCOME_PATIENCE, welcomed).await;
+        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, welcomed).await;
         welcomed
-            .unwrap_or(Err(Ended::Silent))
+            .unwrap_or(Err(SessionEnd::TimedOut))
             .map_err(|ended| ended.before_welcome(&url))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::dial::Dialer;
 use super::lane::{CallSender, Lane};
-use super::local_member::Identity;
+use super::local_member::LocalMember;
 use super::send_snapshot;
 use super::session::Call;
 use crate::metrics::peers::{self as counted, Peers};
@@ -18,9 +18,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A connection is given up after this many election timeouts without an answer, but not before [`PATIENCE_MIN`].
-const PATIENCE_ELECTIONS: u32 = 2;
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// A connection is given up after this many election timeouts without a response, but not before [`IDLE_TIMEOUT_MIN`].
+const IDLE_TIMEOUT_ELECTIONS: u32 = 2;
+const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Returns the current peer URLs of the other members. The argument names the members that raft still counts. They are
 /// included even if the member table no longer has them.
@@ -28,11 +28,11 @@ pub type PeerUrls = Arc<dyn Fn(&BTreeSet<u64>) -> BTreeMap<u64, Vec<Url>> + Send
 
 /// Links to the other members.
 pub struct Links {
-    identity: Arc<Identity>,
+    local: Arc<LocalMember>,
     dialer: Dialer,
     metrics: Arc<Peers>,
-    book: PeerUrls,
-    patience: Duration,
+    peer_urls: PeerUrls,
+    idle_timeout: Duration,
     /// The runtime of the connections. Client requests run on another one.
     runtime: Handle,
     peers: Mutex<BTreeMap<u64, Peer>>,
@@ -55,19 +55,19 @@ impl Drop for Peer {
 
 impl Links {
     pub fn new(
-        identity: Identity,
+        local: LocalMember,
         dialer: Dialer,
         metrics: Arc<Peers>,
-        book: PeerUrls,
+        peer_urls: PeerUrls,
         election: Duration,
         runtime: Handle,
     ) -> Self {
         let links = Self {
-            identity: Arc::new(identity),
+            local: Arc::new(local),
             dialer,
             metrics,
-            book,
-            patience: (election * PATIENCE_ELECTIONS).max(PATIENCE_MIN),
+            peer_urls,
+            idle_timeout: (election * IDLE_TIMEOUT_ELECTIONS).max(IDLE_TIMEOUT_MIN),
             runtime,
             peers: Mutex::default(),
         };
@@ -80,19 +80,19 @@ impl Links {
         let up_since = Arc::<Mutex<Option<Instant>>>::default();
         let metrics = self.metrics.peer(id);
         let lane = |kind: peer::Lane, up_since: Arc<Mutex<Option<Instant>>>| {
-            let entrance = Arc::<CallSender>::default();
+            let sender = Arc::<CallSender>::default();
             let lane = Lane {
                 to: id,
                 kind,
-                identity: self.identity.clone(),
+                local: self.local.clone(),
                 dialer: self.dialer.clone(),
                 urls: changes.clone(),
-                entrance: entrance.clone(),
+                sender: sender.clone(),
                 up_since,
                 metrics: metrics.clone(),
-                patience: self.patience,
+                idle_timeout: self.idle_timeout,
             };
-            (entrance, self.runtime.spawn(lane.run()))
+            (sender, self.runtime.spawn(lane.run()))
         };
         let (control, control_task) = lane(peer::Lane::Control, up_since.clone());
         let (log, log_task) = lane(peer::Lane::Log, Arc::default());
@@ -109,24 +109,24 @@ impl Links {
 
 impl Network for Links {
     fn call(&self, to: u64, lane: peer::Lane, request: Request) -> Reply {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let peer = self.peers.lock().get(&to).map(|peer| {
-            let entrance = match lane {
+            let sender = match lane {
                 peer::Lane::Control => &peer.control,
                 peer::Lane::Log => &peer.log,
             };
-            (entrance.clone(), peer.metrics.clone())
+            (sender.clone(), peer.metrics.clone())
         });
         match peer {
-            Some((entrance, metrics)) => {
+            Some((sender, metrics)) => {
                 if let (peer::Lane::Log, Request::Append(append)) = (lane, &request) {
-                    self.metrics.sent.note(append);
+                    self.metrics.sent.record(append);
                 }
                 if let (peer::Lane::Control, Request::Append(heartbeat)) = (lane, &request) {
                     let term = heartbeat.vote.as_ref().map_or(0, |vote| vote.term);
                     metrics.heartbeat(term, std::time::Instant::now());
                 }
-                if !entrance.call(to, Call { request, reply }) {
+                if !sender.call(to, Call { request, reply }) {
                     metrics.send_failed(1);
                 }
             }
@@ -135,7 +135,7 @@ impl Network for Links {
                 let _ = reply.send(Err(PeerError::Unreachable { to, reason }));
             }
         }
-        answer
+        response
     }
 
     fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
@@ -146,9 +146,9 @@ impl Network for Links {
         }
         let urls = self.peers.lock().get(&to).map(|peer| peer.urls.borrow().clone());
         let metrics = self.metrics.peer(to);
-        let sending = send_snapshot::Sending {
+        let sending = send_snapshot::SnapshotSender {
             to,
-            hello: self.identity.hello(to),
+            hello: self.local.hello(to),
             dialer: self.dialer.clone(),
             metrics: metrics.clone(),
             urls: urls.unwrap_or_default(),
@@ -173,11 +173,11 @@ impl Network for Links {
     }
 
     fn members_changed(&self, counted: &BTreeSet<u64>) {
-        let mut wanted = (self.book)(counted);
-        wanted.remove(&self.identity.member);
+        let mut members = (self.peer_urls)(counted);
+        members.remove(&self.local.member);
         let mut peers = self.peers.lock();
-        peers.retain(|id, _| wanted.contains_key(id));
-        for (id, urls) in wanted {
+        peers.retain(|id, _| members.contains_key(id));
+        for (id, urls) in members {
             match peers.get(&id) {
                 Some(peer) => {
                     peer.urls.send_if_modified(|known| {

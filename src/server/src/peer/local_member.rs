@@ -8,14 +8,14 @@ use quorate_types::proto::quorate::peer::Hello;
 use std::sync::Arc;
 
 /// Whether a member may have a data directory of this incarnation. A member whose directory was wiped has lost votes
-/// and entries that the cluster counts on, but would answer as if it had them.
+/// and entries that the cluster counts on, but would respond as if it had them.
 pub type IsKnown = Arc<dyn Fn(u64, u64) -> bool + Send + Sync>;
 
 /// The feature level that the cluster's log needs by now.
 pub type NeededLevel = Arc<dyn Fn() -> u32 + Send + Sync>;
 
 /// The identity that this member sends on every connection.
-pub struct Identity {
+pub struct LocalMember {
     pub cluster: u64,
     pub member: u64,
     pub incarnation: u64,
@@ -25,13 +25,14 @@ pub struct Identity {
     pub handshake: Arc<Handshake>,
     pub is_known: IsKnown,
     pub needed_level: NeededLevel,
-    /// Answers requests on connections that this member opened, and holds the streams that peers offer for requests.
+    /// Responds to requests on connections that this member opened, and holds the streams that peers offer for
+    /// requests.
     pub port: PeerPort,
-    /// Receives the clock readings in the peers' answers.
+    /// Receives the clock readings in the peers' responses.
     pub clocks: Arc<Clocks>,
 }
 
-impl Identity {
+impl LocalMember {
     pub fn hello(&self, to: u64) -> Hello {
         Hello {
             protocol: PROTOCOL,

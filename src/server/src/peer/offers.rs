@@ -13,43 +13,43 @@ use tokio_util::sync::CancellationToken;
 /// A stream on which a peer accepts requests.
 pub struct Offered {
     pub requests: SendStream<Bytes>,
-    pub answers: Reader,
+    pub responses: Reader,
     /// Cancelled when the connection is about to end.
-    pub over: CancellationToken,
+    pub closing: CancellationToken,
 }
 
 /// The streams that peers have offered. Only the latest for each peer and lane is kept.
 #[derive(Default)]
 pub struct Offers {
     streams: Mutex<BTreeMap<(u64, Lane), Offered>>,
-    came: Notify,
+    arrived: Notify,
 }
 
 impl Offers {
     pub(super) fn put(&self, from: u64, lane: Lane, offered: Offered) {
         self.streams.lock().insert((from, lane), offered);
-        self.came.notify_waiters();
+        self.arrived.notify_waiters();
     }
 
     /// Drops the streams whose connections are ending.
-    pub(super) fn tidy(&self) {
-        self.streams.lock().retain(|_, offered| !offered.over.is_cancelled());
+    pub(super) fn remove_closed(&self) {
+        self.streams.lock().retain(|_, offered| !offered.closing.is_cancelled());
     }
 
     pub fn take(&self, from: u64, lane: Lane) -> Option<Offered> {
         self.streams.lock().remove(&(from, lane))
     }
 
-    /// Waits for `patience`, the time that dialling the peer has, and then for a stream that the peer offers.
-    pub async fn wait(&self, from: u64, lane: Lane, patience: Duration) -> Offered {
-        tokio::time::sleep(patience).await;
+    /// Waits for `delay`, the time that dialling the peer has, and then for a stream that the peer offers.
+    pub async fn wait(&self, from: u64, lane: Lane, delay: Duration) -> Offered {
+        tokio::time::sleep(delay).await;
         loop {
             // Subscribe before the check, so that a stream that arrives in between is noticed.
-            let came = self.came.notified();
+            let arrived = self.arrived.notified();
             if let Some(offered) = self.take(from, lane) {
                 return offered;
             }
-            came.await;
+            arrived.await;
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::handshake::Handshake;
 use super::offers::Offers;
-use super::snapshot_slot::Receiving;
+use super::snapshot_slot::SnapshotSlot;
 use crate::metrics::peers::Peers;
 use quorate_raft::peer::service::Service;
 use quorate_raft::peer::{Answer, Reason};
@@ -16,7 +16,7 @@ pub struct PeerPort {
     running: Arc<OnceLock<(Service, Arc<Handshake>)>>,
     has_data: Arc<AtomicBool>,
     pub(super) metrics: Arc<Peers>,
-    pub(super) receiving: Arc<Receiving>,
+    pub(super) receiving: Arc<SnapshotSlot>,
     pub(super) offers: Arc<Offers>,
 }
 
@@ -45,7 +45,7 @@ impl PeerPort {
         let (service, handshake) = self.running()?;
         let admitted = service.admit(hello);
         // The lineage comes first, because the members table says nothing about a member of another history.
-        if !admitted.as_ref().is_err_and(is_stranger) {
+        if !admitted.as_ref().is_err_and(is_other_cluster) {
             handshake.check(hello.from, state)?;
         }
         admitted.map(|()| service.welcome())
@@ -82,6 +82,6 @@ impl PeerPort {
 }
 
 /// Whether the refused peer does not even share the protocol and the cluster id.
-fn is_stranger(refused: &pb::Refused) -> bool {
+fn is_other_cluster(refused: &pb::Refused) -> bool {
     matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster)
 }

@@ -7,11 +7,11 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use std::time::Duration;
 
-pub const LINK: &str = "/quorate.peer.Peer/Link";
-pub const SNAPSHOT: &str = "/quorate.peer.Peer/Snapshot";
+pub const LINK_PATH: &str = "/quorate.peer.Peer/Link";
+pub const SNAPSHOT_PATH: &str = "/quorate.peer.Peer/Snapshot";
 
 /// Interval of the pings that check whether the peer is alive.
-pub(super) const PING_EVERY: Duration = Duration::from_millis(500);
+pub(super) const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Opens HTTP/2 on a connection and begins a call on it. The first returned value can begin further calls.
 pub(super) async fn open_call(

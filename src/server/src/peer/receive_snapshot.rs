@@ -3,7 +3,7 @@
 use super::frames::{self, Reader};
 use super::port::PeerPort;
 use super::protocol::{head, trailers};
-use super::snapshot_slot::Turn;
+use super::snapshot_slot::SlotGuard;
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use h2::RecvStream;
@@ -23,21 +23,21 @@ use tracing::{info, warn};
 const PIECES: usize = 4;
 
 /// A transfer fails after this long without progress.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a new transfer waits for the one that it replaces to end. That one ends at once unless it is being
 /// verified.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLACE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Receives a snapshot and answers when it is installed.
+/// Receives a snapshot and responds when it is installed.
 pub(super) async fn receive(
     port: PeerPort,
     body: RecvStream,
     mut respond: SendResponse<Bytes>,
     from: Option<std::net::SocketAddr>,
 ) {
-    let Ok(mut answers) = respond.send_response(head(), false) else {
+    let Ok(mut responses) = respond.send_response(head(), false) else {
         return;
     };
     let received = take_in(port, Reader::new(body)).await;
@@ -48,9 +48,9 @@ pub(super) async fn receive(
             pb::snapshot_answer::Body::Refused(refused)
         }
     };
-    let answer = frames::frame(&pb::SnapshotAnswer { body: Some(body) });
-    if answers.send_data(answer, false).is_ok() {
-        let _ = answers.send_trailers(trailers());
+    let response = frames::frame(&pb::SnapshotAnswer { body: Some(body) });
+    if responses.send_data(response, false).is_ok() {
+        let _ = responses.send_trailers(trailers());
     }
 }
 
@@ -63,10 +63,10 @@ async fn take_in(port: PeerPort, mut reader: Reader) -> Result<pb::Vote, pb::Ref
         }
     };
     let transfer = peer.receives_snapshot();
-    let turn = port.receiving.begin(arrival.term());
-    let taken = match turn {
-        Ok(turn) => take_from(&peer, arrival, reader, turn).await,
-        Err(refused) => Err(refused),
+    let guard = port.receiving.begin(arrival.term());
+    let taken = match guard {
+        Some(guard) => take_from(&peer, arrival, reader, guard).await,
+        None => Err(replaced()),
     };
     match &taken {
         Ok(_) => transfer.done(),
@@ -89,10 +89,10 @@ async fn take_from(
     peer: &Peer,
     arrival: IncomingSnapshot,
     mut reader: Reader,
-    mut turn: Turn,
+    mut guard: SlotGuard,
 ) -> Result<pb::Vote, pb::Refused> {
     let begun = Instant::now();
-    let mut incoming = begin(&arrival, &turn).await?;
+    let mut incoming = begin(&arrival, &guard).await?;
     info!("applying snapshot: receiving from the leader");
     let (parts, mut queue) = mpsc::channel(PIECES);
     let writing = bulk::spawn("take snapshot", move || {
@@ -108,7 +108,7 @@ async fn take_from(
     let whole = loop {
         let part = tokio::select! {
             biased;
-            () = turn.is_over() => Err(replaced()),
+            () = guard.cancelled() => Err(replaced()),
             part = part(&mut reader) => part,
         };
         match part {
@@ -145,14 +145,14 @@ async fn take_from(
 }
 
 /// Waits until a replaced transfer or a running defragmentation has ended.
-async fn begin(arrival: &IncomingSnapshot, turn: &Turn) -> Result<Incoming, pb::Refused> {
+async fn begin(arrival: &IncomingSnapshot, guard: &SlotGuard) -> Result<Incoming, pb::Refused> {
     let deadline = Instant::now() + REPLACE_TIMEOUT;
     loop {
         // This creates a file, so it blocks.
         if let Some(incoming) = tokio::task::block_in_place(|| arrival.begin())? {
             return Ok(incoming);
         }
-        if Instant::now() > deadline || turn.was_replaced() {
+        if Instant::now() > deadline || guard.was_replaced() {
             return Err(replaced());
         }
         tokio::time::sleep(REPLACE_POLL_INTERVAL).await;
@@ -187,7 +187,7 @@ fn malformed(text: String) -> pb::Refused {
 }
 
 async fn part(reader: &mut Reader) -> Result<Body, pb::Refused> {
-    match tokio::time::timeout(STALL, reader.next::<pb::SnapshotPart>()).await {
+    match tokio::time::timeout(STALL_TIMEOUT, reader.next::<pb::SnapshotPart>()).await {
         Err(_) => Err(malformed("the snapshot transfer made no progress".to_owned())),
         Ok(None) => Err(malformed("the snapshot was cut off".to_owned())),
         Ok(Some(Err(error))) => Err(malformed(error.to_string())),

@@ -5,7 +5,7 @@
 
 use super::frames::{self, Reader};
 use super::port::PeerPort;
-use super::protocol::{PING_EVERY, head, trailers};
+use super::protocol::{PING_INTERVAL, head, trailers};
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -24,64 +24,64 @@ use tracing::{debug, warn};
 const REQUESTS_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Answers the requests of one stream until it ends.
-pub(super) async fn run(port: PeerPort, requests: RecvStream, answers: h2::SendStream<Bytes>) {
-    let mut link = Link::on(port, requests, answers);
+/// Responds to the requests of one stream until it ends.
+pub(super) async fn run(port: PeerPort, requests: RecvStream, responses: h2::SendStream<Bytes>) {
+    let mut link = Responder::on(port, requests, responses);
     std::future::poll_fn(|cx| {
         loop {
             match link.poll(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Turn::Stirred) => {}
-                Poll::Ready(Turn::Ended) => return Poll::Ready(()),
+                Poll::Ready(Progress::Progressed) => {}
+                Poll::Ready(Progress::SessionEnd) => return Poll::Ready(()),
             }
         }
     })
     .await;
 }
 
-pub(super) enum Turn {
-    Stirred,
-    Ended,
+pub(super) enum Progress {
+    Progressed,
+    SessionEnd,
 }
 
-/// One stream of requests and its answers.
-pub(super) struct Link {
+/// One stream of requests and its responses.
+pub(super) struct Responder {
     port: PeerPort,
     reader: Reader,
-    answers: h2::SendStream<Bytes>,
+    responses: h2::SendStream<Bytes>,
     /// `None` until the peer's hello was accepted.
     hello: Option<Arc<pb::Hello>>,
     /// The peer's metrics; `None` until its hello was accepted.
     peer: Option<Arc<Peer>>,
     /// Requests in progress, each with the size of its message.
-    working: FuturesUnordered<BoxFuture<(usize, pb::Answer)>>,
-    working_bytes: usize,
+    in_flight: FuturesUnordered<BoxFuture<(usize, pb::Answer)>>,
+    in_flight_bytes: usize,
     out: BytesMut,
     ending: bool,
     /// When the peer is told that this member is alive, while the limits keep its pings unread.
-    signs: Interval,
+    keepalives: Interval,
 }
 
-impl Link {
+impl Responder {
     pub(super) fn open(port: PeerPort, body: RecvStream, respond: &mut SendResponse<Bytes>) -> Option<Self> {
-        let answers = respond.send_response(head(), false).ok()?;
-        Some(Self::on(port, body, answers))
+        let responses = respond.send_response(head(), false).ok()?;
+        Some(Self::on(port, body, responses))
     }
 
-    fn on(port: PeerPort, requests: RecvStream, answers: h2::SendStream<Bytes>) -> Self {
-        let mut signs = interval(PING_EVERY);
-        signs.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    fn on(port: PeerPort, requests: RecvStream, responses: h2::SendStream<Bytes>) -> Self {
+        let mut keepalives = interval(PING_INTERVAL);
+        keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             port,
             reader: Reader::new(requests),
-            answers,
+            responses,
             hello: None,
             peer: None,
-            working: FuturesUnordered::new(),
-            working_bytes: 0,
+            in_flight: FuturesUnordered::new(),
+            in_flight_bytes: 0,
             out: BytesMut::new(),
             ending: false,
-            signs,
+            keepalives,
         }
     }
 
@@ -91,30 +91,30 @@ impl Link {
 
     /// True while this member reads no further request.
     fn is_full(&self) -> bool {
-        self.working.len() >= REQUESTS_MAX || self.working_bytes >= REQUEST_BYTES_MAX
+        self.in_flight.len() >= REQUESTS_MAX || self.in_flight_bytes >= REQUEST_BYTES_MAX
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.working.is_empty()
+        self.in_flight.is_empty()
     }
 
-    /// Ends the stream in order, so that the peer sees no failure.
+    /// Closes the stream gracefully, so that the peer sees no failure.
     pub(super) fn end(mut self) {
-        let _ = self.answers.send_data(Bytes::new(), true);
+        let _ = self.responses.send_data(Bytes::new(), true);
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Turn> {
-        let mut stirred = false;
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
+        let mut progressed = false;
         while !self.ending && !self.is_full() {
             match self.reader.poll_next::<pb::Request>(cx) {
                 Poll::Pending => break,
                 Poll::Ready(Some(Ok(request))) => {
-                    stirred = true;
-                    self.take(request);
+                    progressed = true;
+                    self.handle_request(request);
                 }
                 Poll::Ready(Some(Err(error))) if error.is_end() => {
                     debug!(%error, "a peer closed its link");
-                    return Poll::Ready(Turn::Ended);
+                    return Poll::Ready(Progress::SessionEnd);
                 }
                 Poll::Ready(Some(Err(error))) => {
                     warn!(%error, "a peer sent an invalid message");
@@ -122,76 +122,76 @@ impl Link {
                         Some(peer) => peer.receive_failed(),
                         None => self.port.metrics.receive_failed(),
                     }
-                    self.answers.send_reset(h2::Reason::PROTOCOL_ERROR);
-                    return Poll::Ready(Turn::Ended);
+                    self.responses.send_reset(h2::Reason::PROTOCOL_ERROR);
+                    return Poll::Ready(Progress::SessionEnd);
                 }
                 Poll::Ready(None) => self.ending = true,
             }
         }
-        if stirred && let Some(peer) = &self.peer {
+        if progressed && let Some(peer) = &self.peer {
             peer.received(self.reader.count());
         }
-        while let Poll::Ready(Some((bytes, answer))) = self.working.poll_next_unpin(cx) {
-            stirred = true;
-            self.working_bytes -= bytes;
-            self.queue_response(&answer);
+        while let Poll::Ready(Some((bytes, response))) = self.in_flight.poll_next_unpin(cx) {
+            progressed = true;
+            self.in_flight_bytes -= bytes;
+            self.queue_response(&response);
         }
-        // A slow disk can hold up the requests in progress for longer than the peer waits for the answer to a ping. The
-        // peer would then send them all again on a new connection.
-        while self.is_full() && self.signs.poll_tick(cx).is_ready() {
-            stirred = true;
-            self.sign();
+        // A slow disk can hold up the requests in progress for longer than the peer waits for the response to a ping.
+        // The peer would then send them all again on a new connection.
+        while self.is_full() && self.keepalives.poll_tick(cx).is_ready() {
+            progressed = true;
+            self.send_keepalive();
         }
         if !self.out.is_empty() {
             if let Some(peer) = &self.peer {
                 peer.sent(self.out.len());
             }
-            if self.answers.send_data(self.out.split().freeze(), false).is_err() {
-                return Poll::Ready(Turn::Ended);
+            if self.responses.send_data(self.out.split().freeze(), false).is_err() {
+                return Poll::Ready(Progress::SessionEnd);
             }
         }
-        if self.ending && self.working.is_empty() {
-            let _ = self.answers.send_trailers(trailers());
-            return Poll::Ready(Turn::Ended);
+        if self.ending && self.in_flight.is_empty() {
+            let _ = self.responses.send_trailers(trailers());
+            return Poll::Ready(Progress::SessionEnd);
         }
-        if self.answers.poll_reset(cx).is_ready() {
-            return Poll::Ready(Turn::Ended);
+        if self.responses.poll_reset(cx).is_ready() {
+            return Poll::Ready(Progress::SessionEnd);
         }
-        if stirred {
-            Poll::Ready(Turn::Stirred)
+        if progressed {
+            Poll::Ready(Progress::Progressed)
         } else {
             Poll::Pending
         }
     }
 
-    /// Sends a pong that answers no ping.
-    fn sign(&mut self) {
+    /// Sends a pong without a ping.
+    fn send_keepalive(&mut self) {
         if let (Ok(service), Some(hello)) = (self.port.service(), &self.hello) {
             frames::put(&mut self.out, &self.port.response(hello.from, 0, service.pong()));
         }
     }
 
-    fn queue_response(&mut self, answer: &pb::Answer) {
-        if let Some(Answer::Refused(refused)) = &answer.body
+    fn queue_response(&mut self, response: &pb::Answer) {
+        if let Some(Answer::Refused(refused)) = &response.body
             && !matches!(refused.reason(), Reason::NotReady | Reason::Malformed)
         {
             self.ending = true;
         }
-        frames::put(&mut self.out, answer);
+        frames::put(&mut self.out, response);
     }
 
-    fn take(&mut self, request: pb::Request) {
+    fn handle_request(&mut self, request: pb::Request) {
         let number = request.number;
         let bytes = request.encoded_len();
-        let (peer, answer) = match (&self.hello, request.body) {
+        let (peer, response) = match (&self.hello, request.body) {
             (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.map(|state| *state))),
             (Some(hello), Some(request)) => {
                 let (hello, port) = (hello.clone(), self.port.clone());
                 if let Request::Append(append) = &request {
-                    port.metrics.received.note(append);
+                    port.metrics.received.record(append);
                 }
-                self.working_bytes += bytes;
-                self.working.push(Box::pin(async move {
+                self.in_flight_bytes += bytes;
+                self.in_flight.push(Box::pin(async move {
                     let body = match port.service() {
                         Ok(service) => service.handle(&hello, request).await,
                         Err(refused) => Answer::Refused(refused),
@@ -208,8 +208,8 @@ impl Link {
                 }),
             ),
         };
-        self.ending |= matches!(answer, Answer::Refused(_));
-        frames::put(&mut self.out, &self.port.response(peer, number, answer));
+        self.ending |= matches!(response, Answer::Refused(_));
+        frames::put(&mut self.out, &self.port.response(peer, number, response));
     }
 
     fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Answer {

@@ -1,4 +1,4 @@
-//! Requests on connections that the answering member opened. It may be a member that can dial others but can't be
+//! Requests on connections that the responding member opened. It may be a member that can dial others but can't be
 //! dialled.
 //!
 //! ```text
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The second call begins with the dialler's hello. Then the listener sends its requests in the response stream, and
-//! the dialler answers in the request stream. The listener's first request is a hello, as on every link. A member that
+//! the dialler responds in the request stream. The listener's first request is a hello, as on every link. A member that
 //! does not know this call refuses it, and the link works without it.
 
 use super::frames::{self, Reader};
@@ -31,23 +31,23 @@ const CONTROL: &str = "/quorate.peer.Peer/AskControl";
 const LOG: &str = "/quorate.peer.Peer/AskLog";
 
 /// How long a peer that offers a stream may take to send its hello.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The streams offered on one connection. They are dropped when it ends, because an open stream would keep it open.
 pub struct Connection {
     port: PeerPort,
-    over: CancellationToken,
+    closing: CancellationToken,
 }
 
 impl Connection {
     pub fn new(port: PeerPort) -> Self {
-        let over = CancellationToken::new();
-        Self { port, over }
+        let closing = CancellationToken::new();
+        Self { port, closing }
     }
 
     pub fn end(&self) {
-        self.over.cancel();
-        self.port.offers.tidy();
+        self.closing.cancel();
+        self.port.offers.remove_closed();
     }
 
     /// Accepts an offered stream and keeps it until it is needed.
@@ -57,7 +57,7 @@ impl Connection {
         body: RecvStream,
         respond: SendResponse<Bytes>,
     ) -> impl Future<Output = ()> + Send + use<> {
-        accept(self.port.clone(), self.over.clone(), lane, body, respond)
+        accept(self.port.clone(), self.closing.clone(), lane, body, respond)
     }
 }
 
@@ -77,13 +77,13 @@ pub fn lane_of(path: &str) -> Option<Lane> {
 
 async fn accept(
     port: PeerPort,
-    over: CancellationToken,
+    closing: CancellationToken,
     lane: Lane,
     body: RecvStream,
     mut respond: SendResponse<Bytes>,
 ) {
-    let mut answers = Reader::new(body);
-    let Ok(Some(Ok(hello))) = timeout(HELLO_PATIENCE, answers.next::<Hello>()).await else {
+    let mut responses = Reader::new(body);
+    let Ok(Some(Ok(hello))) = timeout(HELLO_TIMEOUT, responses.next::<Hello>()).await else {
         return;
     };
     // Dropping the stream is enough, because the peer gets the reason on the link that it opened.
@@ -93,15 +93,15 @@ async fn accept(
     if let Ok(requests) = respond.send_response(head(), false) {
         let offered = Offered {
             requests,
-            answers,
-            over,
+            responses,
+            closing,
         };
         port.offers.put(hello.from, lane, offered);
-        port.offers.tidy();
+        port.offers.remove_closed();
     }
 }
 
-/// The dialling side: answers the requests that the listener sends on this connection, until the stream ends.
+/// The dialling side: responds to the requests that the listener sends on this connection, until the stream ends.
 pub async fn offer(port: PeerPort, lane: Lane, hello: Hello, connection: SendRequest<Bytes>) {
     let path = match lane {
         Lane::Control => CONTROL,
@@ -114,15 +114,15 @@ pub async fn offer(port: PeerPort, lane: Lane, hello: Hello, connection: SendReq
     let (Ok(request), Ok(mut connection)) = (request, connection.ready().await) else {
         return;
     };
-    let Ok((response, mut answers)) = connection.send_request(request, false) else {
+    let Ok((response, mut responses)) = connection.send_request(request, false) else {
         return;
     };
-    if answers.send_data(frames::frame(&hello), false).is_err() {
+    if responses.send_data(frames::frame(&hello), false).is_err() {
         return;
     }
     match response.await {
         Ok(response) if response.status() == StatusCode::OK => {
-            responder::run(port, response.into_body(), answers).await
+            responder::run(port, response.into_body(), responses).await
         }
         // The peer runs a version without this call.
         refused => debug!(?refused, "a peer does not support reverse requests"),

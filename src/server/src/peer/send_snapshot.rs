@@ -3,7 +3,7 @@
 
 use super::dial::{Dialer, PeerStream};
 use super::frames::{self, Reader};
-use super::protocol::{self, SNAPSHOT};
+use super::protocol::{self, SNAPSHOT_PATH};
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use quorate_raft::peer::{PeerError, Snapshot, message};
@@ -23,18 +23,18 @@ use tracing::info;
 const READ_AHEAD: usize = 4;
 
 /// Maximum bytes per second. A faster transfer would take too much disk and CPU time from writes.
-const RATE: u32 = 256 << 20;
+const BYTES_PER_SEC_MAX: u32 = 256 << 20;
 
 /// How much lost time a transfer may catch up after the peer has delayed it.
 const BURST: Duration = Duration::from_millis(20);
 
 /// A transfer fails after this long without progress.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the peer may take to verify, sync and install the snapshot after it has received everything.
-const INSTALL: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub struct Sending {
+pub struct SnapshotSender {
     pub to: u64,
     pub hello: pb::Hello,
     pub dialer: Dialer,
@@ -42,7 +42,7 @@ pub struct Sending {
     pub urls: Vec<Url>,
 }
 
-impl Sending {
+impl SnapshotSender {
     /// Returns the peer's vote when the peer has installed the snapshot, or has refused it because its own vote is
     /// newer.
     pub async fn send(self, vote: Vote, snapshot: Snapshot) -> Result<Vote, PeerError> {
@@ -53,7 +53,7 @@ impl Sending {
         };
         let io = self.dial().await.map_err(unreachable)?;
         let lost = |_| PeerError::Lost { to };
-        let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT).await.map_err(lost)?;
+        let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT_PATH).await.map_err(lost)?;
         // The task ends when the stream's handles are dropped or the peer closes the connection.
         let driver = tokio::spawn(async move { drop(connection.await) });
         let _end = AbortOnDrop(driver);
@@ -78,7 +78,7 @@ impl Sending {
             }
             read_by.streamed(begun.elapsed());
         });
-        let mut answers = std::pin::pin!(async {
+        let mut responses = std::pin::pin!(async {
             let response = response.await.map_err(lost)?;
             if response.status() != http::StatusCode::OK {
                 return Err(unreachable(format!(
@@ -86,9 +86,9 @@ impl Sending {
                     response.status()
                 )));
             }
-            let mut answers = Reader::new(response.into_body());
-            match answers.next::<pb::SnapshotAnswer>().await {
-                Some(Ok(answer)) => Ok(answer),
+            let mut responses = Reader::new(response.into_body());
+            match responses.next::<pb::SnapshotAnswer>().await {
+                Some(Ok(response)) => Ok(response),
                 Some(Err(_)) | None => Err(PeerError::Lost { to }),
             }
         });
@@ -97,7 +97,7 @@ impl Sending {
                 .await
                 .ok_or(PeerError::Lost { to })?;
             let mut bytes = 0;
-            let mut pace = Pace::begin();
+            let mut pace = RateLimiter::begin();
             while let Some(piece) = read.recv().await {
                 let piece = piece.map_err(|error| unreachable(format!("the store can't be read: {error}")));
                 let (len, piece) = piece?;
@@ -111,17 +111,17 @@ impl Sending {
             Ok::<u64, PeerError>(bytes)
         };
         let mut sent = None;
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = &mut answers => answer?,
+            response = &mut responses => response?,
             done = sending => {
                 sent = Some(done?);
-                tokio::time::timeout(INSTALL, answers).await.map_err(|_| PeerError::Lost { to })??
+                tokio::time::timeout(INSTALL_TIMEOUT, responses).await.map_err(|_| PeerError::Lost { to })??
             }
         };
         // The reading thread stops by itself when its channel is closed.
         drop(reading);
-        match answer.body {
+        match response.body {
             Some(snapshot_answer::Body::Vote(vote)) => {
                 let took_secs = begun.elapsed().as_secs_f64();
                 info!(
@@ -142,8 +142,8 @@ impl Sending {
     }
 }
 
-impl Sending {
-    /// Connects to the first peer URL that answers.
+impl SnapshotSender {
+    /// Connects to the first peer URL that responds.
     async fn dial(&self) -> Result<Box<dyn PeerStream>, String> {
         let mut reason = "no peer URL is known".to_owned();
         for url in &self.urls {
@@ -156,12 +156,12 @@ impl Sending {
     }
 }
 
-/// Limits a transfer to [`RATE`].
-struct Pace {
+/// Limits a transfer to [`BYTES_PER_SEC_MAX`].
+struct RateLimiter {
     due: Instant,
 }
 
-impl Pace {
+impl RateLimiter {
     fn begin() -> Self {
         Self { due: Instant::now() }
     }
@@ -171,7 +171,7 @@ impl Pace {
         let now = Instant::now();
         self.due = self.due.max(now.checked_sub(BURST).unwrap_or(now));
         tokio::time::sleep_until(self.due).await;
-        self.due += Duration::from_secs_f64(bytes as f64 / f64::from(RATE));
+        self.due += Duration::from_secs_f64(bytes as f64 / f64::from(BYTES_PER_SEC_MAX));
     }
 }
 
@@ -180,14 +180,14 @@ fn part(body: Body) -> Bytes {
 }
 
 /// Sends `bytes` in whole frames, each when the peer's window has room for it, because a peer need not copy a message
-/// that arrives in one frame. Returns `None` if the peer closed the stream or accepted nothing for [`STALL`].
+/// that arrives in one frame. Returns `None` if the peer closed the stream or accepted nothing for [`STALL_TIMEOUT`].
 async fn send(peer: &Peer, stream: &mut h2::SendStream<Bytes>, mut bytes: Bytes) -> Option<()> {
     while !bytes.is_empty() {
         stream.reserve_capacity(bytes.len());
         let enough = bytes.len().min(frames::FRAME_BYTES as usize);
         while stream.capacity() < enough {
             let room = std::future::poll_fn(|cx| stream.poll_capacity(cx));
-            tokio::time::timeout(STALL, room).await.ok()??.ok()?;
+            tokio::time::timeout(STALL_TIMEOUT, room).await.ok()??.ok()?;
         }
         let now = bytes.split_to(enough);
         peer.sent(now.len());
@@ -209,14 +209,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_transfer_keeps_its_pace_and_does_not_make_up_for_what_held_it_up() {
+    async fn a_transfer_keeps_its_rate_limit_after_a_delay() {
         let piece = 256 << 10;
-        let send = async |pace: &mut Pace, seconds: u32| {
-            for _ in 0..seconds * RATE / piece {
+        let send = async |pace: &mut RateLimiter, seconds: u32| {
+            for _ in 0..seconds * BYTES_PER_SEC_MAX / piece {
                 pace.wait_for(piece as usize).await;
             }
         };
-        let mut pace = Pace::begin();
+        let mut pace = RateLimiter::begin();
         let begun = Instant::now();
         send(&mut pace, 2).await;
         assert!(begun.elapsed().abs_diff(Duration::from_secs(2)) < BURST);

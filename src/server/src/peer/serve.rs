@@ -2,8 +2,8 @@
 //! Snapshots have connections and tasks of their own.
 
 use super::port::PeerPort;
-use super::protocol::{LINK, SNAPSHOT};
-use super::responder::{Link, Turn};
+use super::protocol::{LINK_PATH, SNAPSHOT_PATH};
+use super::responder::{Progress, Responder};
 use super::{frames, receive_snapshot, reverse};
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 /// A connection is closed after this long without a link or a snapshot transfer.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of concurrent calls on one connection. A peer opens one for its link, and one on which it accepts
 /// requests itself.
@@ -38,25 +38,25 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
         .max_header_list_size(16 << 10)
         .max_send_buffer_size(8 << 20)
         .handshake::<_, Bytes>(io);
-    let Ok(opened) = tokio::time::timeout(IDLE, opening).await else {
+    let Ok(opened) = tokio::time::timeout(IDLE_TIMEOUT, opening).await else {
         debug!("a peer did not complete the HTTP/2 handshake in time");
         return Ok(());
     };
     let mut h2 = opened?;
-    let mut links: Vec<Link> = Vec::new();
+    let mut links: Vec<Responder> = Vec::new();
     let mut drain = pin!(stop.drain.cancelled());
     let mut draining = false;
-    let mut idle = pin!(tokio::time::sleep(IDLE));
+    let mut idle = pin!(tokio::time::sleep(IDLE_TIMEOUT));
     // Each running snapshot transfer holds a clone.
     let receiving = Arc::new(());
     let offered = reverse::Connection::new(port.clone());
     std::future::poll_fn(|cx| {
         while idle.as_mut().poll(cx).is_ready() {
-            if !links.iter().any(Link::is_admitted) && Arc::strong_count(&receiving) == 1 {
+            if !links.iter().any(Responder::is_admitted) && Arc::strong_count(&receiving) == 1 {
                 debug!("closing an idle connection of a peer");
                 return Poll::Ready(Ok(()));
             }
-            idle.as_mut().reset(Instant::now() + IDLE);
+            idle.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }
         if !draining && drain.as_mut().poll(cx).is_ready() {
             draining = true;
@@ -64,26 +64,26 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
             h2.graceful_shutdown();
         }
         loop {
-            let mut stirred = false;
+            let mut progressed = false;
             links.retain_mut(|link| match link.poll(cx) {
                 Poll::Pending => true,
-                Poll::Ready(Turn::Stirred) => {
-                    stirred = true;
+                Poll::Ready(Progress::Progressed) => {
+                    progressed = true;
                     true
                 }
-                Poll::Ready(Turn::Ended) => false,
+                Poll::Ready(Progress::SessionEnd) => false,
             });
             match h2.poll_accept(cx) {
                 Poll::Pending => {}
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                 Poll::Ready(Some(Ok((request, mut respond)))) => {
-                    stirred = true;
+                    progressed = true;
                     let path = request.uri().path().to_owned();
                     let body = request.into_body();
                     match path.as_str() {
-                        LINK => links.extend(Link::open(port.clone(), body, &mut respond)),
-                        SNAPSHOT => {
+                        LINK_PATH => links.extend(Responder::open(port.clone(), body, &mut respond)),
+                        SNAPSHOT_PATH => {
                             let hold = receiving.clone();
                             let receiving = receive_snapshot::receive(port.clone(), body, respond, peer.addr);
                             stop.tasks.spawn(async move {
@@ -93,16 +93,16 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
                         }
                         path => match reverse::lane_of(path) {
                             Some(lane) => drop(stop.tasks.spawn(offered.accept(lane, body, respond))),
-                            None => drop(respond.send_response(unknown(), true)),
+                            None => drop(respond.send_response(not_found(), true)),
                         },
                     }
                 }
             }
             // At shutdown, links without pending requests are closed. Later requests can wait for the next leader.
-            if draining && links.iter().all(Link::is_idle) {
-                links.drain(..).for_each(Link::end);
+            if draining && links.iter().all(Responder::is_idle) {
+                links.drain(..).for_each(Responder::end);
             }
-            if !stirred {
+            if !progressed {
                 return Poll::Pending;
             }
         }
@@ -110,7 +110,7 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
     .await
 }
 
-fn unknown() -> Response<()> {
+fn not_found() -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::NOT_FOUND;
     response

@@ -3,9 +3,9 @@
 use super::dial::{NO_HTTP2, PeerStream};
 use super::frames::{self, Reader};
 use super::handshake::Handshake;
-use super::local_member::Identity;
+use super::local_member::LocalMember;
 use super::offers::Offered;
-use super::protocol::{LINK, PING_EVERY, open_call};
+use super::protocol::{LINK_PATH, PING_INTERVAL, open_call};
 use super::reverse;
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
@@ -27,14 +27,14 @@ use tokio_util::io::InspectReader;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Maximum number of unanswered pings that are remembered. A peer that answers other requests but no pings may be sent
-/// more.
+/// Maximum number of unacknowledged pings that are remembered. A peer that responds to other requests but not to pings
+/// may be sent more.
 const PINGS_MAX: usize = 32;
 
 /// Requests are written together up to this size.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// A request and the channel for its answer.
+/// A request and the channel for its response.
 pub struct Call {
     pub request: Request,
     pub reply: oneshot::Sender<Result<Answer, PeerError>>,
@@ -43,17 +43,17 @@ pub struct Call {
 /// The settings that a session takes from its lane.
 pub(super) struct SessionOptions<'a> {
     pub to: u64,
-    pub identity: &'a Identity,
+    pub local: &'a LocalMember,
     pub metrics: &'a Arc<Peer>,
-    pub patience: Duration,
+    pub idle_timeout: Duration,
 }
 
 /// Why a connection ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum SessionEnd {
     #[error("{0}")]
     Dial(#[from] std::io::Error),
-    #[error("{}", frames::in_words(.0))]
+    #[error("{}", frames::describe(.0))]
     Http(#[from] h2::Error),
     #[error("{0}")]
     Frames(#[from] frames::Error),
@@ -73,14 +73,14 @@ pub(super) enum Ended {
     #[error("it closed the connection")]
     Closed,
     #[error("no answer in time")]
-    Silent,
+    TimedOut,
     #[error("its peer URLs are unknown")]
     NoUrl,
     #[error("no welcome from {url}: {reason}; is this the peer URL of a Quorate member?")]
     NoWelcome { url: String, reason: String },
 }
 
-impl Ended {
+impl SessionEnd {
     /// Changes an error that occurred before the welcome, because the other side may not be a member at all.
     pub fn before_welcome(self, url: &Url) -> Self {
         match self {
@@ -91,16 +91,16 @@ impl Ended {
                 let (url, reason) = (url.to_string(), NO_HTTP2.to_owned());
                 Self::NoWelcome { url, reason }
             }
-            Self::Http(_) | Self::Frames(_) | Self::Status(_) | Self::Protocol | Self::Closed | Self::Silent => {
+            Self::Http(_) | Self::Frames(_) | Self::Status(_) | Self::Protocol | Self::Closed | Self::TimedOut => {
                 let (url, reason) = (url.to_string(), self.to_string());
                 Self::NoWelcome { url, reason }
             }
-            told => told,
+            other => other,
         }
     }
 }
 
-enum Answers {
+enum Responses {
     Waiting(ResponseFuture),
     Open(Reader),
 }
@@ -111,24 +111,24 @@ pub(super) struct Session {
     /// `None` if the peer opened the connection: then its listener drives it.
     connection: Option<h2::client::Connection<Box<dyn PeerStream>, Bytes>>,
     /// Set when the connection receives bytes.
-    stirs: Arc<AtomicBool>,
-    /// Answers the requests that the peer sends on this connection.
+    has_received: Arc<AtomicBool>,
+    /// Responds to the requests that the peer sends on this connection.
     _offer: Option<AbortOnDropHandle<()>>,
     /// Set if the peer opened the connection. Cancelled when that connection is about to end or is no longer needed.
-    over: Option<(CancellationToken, Pin<Box<WaitForCancellationFutureOwned>>)>,
+    closing: Option<(CancellationToken, Pin<Box<WaitForCancellationFutureOwned>>)>,
     requests: h2::SendStream<Bytes>,
-    answers: Answers,
+    responses: Responses,
     waiting: HashMap<u64, oneshot::Sender<Result<Answer, PeerError>>>,
     number: u64,
     out: BytesMut,
-    heard: Instant,
+    last_contact: Instant,
     pings: Interval,
-    /// Unanswered pings: their numbers and the times when they were sent.
-    pinged: VecDeque<(u64, Instant)>,
+    /// Unacknowledged pings: their numbers and the times when they were sent.
+    pending_pings: VecDeque<(u64, Instant)>,
     metrics: Arc<Peer>,
     clocks: Arc<Clocks>,
     handshake: Arc<Handshake>,
-    patience: Duration,
+    idle_timeout: Duration,
 }
 
 impl Session {
@@ -136,70 +136,70 @@ impl Session {
     pub async fn open(
         io: Box<dyn PeerStream>,
         options: SessionOptions<'_>,
-    ) -> Result<(Self, SendRequest<Bytes>), Ended> {
-        let stirs = Arc::<AtomicBool>::default();
-        let heard = stirs.clone();
+    ) -> Result<(Self, SendRequest<Bytes>), SessionEnd> {
+        let has_received = Arc::<AtomicBool>::default();
+        let flag = has_received.clone();
         // Watch for bytes below HTTP/2, because a peer that is receiving a long message sends only window updates.
         let io = InspectReader::new(io, move |bytes: &[u8]| {
             if !bytes.is_empty() {
-                heard.store(true, Ordering::Relaxed);
+                flag.store(true, Ordering::Relaxed);
             }
         });
-        let (calls, connection, response, requests) = open_call(Box::new(io), LINK).await?;
-        let mut session = Self::on(Some(connection), requests, Answers::Waiting(response), options);
-        session.stirs = stirs;
+        let (calls, connection, response, requests) = open_call(Box::new(io), LINK_PATH).await?;
+        let mut session = Self::on(Some(connection), requests, Responses::Waiting(response), options);
+        session.has_received = has_received;
         Ok((session, calls))
     }
 
     /// Lets the peer send requests on this connection, too.
-    pub fn offer(&mut self, identity: &Identity, lane: Lane, calls: SendRequest<Bytes>) {
-        let offer = reverse::offer(identity.port.clone(), lane, identity.hello(self.to), calls);
+    pub fn offer(&mut self, local: &LocalMember, lane: Lane, calls: SendRequest<Bytes>) {
+        let offer = reverse::offer(local.port.clone(), lane, local.hello(self.to), calls);
         self._offer = Some(AbortOnDropHandle::new(tokio::spawn(offer)));
     }
 
     fn on(
         connection: Option<h2::client::Connection<Box<dyn PeerStream>, Bytes>>,
         requests: h2::SendStream<Bytes>,
-        answers: Answers,
+        responses: Responses,
         options: SessionOptions<'_>,
     ) -> Self {
-        let mut pings = interval(PING_EVERY);
+        let mut pings = interval(PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             to: options.to,
             connection,
-            stirs: Arc::default(),
+            has_received: Arc::default(),
             _offer: None,
-            over: None,
+            closing: None,
             requests,
-            answers,
+            responses,
             waiting: HashMap::new(),
             number: 0,
             out: BytesMut::new(),
-            heard: Instant::now(),
+            last_contact: Instant::now(),
             pings,
-            pinged: VecDeque::new(),
+            pending_pings: VecDeque::new(),
             metrics: options.metrics.clone(),
-            clocks: options.identity.clocks.clone(),
-            handshake: options.identity.handshake.clone(),
-            patience: options.patience,
+            clocks: options.local.clocks.clone(),
+            handshake: options.local.handshake.clone(),
+            idle_timeout: options.idle_timeout,
         }
     }
 
     /// Begins a session on a stream that the peer offered.
     pub fn reverse(offered: Offered, options: SessionOptions<'_>) -> Self {
-        let mut session = Self::on(None, offered.requests, Answers::Open(offered.answers), options);
-        let over = offered.over.child_token();
-        session.over = Some((over.clone(), Box::pin(over.cancelled_owned())));
+        let mut session = Self::on(None, offered.requests, Responses::Open(offered.responses), options);
+        let closing = offered.closing.child_token();
+        session.closing = Some((closing.clone(), Box::pin(closing.cancelled_owned())));
         session
     }
 
     /// The token that ends this session; `None` unless the peer opened the connection.
     pub fn replaced(&self) -> Option<CancellationToken> {
-        self.over.as_ref().map(|(over, _)| over.clone())
+        self.closing.as_ref().map(|(closing, _)| closing.clone())
     }
 
-    fn say(&mut self, request: Request) -> u64 {
+    fn queue_request(&mut self, request: Request) -> u64 {
         self.number += 1;
         let request = pb::Request {
             number: self.number,
@@ -211,20 +211,20 @@ impl Session {
     }
 
     /// Sends the hello, and waits for its response.
-    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Answer, Ended> {
-        self.say(Request::Hello(hello));
+    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Answer, SessionEnd> {
+        self.queue_request(Request::Hello(hello));
         std::future::poll_fn(|cx| {
             self.flush()?;
-            if let Poll::Ready(answer) = self.poll_answer(cx) {
-                return Poll::Ready(answer);
+            if let Poll::Ready(response) = self.poll_response(cx) {
+                return Poll::Ready(response);
             }
             self.poll_connection(cx)?;
-            self.poll_answer(cx)
+            self.poll_response(cx)
         })
         .await
     }
 
-    fn flush(&mut self) -> Result<(), Ended> {
+    fn flush(&mut self) -> Result<(), SessionEnd> {
         if !self.out.is_empty() {
             // Send regardless of the flow-control window, because the callers limit how much is in flight.
             self.metrics.sent(self.out.len());
@@ -234,48 +234,49 @@ impl Session {
     }
 
     /// Drives the connection. `Ok` means that it can do nothing more at the moment.
-    fn poll_connection(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
-        if let Some((_, over)) = &mut self.over
-            && over.as_mut().poll(cx).is_ready()
+    fn poll_connection(&mut self, cx: &mut Context<'_>) -> Result<(), SessionEnd> {
+        if let Some((_, closing)) = &mut self.closing
+            && closing.as_mut().poll(cx).is_ready()
         {
-            return Err(Ended::Closed);
+            return Err(SessionEnd::Closed);
         }
         let Some(connection) = &mut self.connection else {
             return Ok(());
         };
         match Pin::new(connection).poll(cx) {
-            // A peer that stops closes its answer stream first. After a crash the stream has an error, which says more.
-            Poll::Ready(Ok(())) => match self.poll_answer(cx) {
+            // A peer that stops closes its response stream first. After a crash the stream has an error, which says
+            // more.
+            Poll::Ready(Ok(())) => match self.poll_response(cx) {
                 Poll::Ready(Err(error)) => Err(error),
-                _ => Err(Ended::Closed),
+                _ => Err(SessionEnd::Closed),
             },
             Poll::Ready(Err(error)) => Err(error.into()),
             Poll::Pending => Ok(()),
         }
     }
 
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<pb::Answer, Ended>> {
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<pb::Answer, SessionEnd>> {
         loop {
-            match &mut self.answers {
-                Answers::Waiting(response) => match std::task::ready!(Pin::new(response).poll(cx)) {
+            match &mut self.responses {
+                Responses::Waiting(response) => match std::task::ready!(Pin::new(response).poll(cx)) {
                     Ok(response) if response.status() == http::StatusCode::OK => {
-                        self.answers = Answers::Open(Reader::new(response.into_body()));
+                        self.responses = Responses::Open(Reader::new(response.into_body()));
                     }
-                    Ok(response) => return Poll::Ready(Err(Ended::Status(response.status()))),
+                    Ok(response) => return Poll::Ready(Err(SessionEnd::Status(response.status()))),
                     Err(error) => return Poll::Ready(Err(error.into())),
                 },
-                Answers::Open(reader) => {
+                Responses::Open(reader) => {
                     return match std::task::ready!(reader.poll_next(cx)) {
-                        Some(Ok(answer)) => Poll::Ready(Ok(answer)),
+                        Some(Ok(response)) => Poll::Ready(Ok(response)),
                         Some(Err(error)) => Poll::Ready(Err(error.into())),
-                        None => Poll::Ready(Err(Ended::Closed)),
+                        None => Poll::Ready(Err(SessionEnd::Closed)),
                     };
                 }
             }
         }
     }
 
-    pub async fn run(mut self, mut calls: mpsc::UnboundedReceiver<Call>) -> Ended {
+    pub async fn run(mut self, mut calls: mpsc::UnboundedReceiver<Call>) -> SessionEnd {
         let ended = std::future::poll_fn(|cx| match self.poll(cx, &mut calls) {
             Ok(()) => Poll::Pending,
             Err(ended) => Poll::Ready(ended),
@@ -294,54 +295,54 @@ impl Session {
             let _ = call.reply.send(Err(PeerError::Unreachable { to, reason }));
         }
         self.metrics.send_failed(failed);
-        if !matches!(ended, Ended::Refused(_) | Ended::Closed) {
+        if !matches!(ended, SessionEnd::Refused(_) | SessionEnd::Closed) {
             self.metrics.receive_failed();
         }
         ended
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>, calls: &mut mpsc::UnboundedReceiver<Call>) -> Result<(), Ended> {
+    fn poll(&mut self, cx: &mut Context<'_>, calls: &mut mpsc::UnboundedReceiver<Call>) -> Result<(), SessionEnd> {
         loop {
-            let mut stirred = false;
+            let mut progressed = false;
             while self.out.len() < WRITE_BYTES
                 && let Poll::Ready(Some(call)) = calls.poll_recv(cx)
             {
-                stirred = true;
-                let number = self.say(call.request);
+                progressed = true;
+                let number = self.queue_request(call.request);
                 self.waiting.insert(number, call.reply);
             }
             while self.pings.poll_tick(cx).is_ready() {
-                stirred = true;
-                let number = self.say(Request::Ping(Ping {}));
-                if self.pinged.len() < PINGS_MAX {
-                    self.pinged.push_back((number, Instant::now()));
+                progressed = true;
+                let number = self.queue_request(Request::Ping(Ping {}));
+                if self.pending_pings.len() < PINGS_MAX {
+                    self.pending_pings.push_back((number, Instant::now()));
                 }
                 // Pings wait behind a long message. The peer's window updates show meanwhile that it is alive.
-                if self.stirs.swap(false, Ordering::Relaxed) {
-                    self.heard = Instant::now();
+                if self.has_received.swap(false, Ordering::Relaxed) {
+                    self.last_contact = Instant::now();
                 }
-                let oldest = self.pinged.front();
-                if oldest.is_some_and(|(_, since)| (*since).max(self.heard).elapsed() > self.patience) {
-                    return Err(Ended::Silent);
+                let oldest = self.pending_pings.front();
+                if oldest.is_some_and(|(_, since)| (*since).max(self.last_contact).elapsed() > self.idle_timeout) {
+                    return Err(SessionEnd::TimedOut);
                 }
             }
             self.flush()?;
-            while let Poll::Ready(answer) = self.poll_answer(cx) {
-                stirred = true;
-                let answer = answer?;
-                self.heard = Instant::now();
-                self.answered(answer)?;
+            while let Poll::Ready(response) = self.poll_response(cx) {
+                progressed = true;
+                let response = response?;
+                self.last_contact = Instant::now();
+                self.handle_response(response)?;
             }
             self.count_received();
             self.poll_connection(cx)?;
-            if !stirred {
+            if !progressed {
                 return Ok(());
             }
         }
     }
 
     fn count_received(&mut self) {
-        if let Answers::Open(reader) = &mut self.answers {
+        if let Responses::Open(reader) = &mut self.responses {
             let bytes = reader.count();
             if bytes > 0 {
                 self.metrics.received(bytes);
@@ -349,35 +350,35 @@ impl Session {
         }
     }
 
-    /// Removes the answered ping and all older ones, because any answer shows that the peer is alive. The answer to a
-    /// ping also gives the round-trip time.
-    fn ponged(&mut self, number: u64) {
-        while let Some((of, left)) = self.pinged.front().copied() {
+    /// Removes the acknowledged ping and all older ones, because any response shows that the peer is alive. The
+    /// response to a ping also gives the round-trip time.
+    fn record_pong(&mut self, number: u64) {
+        while let Some((of, left)) = self.pending_pings.front().copied() {
             if of > number {
                 break;
             }
-            self.pinged.pop_front();
+            self.pending_pings.pop_front();
             if of == number {
                 self.metrics.round_trip(left.elapsed());
             }
         }
     }
 
-    fn answered(&mut self, answer: pb::Answer) -> Result<(), Ended> {
-        let body = answer.body.ok_or(Ended::Protocol)?;
+    fn handle_response(&mut self, response: pb::Answer) -> Result<(), SessionEnd> {
+        let body = response.body.ok_or(SessionEnd::Protocol)?;
         if let Answer::Pong(pong) = body {
             // The lineage may have been unknown at the hello, and a copy of this member may have started since.
-            let state = answer.state.map(|state| *state);
-            self.handshake.check(self.to, state).map_err(Ended::Refused)?;
+            let state = response.state.map(|state| *state);
+            self.handshake.check(self.to, state).map_err(SessionEnd::Refused)?;
             self.handshake.record(self.to, state, None);
             self.clocks.heard(self.to, pong.now);
-            self.ponged(answer.number);
+            self.record_pong(response.number);
             return Ok(());
         }
         if let Answer::Append(_) = body {
-            self.metrics.heartbeat_answered(std::time::Instant::now());
+            self.metrics.heartbeat_acknowledged(std::time::Instant::now());
         }
-        let reply = self.waiting.remove(&answer.number);
+        let reply = self.waiting.remove(&response.number);
         let Answer::Refused(refused) = body else {
             if let Some(reply) = reply {
                 let _ = reply.send(Ok(body));
@@ -394,7 +395,7 @@ impl Session {
             return Ok(());
         }
         self.handshake
-            .refused(self.to, answer.state.map(|state| *state), &refused);
-        Err(Ended::Refused(refused))
+            .refused(self.to, response.state.map(|state| *state), &refused);
+        Err(SessionEnd::Refused(refused))
     }
 }

@@ -8,29 +8,29 @@ use tokio_util::sync::CancellationToken;
 
 /// The current transfer: the term of its leader, and a token that cancels it.
 #[derive(Default)]
-pub struct Receiving(Mutex<Option<(u64, CancellationToken)>>);
+pub struct SnapshotSlot(Mutex<Option<(u64, CancellationToken)>>);
 
-/// The right to receive a snapshot, until a newer transfer takes it.
-pub(super) struct Turn(CancellationToken);
+/// Holds the slot until a newer transfer takes it.
+pub(super) struct SlotGuard(CancellationToken);
 
-impl Receiving {
+impl SnapshotSlot {
     /// Replaces the current transfer, unless that comes from the leader of a later term.
-    pub(super) fn begin(&self, term: u64) -> Option<Turn> {
+    pub(super) fn begin(&self, term: u64) -> Option<SlotGuard> {
         let mut current = self.0.lock();
-        let mine = CancellationToken::new();
-        if let Some((other, turn)) = &*current {
-            if !turn.is_cancelled() && *other > term {
+        let token = CancellationToken::new();
+        if let Some((other, guard)) = &*current {
+            if !guard.is_cancelled() && *other > term {
                 return None;
             }
-            turn.cancel();
+            guard.cancel();
         }
-        *current = Some((term, mine.clone()));
-        Some(Turn(mine))
+        *current = Some((term, token.clone()));
+        Some(SlotGuard(token))
     }
 }
 
-impl Turn {
-    pub(super) async fn is_over(&mut self) {
+impl SlotGuard {
+    pub(super) async fn cancelled(&mut self) {
         self.0.cancelled().await;
     }
 
@@ -39,7 +39,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         self.0.cancel();
     }
@@ -50,8 +50,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_leader_has_its_turn() {
-        let receiving = Receiving::default();
+    fn the_latest_leader_gets_the_slot() {
+        let receiving = SnapshotSlot::default();
         let first = receiving.begin(3).unwrap();
         let again = receiving.begin(3).unwrap();
         assert!(first.was_replaced() && !again.was_replaced());

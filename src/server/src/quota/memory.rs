@@ -1,7 +1,7 @@
 //! Refuses a write before it is proposed if the state would no longer fit into this member's memory.
 //!
-//! Apply can't refuse it, because members have different limits. A committed entry that exceeds the limit would kill the
-//! member at every start. No alarm is raised, so writes succeed again as soon as there is room.
+//! Apply can't refuse it, because members have different limits. A committed entry that exceeds the limit would kill
+//! the member at every start. No alarm is raised, so writes succeed again as soon as there is room.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ const V2_FULL: &str = "etcdserver: mvcc: database space exceeded: no memory for 
 pub struct MemoryQuota {
     state_bytes: usize,
     v2_bytes: usize,
-    /// What the commands need that are admitted and not applied yet.
+    /// Memory for the commands that are admitted and not applied yet.
     growing: AtomicUsize,
     deleting: AtomicUsize,
     refusals: AtomicU64,
@@ -48,7 +48,7 @@ impl Drop for Reservation<'_> {
     }
 }
 
-/// What has no room.
+/// The limit that a command would exceed.
 #[derive(Clone, Copy)]
 pub enum Full {
     State,
@@ -77,8 +77,8 @@ impl MemoryQuota {
         self.v2_bytes
     }
 
-    /// What the state and the running deletions may take together. It is more than the quota, so that a full member can
-    /// delete.
+    /// Memory that the state and the running deletions may take together. It is more than the quota, so that a full
+    /// member can delete.
     fn ceiling(&self) -> usize {
         self.state_bytes + self.state_bytes / 4
     }

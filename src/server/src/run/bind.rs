@@ -1,5 +1,5 @@
-//! The first step of the start: checks the certificates, binds the TCP ports and puts the services behind them. It comes
-//! first so that a bad certificate or a taken port leaves no files behind.
+//! The first step of the start: checks the certificates, binds the TCP ports and puts the services behind them. It
+//! comes first so that a bad certificate or a taken port leaves no files behind.
 
 use super::connection_limits::{listen_limits, rpc_limits};
 use super::descriptors;
@@ -29,8 +29,8 @@ use quorate_raft::node::Threads;
 use quorate_runtime::memory::{Limit, Plan};
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::telemetry::Telemetry;
+use quorate_store::command::V2_KNOWN;
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::info;
 
 /// The parts that face clients and peers. They exist before the member does.
@@ -144,7 +144,7 @@ fn client_http(
         state, v2_keys, peers, ..
     } = observers;
     let needs_v2 = config.enable_v2 || config.serve_discovery != ServeDiscovery::No;
-    let v2 = (needs_v2 && start::feature_level() >= v2::LEVEL).then(|| {
+    let v2 = (needs_v2 && start::feature_level() >= V2_KNOWN).then(|| {
         let mut v2 = V2::new(state.clone(), waiters.clone(), v2_keys.clone(), peers.clone());
         v2.registry = (config.serve_discovery != ServeDiscovery::No).then(Default::default);
         Arc::new(v2)

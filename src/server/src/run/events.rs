@@ -1,4 +1,4 @@
-//! The events that end the process: signals, and reports of the member's own parts.
+//! The events that terminate the process: signals, and reports of the member's own parts.
 
 use anyhow::Context;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -7,37 +7,37 @@ use tokio::sync::mpsc;
 
 /// Why the node stopped.
 #[derive(Clone)]
-pub(super) enum Ended {
+pub(super) enum StopReason {
     Signal(i32),
     Fatal(String),
-    /// The cluster has removed this member for good.
+    /// The cluster has removed this member permanently.
     Removed,
     /// The data directory is an older copy.
     RolledBack,
-    /// The member has to start again, because its data were wrong or are replaced, or to force a new cluster.
-    Again,
+    /// The member has to restart, because its data were wrong or are replaced, or to force a new cluster.
+    Restart,
 }
 
-/// Lets any thread end the process. The first report counts.
+/// Lets any thread terminate the process. The first report counts.
 #[derive(Clone)]
-pub(super) struct Reporter(mpsc::UnboundedSender<Ended>);
+pub(super) struct Reporter(mpsc::UnboundedSender<StopReason>);
 
 impl Reporter {
-    pub fn report(&self, ended: Ended) {
-        // Without a receiver the process is ending already.
+    pub fn report(&self, ended: StopReason) {
+        // Without a receiver the process is exiting already.
         let _ = self.0.send(ended);
     }
 
     pub fn on_fatal(&self) -> std::sync::Arc<dyn Fn(String) + Send + Sync> {
         let reporter = self.clone();
-        std::sync::Arc::new(move |reason| reporter.report(Ended::Fatal(reason)))
+        std::sync::Arc::new(move |reason| reporter.report(StopReason::Fatal(reason)))
     }
 }
 
 pub(super) struct Events {
     terminate: Signal,
     interrupt: Signal,
-    reports: mpsc::UnboundedReceiver<Ended>,
+    reports: mpsc::UnboundedReceiver<StopReason>,
     pub reporter: Reporter,
 }
 
@@ -54,16 +54,16 @@ impl Events {
         })
     }
 
-    pub async fn next(&mut self) -> Ended {
+    pub async fn next(&mut self) -> StopReason {
         tokio::select! {
-            _ = self.terminate.recv() => Ended::Signal(SIGTERM),
-            _ = self.interrupt.recv() => Ended::Signal(SIGINT),
+            _ = self.terminate.recv() => StopReason::Signal(SIGTERM),
+            _ = self.interrupt.recv() => StopReason::Signal(SIGINT),
             Some(ended) = self.reports.recv() => ended,
         }
     }
 
     /// A report that has arrived already.
-    pub fn reported(&mut self) -> Option<Ended> {
+    pub fn reported(&mut self) -> Option<StopReason> {
         self.reports.try_recv().ok()
     }
 }

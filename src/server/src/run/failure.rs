@@ -27,7 +27,7 @@ impl From<quorate_datadir::Error> for Failure {
 }
 
 /// The failure with its causes, each once, because some texts contain that of their cause.
-pub(super) fn in_words(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut words = String::new();
     for cause in anyhow::Chain::new(error).map(ToString::to_string) {
         if !words.contains(&cause) {
@@ -51,7 +51,7 @@ mod tests {
         let error = backend::Error::Corrupt { what: "page 7".into() };
         let error = anyhow::Error::new(quorate_store::Error::Backend(error)).context("open the store");
         assert_eq!(
-            in_words(&Failure::Other(error)),
+            describe(&Failure::Other(error)),
             "open the store: the storage backend failed: backend is damaged: page 7; restore this member from its peers or \
              from a snapshot"
         );

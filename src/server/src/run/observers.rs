@@ -26,7 +26,7 @@ impl Observers {
     pub fn new(config: &Config, telemetry: &Telemetry, reporter: &Reporter) -> anyhow::Result<Self> {
         let registry = Arc::new(Registry::new());
         let peers = Arc::new(Peers::new(&registry, config.heartbeat_interval)?);
-        let disk = Arc::new(Disk::new(&registry, reporter.on_fatal(), on_damage(config))?);
+        let disk = Arc::new(Disk::new(&registry, reporter.on_fatal(), on_corruption(config))?);
         let is_extensive = config.metrics == MetricsLevel::Extensive;
         let rpc = Arc::new(Rpc::new(
             &registry,
@@ -40,7 +40,7 @@ impl Observers {
         let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
         registry.add_source(Arc::new(metrics::log::Log(telemetry.clone())));
         let state = Arc::new(State::new(&config.name, &registry)?);
-        metrics::absent::register(&registry)?;
+        metrics::placeholders::register(&registry)?;
         registry.add_source(Arc::new(MemberMetrics {
             state: state.clone(),
             quota_bytes: config.quota_backend.map(|quota| quota.0),
@@ -59,8 +59,8 @@ impl Observers {
     }
 }
 
-/// Lets the next start check the whole store. Only with `auto` a member goes on when that finds damage.
-fn on_damage(config: &Config) -> metrics::disk::OnDamage {
+/// Lets the next start check the whole store. Only with `auto` a member continues when that finds corruption.
+fn on_corruption(config: &Config) -> metrics::disk::OnCorruption {
     let root = (config.initial_cluster_state == ClusterState::Auto).then(|| config.data_dir.clone());
     Arc::new(move || {
         if let Some(Err(error)) = root.as_deref().map(DataDir::mark_unchecked) {

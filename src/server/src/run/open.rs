@@ -1,16 +1,16 @@
 //! The second step of the start: decides the member's ids, opens its data, and waits until the cluster has accepted it.
 
-use super::asking::Asking;
 use super::bind::Frontend;
-use super::events::Ended;
+use super::bootstrap_client::BootstrapClient;
+use super::events::StopReason;
 use super::failure::Failure;
 use super::opening::Opening;
 use super::start::Starting;
-use super::{again, forced, introduce, ports};
-use crate::bootstrap::standing::Standing;
+use super::{force_new_cluster, ports, publish, reexec};
+use crate::bootstrap::startup_status::StartupStatus;
 use crate::bootstrap::{self, Sources, auto};
 use crate::config::{Config, INITIAL_CORRUPT_CHECK};
-use crate::integrity::at_start;
+use crate::integrity::initial_check;
 use crate::member::Member;
 use anyhow::Context;
 use quorate_datadir::DataDir;
@@ -21,28 +21,31 @@ use std::sync::atomic::Ordering;
 use tokio::runtime::Handle;
 use tracing::info;
 
-/// Returns the member when it may serve clients, or why the process ends instead.
+/// Returns the member when it may serve clients, or why the process exits instead.
 pub(super) async fn open(
     config: &Config,
     frontend: &Frontend,
     starting: Starting,
     opening: Arc<Opening>,
-) -> Result<ControlFlow<Ended, Arc<Member>>, Failure> {
+) -> Result<ControlFlow<StopReason, Arc<Member>>, Failure> {
     let Frontend { ports, state, .. } = frontend;
-    let asking = Asking {
+    let client = BootstrapClient {
         runtime: Handle::current(),
         dialer: starting.dialer.clone(),
         state: state.clone(),
     };
     let settings = config.clone();
-    if let Some(cause) = again::damage() {
-        let wait = move |sources: &Sources<'_>| auto::damaged::wait(&settings, sources, &cause);
-        asking.run(wait).await??;
-        return Ok(ControlFlow::Break(Ended::Again));
+    if let Some(cause) = reexec::corruption() {
+        let wait = move |sources: &Sources<'_>| auto::corrupt_data::wait(&settings, sources, &cause);
+        client.run(wait).await??;
+        return Ok(ControlFlow::Break(StopReason::Restart));
     }
     let prepare = move |sources: &Sources<'_>| bootstrap::prepare(&settings, sources);
-    let prepared = asking.run(prepare).await??;
-    state.stands(Standing::starts(prepared.identity.cluster, prepared.identity.member));
+    let prepared = client.run(prepare).await??;
+    state.publish_startup_status(StartupStatus::starting(
+        prepared.identity.cluster,
+        prepared.identity.member,
+    ));
     let was_here = prepared.start == bootstrap::Start::Restart;
     ports.peers.opening();
     ports.serve(ports::bind_unix(config).map_err(anyhow::Error::from)?);
@@ -66,13 +69,13 @@ async fn join(
     config: &Config,
     frontend: &Frontend,
     was_here: bool,
-) -> anyhow::Result<ControlFlow<Ended>> {
+) -> anyhow::Result<ControlFlow<StopReason>> {
     let Frontend { ports, state, .. } = frontend;
     let serve_peers = || ports.peers.ready(member.node.service(), member.handshake.clone());
     if member.handshake.lineage.history().forcing {
-        let introduced = introduce::introduce(member, config, state).await?;
+        let introduced = publish::publish(member, config, state).await?;
         if introduced.is_continue() {
-            forced::finish(member).await?;
+            force_new_cluster::finish(member).await?;
             serve_peers();
         }
         return Ok(introduced);
@@ -83,13 +86,13 @@ async fn join(
     serve_peers();
     if !may_force {
         DataDir::set_forced(&config.data_dir, false)?;
-    } else if let Some(ended) = forced::begin(member).await? {
+    } else if let Some(ended) = force_new_cluster::begin(member).await? {
         return Ok(ControlFlow::Break(ended));
     }
     if was_here && config.gates.is_on(INITIAL_CORRUPT_CHECK) {
-        at_start::check(member).await?;
+        initial_check::check(member).await?;
     }
-    introduce::introduce(member, config, state).await
+    publish::publish(member, config, state).await
 }
 
 /// Opens the client ports for gRPC if the quorum is lost, so that an operator gets the status and a snapshot. They stay

@@ -21,7 +21,7 @@ struct Opened {
 }
 
 impl Opening {
-    /// Takes the opened member. If the node is already stopping, this stops the member in order, because dropping it
+    /// Takes the opened member. If the node is already stopping, this stops the member gracefully, because dropping it
     /// would log misleading errors. Blocks.
     pub fn done(&self, member: &Arc<Member>, data_dir: DataDir) {
         let mut opened = self.0.lock();

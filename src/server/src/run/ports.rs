@@ -33,9 +33,9 @@ pub(super) fn bind_unix(config: &Config) -> Result<Bound, BindError> {
     bind(config, |url| url.scheme.is_unix())
 }
 
-fn bind(config: &Config, wanted: impl Fn(&Url) -> bool) -> Result<Bound, BindError> {
+fn bind(config: &Config, filter: impl Fn(&Url) -> bool) -> Result<Bound, BindError> {
     let of = |urls: &[Url]| {
-        let urls: Vec<ListenUrl> = urls.iter().filter(|url| wanted(url)).map(ListenUrl::from).collect();
+        let urls: Vec<ListenUrl> = urls.iter().filter(|url| filter(url)).map(ListenUrl::from).collect();
         let reuse_port = config.socket_reuse_port;
         listen::bind(&urls, SocketOptions { reuse_port })
     };

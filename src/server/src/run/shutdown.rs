@@ -1,7 +1,7 @@
 //! Stops the member from the outside in, within a time limit.
 
 use super::bind::Frontend;
-use super::events::Ended;
+use super::events::StopReason;
 use super::{exit_by_signal, fatal};
 use crate::member::Member;
 use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
@@ -16,7 +16,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a stopping leader waits for another voter to take over. [`Node::hand_over`](quorate_raft::Node::hand_over)
 /// adds the time that the most distant voter needs.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long peer connections may take to close in order, so that peers see a regular end and no broken connection.
+/// How long peer connections may take to close gracefully, so that peers see a regular end and no broken connection.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Log and store are closed by this time after the signal.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -24,57 +24,62 @@ pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The process exits at this time after the signal, whatever still runs. Acknowledged writes are in the log.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1300);
 
-pub(super) fn shut_down(member: &Member, frontend: &Frontend, ended: &Ended, runtime: &Runtime, telemetry: &Telemetry) {
+pub(super) fn shut_down(
+    member: &Member,
+    frontend: &Frontend,
+    ended: &StopReason,
+    runtime: &Runtime,
+    telemetry: &Telemetry,
+) {
     let Frontend { ports, waiters, .. } = frontend;
-    let asked = Instant::now();
+    let started = Instant::now();
     start_shutdown_watchdog(telemetry, ended.clone());
-    if let Ended::Removed = ended {
+    if let StopReason::Removed = ended {
         // Lets the MemberRemove calls return that wait for this member to leave.
         member.node.leave();
     }
-    if let Ended::Signal(number) = ended {
+    if let StopReason::Signal(number) = ended {
         let name = if *number == SIGTERM { "terminated" } else { "interrupt" };
         info!(signal = name, "received signal; shutting down");
         // Transfer leadership before the ports close, so that clients learn the new leader and pending writes complete
         // there.
         runtime.block_on(member.node.hand_over(LEADER_TRANSFER_TIMEOUT));
     }
-    // Clients that wait for a v2 key ask another member.
+    // Clients that wait for a v2 key switch to another member.
     waiters.close();
     // HTTP/1.1 has no GOAWAY, so a stream of the gateway ends with an error line instead of a broken connection.
     frontend.stopping.cancel();
-    // Pending client writes are answered when this member applies them, so its peer ports serve until consensus has
-    // ended.
+    // Pending client writes complete when this member applies them, so its peer ports serve until consensus has ended.
     runtime.block_on(ports.server.shutdown(DRAIN_TIMEOUT));
-    let parting = async {
+    let close_peers = async {
         // The connection of a peer that takes longer breaks.
         let _in_time = ports.peer_server.shutdown(PEER_CLOSE_TIMEOUT).await;
     };
     member
         .node
-        .stop_then(CLOSE_TIMEOUT.saturating_sub(asked.elapsed()), parting);
+        .stop_then(CLOSE_TIMEOUT.saturating_sub(started.elapsed()), close_peers);
     member.hub.stop();
 }
 
 /// Exits the process at [`SHUTDOWN_TIMEOUT`] if it still runs then, because a call to a hanging disk cannot be
 /// interrupted.
-fn start_shutdown_watchdog(telemetry: &Telemetry, ended: Ended) {
+fn start_shutdown_watchdog(telemetry: &Telemetry, ended: StopReason) {
     let telemetry = telemetry.clone();
     let watch = move || {
         std::thread::sleep(SHUTDOWN_TIMEOUT);
         warn!("shutdown timed out; exiting now, recovery runs at the next start");
-        if let Ended::Fatal(reason) = &ended {
+        if let StopReason::Fatal(reason) = &ended {
             fatal(&telemetry, "stopping after a fatal error", reason);
         }
         telemetry.flush(LOG_FLUSH_TIMEOUT / 2);
         match ended {
-            Ended::Signal(signal) => {
+            StopReason::Signal(signal) => {
                 exit_by_signal(signal);
                 std::process::exit(0)
             }
-            Ended::Removed => std::process::exit(0),
+            StopReason::Removed => std::process::exit(0),
             // Then a supervisor starts it again.
-            Ended::Fatal(_) | Ended::RolledBack | Ended::Again => std::process::exit(1),
+            StopReason::Fatal(_) | StopReason::RolledBack | StopReason::Restart => std::process::exit(1),
         }
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(watch) {

@@ -1,12 +1,12 @@
 //! Opens the files and starts consensus.
 
 use super::connection_limits::message_bytes_max;
-use super::events::{Ended, Reporter};
+use super::events::{Reporter, StopReason};
 use super::failure::Failure;
 use super::observers::Observers;
-use super::{forced, hub};
+use super::{force_new_cluster, watch_hub};
 use crate::access::users::Users;
-use crate::api::ops::state::Roster;
+use crate::api::ops::state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::bootstrap::Prepared;
 use crate::config::{ByteSize, ClusterState, Config};
@@ -80,14 +80,14 @@ impl Starting {
         if let Some(threshold) = config.bootstrap_defrag_threshold {
             defragment(&store, threshold);
         }
-        self.observers.state.opened(Roster {
+        self.observers.state.opened(MemberSource {
             cluster: identity.cluster,
-            told: record.origin.members().to_vec(),
+            initial_members: record.origin.members().to_vec(),
             founded_with: record.founded_with.clone(),
             store: store.clone(),
         });
         if record.history.forcing {
-            forced::become_sole_voter(&wal, &store, identity.member)?;
+            force_new_cluster::become_sole_voter(&wal, &store, identity.member)?;
         }
         let on_verdict = on_verdict(config, self.reporter.clone());
         let handshake = Arc::new(Handshake::new(
@@ -108,9 +108,9 @@ impl Starting {
                  a copy of the leader's"
             );
         }
-        let hub = hub::start(
+        let hub = watch_hub::start(
             Arc::new(store),
-            hub::options(message_bytes_max(config), self.plan.events),
+            watch_hub::options(message_bytes_max(config), self.plan.events),
             &hub,
         )?;
         let member = Member::new(
@@ -157,13 +157,13 @@ impl Starting {
         open::Options {
             store,
             log,
-            events: Box::new(ToHub {
+            events: Box::new(EventPublisher {
                 hub,
                 counts,
                 keys,
                 reporter: self.reporter.clone(),
             }),
-            // Only with `auto` does a member go on when this finds damage.
+            // Only with `auto` does a member continue when this finds corruption.
             verify: config.initial_cluster_state == ClusterState::Auto,
         }
     }
@@ -172,7 +172,7 @@ impl Starting {
     fn raft_options(&self, prepared: &Prepared, store: &Store, handshake: &Arc<Handshake>) -> quorate_raft::Options {
         let (config, identity, origin) = (&self.config, prepared.identity, &prepared.record.origin);
         let reporter = self.reporter.clone();
-        let on_removed = Arc::new(move || reporter.report(Ended::Removed));
+        let on_removed = Arc::new(move || reporter.report(StopReason::Removed));
         let ids = |members: &[pb::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
         let founders = match origin {
             Origin::Founded(members) => ids(members),
@@ -200,7 +200,7 @@ impl Starting {
             },
             self.dialer.clone(),
             self.observers.peers.clone(),
-            book(store.clone(), origin.members().to_vec(), handshake.clone()),
+            peer_urls(store.clone(), origin.members().to_vec(), handshake.clone()),
             config.election_timeout,
             self.threads.handle().clone(),
         );
@@ -236,10 +236,12 @@ impl Starting {
 }
 
 /// Lets a test play a member of an older version in a cluster.
-const PLAYED_LEVEL: &str = "QUORATE_TEST_FEATURE_LEVEL";
+const TEST_LEVEL_VARIABLE: &str = "QUORATE_TEST_FEATURE_LEVEL";
 
 pub(super) fn feature_level() -> u32 {
-    let played = std::env::var(PLAYED_LEVEL).ok().and_then(|level| level.parse().ok());
+    let played = std::env::var(TEST_LEVEL_VARIABLE)
+        .ok()
+        .and_then(|level| level.parse().ok());
     played.unwrap_or(LEVEL_MAX).clamp(FIRST_LEVEL, LEVEL_MAX)
 }
 
@@ -259,13 +261,13 @@ fn first_command(cluster: ClusterId, members: &[pb::Member], founded_with: &BTre
 
 /// Returns the peer URLs of the other members: from the replicated table, or from this member's origin while there is
 /// none.
-fn book(store: Store, told: Vec<pb::Member>, handshake: Arc<Handshake>) -> PeerUrls {
+fn peer_urls(store: Store, initial_members: Vec<pb::Member>, handshake: Arc<Handshake>) -> PeerUrls {
     Arc::new(move |counted| {
         let members = match store.cluster_id() {
             // The table still lists the members that a forced start leaves behind. They must not get its entries.
             _ if handshake.lineage.history().forcing => Vec::new(),
             Some(_) => store.members_and_leaving(counted),
-            None => told.clone(),
+            None => initial_members.clone(),
         };
         let urls = |member: pb::Member| {
             let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
@@ -279,7 +281,7 @@ fn is_known(store: Store, seen: Seen) -> IsKnown {
     Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
 }
 
-/// Ends the process on a verdict of the handshake.
+/// Terminates the process on a verdict of the handshake.
 fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
     let (is_auto, data_dir) = (
         config.initial_cluster_state == ClusterState::Auto,
@@ -289,18 +291,18 @@ fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
     move |verdict| match verdict {
         Verdict::Removed(reason) => {
             info!(reason, "a peer says that this member has been removed");
-            reporter.report(Ended::Removed);
+            reporter.report(StopReason::Removed);
         }
         // It waits until it is removed. The link logs the reason.
         Verdict::LostDisk(_) if is_auto => {}
-        Verdict::LostDisk(reason) => reporter.report(Ended::Fatal(reason)),
+        Verdict::LostDisk(reason) => reporter.report(StopReason::Fatal(reason)),
         Verdict::RolledBack(evidence) => rolled_back.call_once(|| {
             error!(evidence, "this member's data directory is an older copy");
             // A later start may no longer find the evidence.
             if let Err(error) = DataDir::set_rolled_back(&data_dir, true) {
                 warn!(%error, "could not mark the data directory as rolled back");
             }
-            reporter.report(Ended::RolledBack);
+            reporter.report(StopReason::RolledBack);
         }),
     }
 }
@@ -330,14 +332,14 @@ fn defragment(store: &Store, threshold: ByteSize) {
 
 /// Passes applied events on to the hub. Events from before the hub's start are not lost, because watchers read them
 /// from history.
-struct ToHub {
+struct EventPublisher {
     reporter: Reporter,
     hub: Arc<OnceLock<Hub>>,
     counts: Arc<Counts>,
     keys: KeyEvents,
 }
 
-impl EventSink for ToHub {
+impl EventSink for EventPublisher {
     fn needs_restart(&self) {
         /// The leader must get the response first, or it sends another snapshot.
         const DELAY: Duration = Duration::from_millis(250);
@@ -345,7 +347,7 @@ impl EventSink for ToHub {
         let reporter = self.reporter.clone();
         tokio::spawn(async move {
             tokio::time::sleep(DELAY).await;
-            reporter.report(Ended::Again);
+            reporter.report(StopReason::Restart);
         });
     }
 

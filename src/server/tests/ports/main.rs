@@ -1,7 +1,7 @@
 //! Tests of the server's ports over real sockets: the HTTP endpoints, the peer port, and how members reach each other.
 #![allow(clippy::unwrap_used)]
 
-mod asking;
+mod bootstrap_requests;
 mod kit;
 mod ops;
 mod peers;

@@ -19,16 +19,16 @@ fn assert_plain(head: &str, status: &str) {
 #[tokio::test]
 async fn health_is_etcds_to_the_byte() {
     let edge = start();
-    let answer = http1(edge.addr, "GET", "/health", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(edge.addr, "GET", "/health", "").await;
+    let (head, body) = split(&response);
     assert_plain(head, "200 OK");
     assert!(head.contains("Content-Length: 29"), "{head}");
     assert!(!head.contains("nosniff"), "{head}");
     assert_eq!(body, r#"{"health":"true","reason":""}"#);
 
     let reason = async |target: &str| {
-        let answer = http1(edge.addr, "GET", target, "").await;
-        let (head, body) = split(&answer);
+        let response = http1(edge.addr, "GET", target, "").await;
+        let (head, body) = split(&response);
         if head.starts_with("HTTP/1.1 200") {
             return String::new();
         }
@@ -65,8 +65,8 @@ async fn health_is_etcds_to_the_byte() {
 async fn probes_list_their_checks() {
     let edge = start();
     let get = async |target: &str| {
-        let answer = http1(edge.addr, "GET", target, "").await;
-        let (head, body) = split(&answer);
+        let response = http1(edge.addr, "GET", target, "").await;
+        let (head, body) = split(&response);
         assert!(head.contains("X-Content-Type-Options: nosniff"), "{head}");
         (head[9..12].to_owned(), body.to_owned())
     };
@@ -109,24 +109,24 @@ async fn probes_list_their_checks() {
 #[tokio::test]
 async fn version_metrics_and_debug_are_served() {
     let edge = start();
-    let answer = http1(edge.addr, "GET", "/version", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(edge.addr, "GET", "/version", "").await;
+    let (head, body) = split(&response);
     assert!(head.contains("Content-Type: application/json\r\n"), "{head}");
     assert_eq!(
         body,
         r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#
     );
     edge.node.no_leader.store(true, Ordering::SeqCst);
-    let answer = http1(edge.addr, "GET", "/version", "").await;
-    assert!(split(&answer).1.contains(r#""etcdcluster":"not_decided""#));
+    let response = http1(edge.addr, "GET", "/version", "").await;
+    assert!(split(&response).1.contains(r#""etcdcluster":"not_decided""#));
     for method in ["GET", "POST"] {
-        let answer = http1(edge.addr, method, "/metrics", "").await;
-        let (head, body) = split(&answer);
+        let response = http1(edge.addr, method, "/metrics", "").await;
+        let (head, body) = split(&response);
         assert!(head.contains("Content-Type: text/plain; version=0.0.4"), "{head}");
         assert_eq!(body, "up 1\n");
     }
-    let answer = http1(edge.addr, "GET", "/debug/vars", "").await;
-    let vars: serde_json::Value = serde_json::from_str(split(&answer).1).unwrap();
+    let response = http1(edge.addr, "GET", "/debug/vars", "").await;
+    let vars: serde_json::Value = serde_json::from_str(split(&response).1).unwrap();
     let keys: Vec<_> = vars.as_object().unwrap().keys().collect();
     assert_eq!(keys, ["cmdline", "file_descriptor_limit", "memstats", "raft.status"]);
     assert_eq!(
@@ -141,8 +141,8 @@ async fn wrong_methods_and_paths_are_refused_as_etcd_does() {
     let edge = start();
     for target in ["/health", "/livez", "/readyz/non_learner", "/version", "/debug/vars"] {
         for method in ["POST", "HEAD", "DELETE"] {
-            let answer = http1(edge.addr, method, target, "").await;
-            let (head, body) = split(&answer);
+            let response = http1(edge.addr, method, target, "").await;
+            let (head, body) = split(&response);
             assert_plain(head, "405 Method Not Allowed");
             assert!(head.contains("Allow: GET\r\n"), "{head}");
             assert!(head.contains("Content-Length: 19"), "{head}");
@@ -151,8 +151,8 @@ async fn wrong_methods_and_paths_are_refused_as_etcd_does() {
         }
     }
     for target in ["/", "/nothing", "/health/", "/v3alpha/kv/put"] {
-        let answer = http1(edge.addr, "GET", target, "").await;
-        let (head, body) = split(&answer);
+        let response = http1(edge.addr, "GET", target, "").await;
+        let (head, body) = split(&response);
         assert_plain(head, "404 Not Found");
         assert!(head.contains("X-Content-Type-Options: nosniff"), "{head}");
         assert_eq!(body, "404 page not found\n");
@@ -169,9 +169,9 @@ async fn a_metrics_port_has_probes_and_nothing_else() {
     let server = Server::new(Default::default());
     server.serve(binding, Service::metrics(ops::metrics(settings(&node)), None));
     for target in ["/health", "/livez", "/readyz", "/readyz/non_learner", "/metrics"] {
-        let answer = http1(addr, "GET", target, "").await;
-        assert!(answer.starts_with("HTTP/1.1 200"), "{target}: {answer}");
-        assert!(!answer.contains("Access-Control"), "{answer}");
+        let response = http1(addr, "GET", target, "").await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{target}: {response}");
+        assert!(!response.contains("Access-Control"), "{response}");
     }
     for target in ["/version", "/debug/vars", "/v3/kv/put"] {
         assert!(
@@ -183,14 +183,14 @@ async fn a_metrics_port_has_probes_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn metrics_are_compressed_for_those_who_ask() {
+async fn metrics_are_compressed_on_request() {
     let edge = start();
     let plain = http1(edge.addr, "GET", "/metrics", "").await;
     assert!(!split(&plain).0.contains("Content-Encoding"), "{plain}");
     let bytes = b"GET /metrics HTTP/1.1\r\nHost: edge\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n";
-    let answer = raw(edge.addr, bytes, std::time::Duration::from_secs(10)).await;
-    let head = answer.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
-    let (head, body) = answer.split_at(head);
+    let response = raw(edge.addr, bytes, std::time::Duration::from_secs(10)).await;
+    let head = response.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4;
+    let (head, body) = response.split_at(head);
     let head = String::from_utf8_lossy(head);
     assert!(
         head.starts_with("HTTP/1.1 200") && head.contains("Content-Encoding: gzip"),
@@ -200,7 +200,7 @@ async fn metrics_are_compressed_for_those_who_ask() {
 }
 
 #[tokio::test]
-async fn a_peer_port_answers_members_and_nothing_else() {
+async fn a_peer_port_serves_only_peer_endpoints() {
     let node = std::sync::Arc::new(Node::default());
     let binding = bind(&["http://127.0.0.1:0".parse().unwrap()], Default::default())
         .unwrap()
@@ -209,8 +209,8 @@ async fn a_peer_port_answers_members_and_nothing_else() {
     let server = Server::new(Default::default());
     server.serve(binding, Service::peer(peer_port(), ops::peer(settings(&node)), None));
 
-    let answer = http1(addr, "GET", "/version", "").await;
-    assert!(answer.contains(r#""etcdserver":"3.7.1""#), "{answer}");
+    let response = http1(addr, "GET", "/version", "").await;
+    assert!(response.contains(r#""etcdserver":"3.7.1""#), "{response}");
     assert!(http1(addr, "GET", "/members", "").await.starts_with("HTTP/1.1 503"));
     let member = |id, name: &str, is_learner| Member {
         id,
@@ -227,28 +227,28 @@ async fn a_peer_port_answers_members_and_nothing_else() {
         cluster: ClusterId(0xcdf8_1819_4e3a_8c32),
         members: vec![member(7, "m1", false), member(0x8e9e_05c5_2164_694d, "", true)],
     });
-    let answer = http1(addr, "GET", "/members", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(addr, "GET", "/members", "").await;
+    let (head, body) = split(&response);
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     assert!(head.contains("Content-Type: application/json"), "{head}");
     assert!(head.contains("X-Etcd-Cluster-Id: cdf818194e3a8c32"), "{head}");
     assert!(head.contains("X-Quorate-Version: "), "{head}");
-    let wanted = concat!(
+    let expected = concat!(
         r#"[{"id":7,"peerURLs":["http://10.0.0.1:2380"],"name":"m1","clientURLs":["http://10.0.0.1:2379"]},"#,
         r#"{"id":10276657743932975437,"peerURLs":["http://10.0.0.1:2380"],"isLearner":true}]"#,
         "\n"
     );
-    assert_eq!(body, wanted);
+    assert_eq!(body, expected);
     for target in ["/members", "/version"] {
-        let answer = http1(addr, "POST", target, "").await;
+        let response = http1(addr, "POST", target, "").await;
         assert!(
-            answer.starts_with("HTTP/1.1 405") && answer.contains("Allow: GET"),
-            "{answer}"
+            response.starts_with("HTTP/1.1 405") && response.contains("Allow: GET"),
+            "{response}"
         );
     }
     for target in ["/members/", "/health", "/livez", "/metrics", "/debug/vars", "/raft"] {
-        let answer = http1(addr, "GET", target, "").await;
-        assert!(answer.starts_with("HTTP/1.1 404"), "{target}: {answer}");
+        let response = http1(addr, "GET", target, "").await;
+        assert!(response.starts_with("HTTP/1.1 404"), "{target}: {response}");
     }
     assert!(server.shutdown(std::time::Duration::from_secs(1)).await);
 }

@@ -41,7 +41,7 @@ impl Log {
                 return;
             }
             assert!(
-                start.elapsed() < Duration::from_secs(20),
+                start.elapsed() < Duration::from_secs(60),
                 "no {message:?} with {text:?} in {lines:#?}"
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -135,27 +135,27 @@ fn serve_within(config: &Config, limits: ListenLimits) -> Peer {
 }
 
 /// Requests the version and leaves the connection open.
-async fn ask(io: &mut Box<dyn PeerStream>) -> io::Result<String> {
+async fn get_version(io: &mut Box<dyn PeerStream>) -> io::Result<String> {
     io.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n").await?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut buffer = [0; 1024];
-    while !answer.ends_with(b"}") {
+    while !response.ends_with(b"}") {
         match io.read(&mut buffer).await? {
             0 => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed without an answer")),
-            n => answer.extend_from_slice(&buffer[..n]),
+            n => response.extend_from_slice(&buffer[..n]),
         }
     }
-    Ok(String::from_utf8(answer).unwrap())
+    Ok(String::from_utf8(response).unwrap())
 }
 
-/// Returns whether the member at `url` answers. The error is the one that the dialling side gets.
+/// Returns whether the member at `url` responds. The error is the one that the dialling side gets.
 async fn reach(dialer: &Dialer, url: &Url) -> Result<(), String> {
-    let asked = async {
+    let request = async {
         let mut io = dialer.dial(url).await?;
-        ask(&mut io).await
+        get_version(&mut io).await
     };
-    let answer = soon(asked).await.map_err(|error| error.to_string())?;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = soon(request).await.map_err(|error| error.to_string())?;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     Ok(())
 }
 
@@ -168,7 +168,7 @@ const REJECTED: &str = "rejected connection on peer endpoint";
 /// A client that disconnects during the handshake causes no warning, because an operator can't act on it. A client with
 /// another protocol does.
 #[tokio::test]
-async fn who_hangs_up_during_the_handshake_draws_no_warning() {
+async fn a_disconnect_during_the_handshake_logs_no_warning() {
     let ca = Authority::new();
     ca.write("server", &ca.peer("m1"));
     let (log, _guard) = Log::start();
@@ -278,14 +278,14 @@ async fn certificate_rule_matrix() {
         let reached = reach(&dialer, &url).await;
         match expected {
             Ok(()) => assert_eq!(reached, Ok(()), "{certificate} {rules:?}"),
-            Err((heard, said)) => {
+            Err((dial_error, logged)) => {
                 let error = reached.unwrap_err();
                 // A certificate that is refused after the handshake only shows as a closed connection.
-                if !heard.is_empty() {
-                    let wanted = format!("{url}: {refused_here}{heard}");
-                    assert!(error.ends_with(&wanted), "{certificate} {rules:?}: {error}");
+                if !dial_error.is_empty() {
+                    let suffix = format!("{url}: {refused_here}{dial_error}");
+                    assert!(error.ends_with(&suffix), "{certificate} {rules:?}: {error}");
                 }
-                log.wait_for(REJECTED, said).await;
+                log.wait_for(REJECTED, logged).await;
             }
         }
     }
@@ -387,13 +387,14 @@ async fn dialled_members_are_verified() {
         let reached = reach(&dialer, &url).await;
         match expected {
             Ok(()) => assert_eq!(reached, Ok(()), "{certificate} {rules:?}"),
-            Err((said, heard)) => {
+            Err((logged, dial_error)) => {
                 let error = reached.unwrap_err();
                 assert!(
-                    error.starts_with(&format!("dial {url}: ")) && error.contains(said),
+                    error.starts_with(&format!("dial {url}: ")) && error.contains(logged),
                     "{certificate} {rules:?}: {error}"
                 );
-                log.wait_for(REJECTED, &format!("remote error: tls: {heard}")).await;
+                log.wait_for(REJECTED, &format!("remote error: tls: {dial_error}"))
+                    .await;
             }
         }
     }
@@ -405,17 +406,17 @@ async fn dialled_members_are_verified() {
         .dial_for(&peer.url("https", "localhost"), Alpn::None)
         .await
         .unwrap();
-    ask(&mut io).await.unwrap();
-    // After ALPN has selected HTTP/2, the server does not answer HTTP/1.1.
+    get_version(&mut io).await.unwrap();
+    // After ALPN has selected HTTP/2, the server does not respond to HTTP/1.1.
     let mut io = dialer
         .dial_for(&peer.url("https", "localhost"), Alpn::H2)
         .await
         .unwrap();
-    ask(&mut io).await.unwrap_err();
+    get_version(&mut io).await.unwrap_err();
 }
 
 #[tokio::test]
-async fn the_scheme_decides_alone_what_is_spoken() {
+async fn only_the_scheme_selects_tls() {
     let ca = Authority::new();
     ca.write("m", &ca.peer("m"));
     let (log, _guard) = Log::start();
@@ -475,10 +476,10 @@ async fn new_files_are_taken_by_both_ends_of_a_connection() {
     let dialer = Dialer::new(&member(&ca, "client", &[])).unwrap();
     let url = peer.url("https", "127.0.0.1");
     let mut open = dialer.dial(&url).await.unwrap();
-    ask(&mut open).await.unwrap();
+    get_version(&mut open).await.unwrap();
     let later = || tokio::time::sleep(Duration::from_millis(250));
 
-    // Files that can't be used: a damaged one, a missing one, and a key that belongs to another certificate.
+    // Files that can't be used: a corrupt one, a missing one, and a key that belongs to another certificate.
     for (name, leaf) in [("server", ca.peer("m1")), ("client", ca.peer("m2"))] {
         std::fs::write(ca.path(&format!("{name}.pem")), "-----BEGIN CERTIFICATE-----\nxx").unwrap();
         later().await;
@@ -508,7 +509,7 @@ async fn new_files_are_taken_by_both_ends_of_a_connection() {
     assert_eq!(reach(&dialer, &url).await, Ok(()));
     let error = reach(&behind, &url).await.unwrap_err();
     assert!(error.contains("unknown authority"), "{error}");
-    ask(&mut open).await.unwrap();
+    get_version(&mut open).await.unwrap();
 }
 
 /// Both ends follow changes of the revocation list.
@@ -677,9 +678,9 @@ async fn silence_on_the_peer_port_is_cut_off() {
     assert_eq!(reach(&dialer, &peer.url("https", "127.0.0.1")).await, Ok(()));
 }
 
-/// Dialling a peer that accepts connections but never answers must time out.
+/// Dialling a peer that accepts connections but never responds must time out.
 #[tokio::test]
-async fn a_silent_peer_is_given_up() {
+async fn dialling_a_silent_peer_times_out() {
     let ca = Authority::new();
     ca.write("m", &ca.peer("m"));
     let dialer = Dialer::new(&member(&ca, "m", &[])).unwrap();

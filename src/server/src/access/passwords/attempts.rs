@@ -5,18 +5,18 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::Seen;
+use super::Fingerprint;
 
 #[derive(Default)]
-pub struct Attempts(parking_lot::Mutex<HashMap<Seen, Weak<Mutex<()>>>>);
+pub struct Attempts(parking_lot::Mutex<HashMap<Fingerprint, Weak<Mutex<()>>>>);
 
 impl Attempts {
     /// Waits until no equal attempt holds its guard.
-    pub async fn begin(&self, attempt: Seen) -> OwnedMutexGuard<()> {
+    pub async fn begin(&self, attempt: Fingerprint) -> OwnedMutexGuard<()> {
         self.lock_of(attempt).lock_owned().await
     }
 
-    fn lock_of(&self, attempt: Seen) -> Arc<Mutex<()>> {
+    fn lock_of(&self, attempt: Fingerprint) -> Arc<Mutex<()>> {
         let mut locks = self.0.lock();
         if let Some(lock) = locks.get(&attempt).and_then(Weak::upgrade) {
             return lock;

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use super::Login;
 use super::keys::Keys;
-use crate::access::sessions::{Proof, Session, unix_secs};
+use crate::access::sessions::{Credential, Session, unix_secs};
 use crate::config::Jwt;
 
 /// The contents of the key files.
@@ -30,7 +30,7 @@ type Files = (Option<Vec<u8>>, Option<Vec<u8>>);
 pub struct WebTokens {
     settings: Jwt,
     keys: ArcSwap<Keys>,
-    /// What was read last, whether it could be used or not.
+    /// The files as last read, whether they could be used or not.
     files: Mutex<Files>,
 }
 
@@ -90,13 +90,13 @@ impl WebTokens {
             "exp": unix_secs().saturating_add(self.settings.ttl.as_secs()),
         });
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
-        let said = format!("{}.{}", part(&header), part(&claims));
-        let signature = keys.sign(said.as_bytes()).ok_or(Error::VerifyOnlyKey)?;
-        Ok(format!("{said}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        let payload = format!("{}.{}", part(&header), part(&claims));
+        let signature = keys.sign(payload.as_bytes()).ok_or(Error::VerifyOnlyKey)?;
+        Ok(format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    pub fn verify(&self, said: &str, signature: &str) -> Option<Session> {
-        let (header, claims) = said.split_once('.')?;
+    pub fn verify(&self, payload: &str, signature: &str) -> Option<Session> {
+        let (header, claims) = payload.split_once('.')?;
         let header: Header = object(header)?;
         if header.alg != self.settings.method.name() || header.crit.is_some() {
             return None;
@@ -104,26 +104,26 @@ impl WebTokens {
         let keys = self.keys.load();
         if !keys.verify(
             header.kid.as_deref(),
-            said.as_bytes(),
+            payload.as_bytes(),
             &URL_SAFE_NO_PAD.decode(signature).ok()?,
         ) {
             return None;
         }
-        // Nothing that the claims say is looked at before the signature is right.
+        // The claims are parsed only after the signature is verified.
         let claims: Claims = object(claims)?;
-        let end = claims.exp.map_or(u64::MAX, |end| end as u64);
+        let expires_at = claims.exp.map_or(u64::MAX, |exp| exp as u64);
         let now = unix_secs();
-        if now >= end || claims.nbf.is_some_and(|start| now < start as u64) {
+        if now >= expires_at || claims.nbf.is_some_and(|start| now < start as u64) {
             return None;
         }
-        let proof = Proof::Claims {
+        let credential = Credential::Claims {
             auth_revision: claims.revision as u64,
-            end,
+            expires_at,
         };
-        Some(Session::new(signature, claims.username.into(), proof))
+        Some(Session::new(signature, claims.username.into(), credential))
     }
 
-    /// Reads the key files again. Returns true if the keys are others now. Files that can't be used change nothing.
+    /// Reads the key files again. Returns true if the keys have changed. Files that can't be used change nothing.
     pub fn refresh(&self) -> bool {
         let read = match read(&self.settings) {
             Ok(read) => read,

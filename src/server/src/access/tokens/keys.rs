@@ -159,15 +159,15 @@ impl Keys {
     }
 
     /// Whether a key of this set has made the signature. A token that names a key is checked with that one only.
-    pub fn verify(&self, id: Option<&str>, said: &[u8], signature: &[u8]) -> bool {
+    pub fn verify(&self, id: Option<&str>, payload: &[u8], signature: &[u8]) -> bool {
         let may_be = |known: &Option<String>| match (id, known) {
             (Some(id), Some(known)) => id == known,
             _ => true,
         };
         let mut keys = self.verifiers.iter().filter(|(known, _)| may_be(known));
         keys.any(|(_, key)| match key {
-            Verifier::Public(key) => key.verify_sig(said, signature).is_ok(),
-            Verifier::Secret(key) => hmac::verify(key, said, signature).is_ok(),
+            Verifier::Public(key) => key.verify_sig(payload, signature).is_ok(),
+            Verifier::Secret(key) => hmac::verify(key, payload, signature).is_ok(),
         })
     }
 
@@ -176,17 +176,17 @@ impl Keys {
         self.signer.as_ref().map(|(id, _)| id.as_deref())
     }
 
-    pub fn sign(&self, said: &[u8]) -> Option<Vec<u8>> {
+    pub fn sign(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         match &self.signer.as_ref()?.1 {
             Signer::Rsa(pair, encoding) => {
                 let mut signature = vec![0; pair.public_modulus_len()];
-                pair.sign(*encoding, &random, said, &mut signature).ok()?;
+                pair.sign(*encoding, &random, payload, &mut signature).ok()?;
                 Some(signature)
             }
-            Signer::Ec(pair) => Some(pair.sign(&random, said).ok()?.as_ref().to_vec()),
-            Signer::Ed(pair) => Some(pair.sign(said).as_ref().to_vec()),
-            Signer::Secret(key) => Some(hmac::sign(key, said).as_ref().to_vec()),
+            Signer::Ec(pair) => Some(pair.sign(&random, payload).ok()?.as_ref().to_vec()),
+            Signer::Ed(pair) => Some(pair.sign(payload).as_ref().to_vec()),
+            Signer::Secret(key) => Some(hmac::sign(key, payload).as_ref().to_vec()),
         }
     }
 }
@@ -218,7 +218,7 @@ fn public_keys(
     method: SignMethod,
     file: &[u8],
 ) -> Result<Vec<(Option<String>, ParsedPublicKey)>, String> {
-    let unfit = || format!("no public key for {} in the file of pub-key", method.name());
+    let no_key = || format!("no public key for {} in the file of pub-key", method.name());
     let keys: Vec<_> = match file.trim_ascii_start().first() {
         Some(b'{') => {
             let set: WebKeySet = serde_json::from_slice(file).map_err(|error| format!("read pub-key: {error}"))?;
@@ -245,7 +245,7 @@ fn public_keys(
         }
     };
     match keys.is_empty() {
-        true => Err(unfit()),
+        true => Err(no_key()),
         false => Ok(keys),
     }
 }

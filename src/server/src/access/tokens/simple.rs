@@ -6,14 +6,15 @@
 //!
 //! All members have the key, so each of them accepts a token at once, and a login needs no entry in the log.
 //!
-//! The last three parts are HMAC-SHA256 in Base64. A copy of a member's disk has the key, too. So the *binding* covers the
-//! user's password hash, whose new salt the copy can't know after a password change. The *lineage* tells a cluster from
-//! one that was forced from its disk. Members of the last release ignore both parts, and issue tokens without them.
+//! The last three parts are HMAC-SHA256 in Base64. A copy of a member's disk has the key, too. So the *binding* covers
+//! the user's password hash, whose new salt the copy can't know after a password change. The *lineage* tells a cluster
+//! from one that was forced from its disk. Members of the last release ignore both parts, and issue tokens without
+//! them.
 //!
 //! A token is valid for a time after its last use, as far as a member has seen it. When a member sees it for the first
-//! time, the time in the token counts instead, by the member's own clock; one in the future counts as now. So clocks that
-//! differ shift only the end of a token that this member has never seen. Only a clock that is ahead by more than that
-//! time refuses the tokens of other members.
+//! time, the time in the token counts instead, by the member's own clock; one in the future counts as now. So clocks
+//! that differ shift only the expiry of a token that this member has never seen. Only a clock that is ahead by more
+//! than that time refuses the tokens of other members.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -25,7 +26,7 @@ use quorate_store::tables::auth::{Auth, Password};
 use quorate_types::Lineage;
 
 use super::Login;
-use crate::access::sessions::{Proof, Session};
+use crate::access::sessions::{Credential, Session};
 
 const KEY_BYTES: usize = 32;
 const LINEAGE_LETTERS: usize = 8;
@@ -35,9 +36,9 @@ pub fn new_key() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; KEY_BYTES]>())
 }
 
-/// What this member knows of its cluster.
+/// The state of the cluster that decides whether a token is valid.
 #[derive(Clone, Copy, Default)]
-pub struct ClusterFacts {
+pub struct ClusterContext {
     /// As between peers, an unknown lineage matches every other one.
     pub lineage: Option<Lineage>,
     /// A member issues tokens without a binding.
@@ -55,16 +56,16 @@ impl SimpleTokens {
         }
     }
 
-    pub fn issue(&self, login: &Login<'_>, key: &[u8], cluster: ClusterFacts) -> String {
+    pub fn issue(&self, login: &Login<'_>, key: &[u8], cluster: ClusterContext) -> String {
         issue_at(login, key, cluster, unix_millis())
     }
 
-    pub fn verify(&self, auth: &Auth, cluster: ClusterFacts, said: &str, signature: &str) -> Option<Session> {
+    pub fn verify(&self, auth: &Auth, cluster: ClusterContext, payload: &str, signature: &str) -> Option<Session> {
         let key = auth.token_key()?;
-        if !is_equal(signature, &mac(&key, &[said.as_bytes()])) {
+        if !is_equal(signature, &mac(&key, &[payload.as_bytes()])) {
             return None;
         }
-        let mut parts = said.split('.');
+        let mut parts = payload.split('.');
         let user = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
         let revision = u64::from_str_radix(parts.next()?, 16).ok()?;
         let issued = u64::from_str_radix(parts.next()?, 16).ok()?;
@@ -76,27 +77,27 @@ impl SimpleTokens {
         let is_bound = match parts.next() {
             None => cluster.has_older_member,
             Some(lineage) => {
-                let (claims, given) = said.rsplit_once('.')?;
+                let (claims, given) = payload.rsplit_once('.')?;
                 let is_ours = lineage.is_empty() || lineage_tag(&key, cluster).is_none_or(|own| own == lineage);
                 is_ours && is_equal(given, &binding(&key, claims, &hash))
             }
         };
         let is_young = unix_millis().saturating_sub(issued) < self.ttl_millis;
-        let proof = Proof::Password {
+        let credential = Credential::Password {
             revision,
             key,
             ttl_millis: self.ttl_millis,
         };
-        (is_bound && is_young).then(|| Session::new(signature, user.into(), proof))
+        (is_bound && is_young).then(|| Session::new(signature, user.into(), credential))
     }
 }
 
-fn issue_at(login: &Login<'_>, key: &[u8], cluster: ClusterFacts, millis: u64) -> String {
+fn issue_at(login: &Login<'_>, key: &[u8], cluster: ClusterContext, millis: u64) -> String {
     let user = URL_SAFE_NO_PAD.encode(login.user);
     let lineage = lineage_tag(key, cluster).unwrap_or_default();
     let claims = format!("{user}.{:x}.{millis:x}.{lineage}", login.password_revision);
-    let said = format!("{claims}.{}", binding(key, &claims, &login.password_hash));
-    format!("{said}.{}", mac(key, &[said.as_bytes()]))
+    let payload = format!("{claims}.{}", binding(key, &claims, &login.password_hash));
+    format!("{payload}.{}", mac(key, &[payload.as_bytes()]))
 }
 
 fn binding(key: &[u8], claims: &str, password_hash: &[u8]) -> String {
@@ -104,7 +105,7 @@ fn binding(key: &[u8], claims: &str, password_hash: &[u8]) -> String {
 }
 
 /// Short, because it only tells lineages apart.
-fn lineage_tag(key: &[u8], cluster: ClusterFacts) -> Option<String> {
+fn lineage_tag(key: &[u8], cluster: ClusterContext) -> Option<String> {
     Some(mac(key, &[b"lineage ", &cluster.lineage?.0.to_be_bytes()])[..LINEAGE_LETTERS].to_owned())
 }
 
@@ -134,16 +135,16 @@ mod tests {
         password_revision: 2,
         auth_revision: 2,
     };
-    const CLUSTER: ClusterFacts = ClusterFacts {
+    const CLUSTER: ClusterContext = ClusterContext {
         lineage: Some(Lineage(1)),
         has_older_member: false,
     };
-    const MIXED: ClusterFacts = ClusterFacts {
+    const MIXED: ClusterContext = ClusterContext {
         has_older_member: true,
         ..CLUSTER
     };
 
-    fn is_valid_in(cluster: ClusterFacts, hash: &'static str, token: &str, key: &Bytes) -> bool {
+    fn is_valid_in(cluster: ClusterContext, hash: &'static str, token: &str, key: &Bytes) -> bool {
         let user = AuthUserAdd {
             name: LOGIN.user.into(),
             password: hash.into(),
@@ -154,8 +155,8 @@ mod tests {
             auth.run(change, &mut Vec::new()).unwrap();
         }
         let tokens = SimpleTokens::new(Duration::from_secs(60));
-        let (said, signature) = token.rsplit_once('.').unwrap();
-        tokens.verify(&auth, cluster, said, signature).is_some()
+        let (payload, signature) = token.rsplit_once('.').unwrap();
+        tokens.verify(&auth, cluster, payload, signature).is_some()
     }
 
     fn is_valid(token: &str, key: &Bytes) -> bool {
@@ -168,7 +169,7 @@ mod tests {
         let token = issue_at(&LOGIN, &key, CLUSTER, unix_millis());
         assert!(!is_valid_in(MIXED, "another hash", &token, &key));
         for (lineage, expected) in [(None, true), (Some(Lineage(2)), false)] {
-            let other = ClusterFacts { lineage, ..CLUSTER };
+            let other = ClusterContext { lineage, ..CLUSTER };
             assert_eq!(is_valid_in(other, "hash", &token, &key), expected);
             assert_eq!(is_valid(&issue_at(&LOGIN, &key, other, unix_millis()), &key), expected);
         }
@@ -177,8 +178,8 @@ mod tests {
     #[test]
     fn a_token_without_a_binding_needs_an_older_member() {
         let key = new_key();
-        let said = format!("{}.2.{:x}", URL_SAFE_NO_PAD.encode(LOGIN.user), unix_millis());
-        let token = format!("{said}.{}", mac(&key, &[said.as_bytes()]));
+        let payload = format!("{}.2.{:x}", URL_SAFE_NO_PAD.encode(LOGIN.user), unix_millis());
+        let token = format!("{payload}.{}", mac(&key, &[payload.as_bytes()]));
         assert!(is_valid_in(MIXED, "hash", &token, &key));
         assert!(!is_valid(&token, &key));
         assert!(!is_valid_in(MIXED, "", &token, &key), "the user has no password");

@@ -17,7 +17,7 @@ pub struct User {
     pub user: String,
     /// A bcrypt hash.
     pub password: String,
-    /// etcd tells `null` from an empty list when it looks whether a change makes a difference.
+    /// etcd tells `null` from an empty list when it checks whether a change makes a difference.
     pub roles: Option<Vec<String>>,
 }
 
@@ -76,12 +76,12 @@ impl User {
     fn read(record: &[u8]) -> Option<Self> {
         let mut user: Self = serde_json::from_slice(record).ok()?;
         if user.user == ROOT {
-            user.be_root();
+            user.grant_root_role();
         }
         Some(user)
     }
 
-    pub fn be_root(&mut self) {
+    pub fn grant_root_role(&mut self) {
         let roles = self.roles.get_or_insert_default();
         if !roles.iter().any(|role| role == ROOT) {
             roles.push(ROOT.to_owned());

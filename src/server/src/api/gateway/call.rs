@@ -74,8 +74,8 @@ mod tests {
         assert!(call.deadline.unwrap() <= Instant::now() + Duration::from_secs(5));
     }
 
-    /// etcd's gateway dialled with the server's certificate, so its callers got the rights of that certificate's name
-    /// (CVE-2018-16886).
+    /// etcd's gateway dialled with the server's certificate, so its callers got the permissions of that certificate's
+    /// name (CVE-2018-16886).
     #[test]
     fn gateway_caller_never_becomes_server_cn() {
         assert_eq!(call(&[]).unwrap().caller().common_name(), None);

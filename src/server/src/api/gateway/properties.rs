@@ -1,11 +1,11 @@
-//! What holds for the JSON of requests, whatever the input. Seeded tests and a fuzz target call [`check`].
+//! Properties of the JSON of requests, whatever the input. Seeded tests and a fuzz target call [`check`].
 
 use quorate_types::schema::{self, Message};
 use serde::de::IgnoredAny;
 
-use super::read::read;
-use super::scan::Scanner;
-use super::write::Writer;
+use super::json_scanner::Scanner;
+use super::json_to_proto::read;
+use super::proto_to_json::Writer;
 
 /// Methods whose requests together have every kind of field, and a request for each.
 const SAMPLES: [(&str, &str); 5] = [

@@ -7,8 +7,8 @@ use quorate_edge::http::body::Framing;
 use quorate_edge::rpc::{Method, Rpc};
 use quorate_types::{Code, Status, schema};
 
-use super::read::read;
-use super::scan::Scanner;
+use super::json_scanner::Scanner;
+use super::json_to_proto::read;
 use crate::api::v3::Services;
 
 /// A text may have more bytes than its message, because of base64, names and spaces.

@@ -9,18 +9,18 @@ use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
 
-use super::answer::Feed;
+use super::proto_to_json::{Malformed, Writer};
 use super::request::{self, Decoder};
-use super::write::{Malformed, Writer};
+use super::response::BodySender;
 use super::{Call, Gateway, PART_BYTES};
 
 /// The line of a message up to this length needs no reserved memory.
 const SMALL_BYTES: usize = 2 << 10;
 
 impl Gateway {
-    pub(super) async fn stream(&self, call: Call, body: RequestBody, feed: Feed) -> Result<(), Status> {
+    pub(super) async fn stream(&self, call: Call, body: RequestBody, feed: BodySender) -> Result<(), Status> {
         let rpc = &self.0.rpc;
-        let _turn = self.turn(&call.context).await?;
+        let _permit = self.acquire_permit(&call.context).await?;
         let mut counted = rpc.begin(call.method, &call.context);
         let (requests, replies, incoming, outgoing) = in_memory::call(1, rpc.limits());
         // An error of the handler is not one of this block, because its last messages are still to be sent.
@@ -43,7 +43,7 @@ impl Gateway {
         &self,
         call: &Call,
         mut replies: Replies,
-        feed: &Feed,
+        feed: &BodySender,
         counted: &Counted,
     ) -> Result<(), Status> {
         let too_slow = |_| Status::new(Code::DeadlineExceeded, "the answer was read too slowly");

@@ -1,5 +1,5 @@
-//! Calls over a WebSocket. Each text from the client is a part of the request's body, and each line of the answer is a
-//! text. So one connection carries one call.
+//! Calls over a WebSocket. Each text from the client is a part of the request's body, and each line of the response is
+//! a text. So one connection carries one call.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 /// Browsers can't set headers for a WebSocket, so the token comes as a sub-protocol: `Bearer, TOKEN`.
 const BEARER: &str = "Bearer";
 
-/// Answers a request to open a WebSocket. `call` makes the call of the request that it gets.
+/// Responds to a request to open a WebSocket. `call` makes the call of the request that it gets.
 pub fn accept<F>(
     request: Request<RequestBody>,
     call: impl FnOnce(Request<RequestBody>) -> F + Send + 'static,
@@ -56,19 +56,19 @@ where
 {
     let Socket { reader, mut writer } = socket;
     let (parts, body) = mpsc::channel(1);
-    let (pings, mut to_answer) = mpsc::channel(1);
+    let (pings, mut pending_pings) = mpsc::channel(1);
     let body = stream::unfold(body, |mut body| async { body.recv().await.map(|part| (part, body)) });
     let body = Body::from_stream(body.map(Ok::<Bytes, io::Error>));
-    let answer = call(RequestBody::new(ticket.clone(), body));
-    let answer = async { Body::new(ResponseBody::new(answer.await.into_body(), Some(ticket))) };
+    let response = call(RequestBody::new(ticket.clone(), body));
+    let response = async { Body::new(ResponseBody::new(response.await.into_body(), Some(ticket))) };
     // When the client closes its side, the call ends, as it does when an HTTP client disconnects.
     let closing = tokio::select! {
         closing = receive(reader, parts, pings) => closing,
-        sent = send(&mut writer, answer, &mut to_answer) => sent.ok().map(|()| Closing::NORMAL),
+        sent = send(&mut writer, response, &mut pending_pings) => sent.ok().map(|()| Closing::NORMAL),
     };
     if let Some(closing) = closing {
         // An error means that the client has disconnected.
-        if let Ok(ping) = to_answer.try_recv() {
+        if let Ok(ping) = pending_pings.try_recv() {
             let _ = writer.pong(&ping).await;
         }
         let _ = writer.close(closing).await;
@@ -96,14 +96,14 @@ where
     }
 }
 
-/// Sends the lines of the answer, and answers pings meanwhile.
+/// Sends the lines of the response, and responds to pings meanwhile.
 async fn send<W: AsyncWrite + Unpin>(
     writer: &mut Writer<W>,
-    answer: impl Future<Output = Body>,
+    response: impl Future<Output = Body>,
     pings: &mut mpsc::Receiver<Bytes>,
 ) -> io::Result<()> {
-    let answer = stream::once(async { answer.await.into_data_stream() }).flatten();
-    let mut answer = std::pin::pin!(answer);
+    let response = stream::once(async { response.await.into_data_stream() }).flatten();
+    let mut response = std::pin::pin!(response);
     let mut is_within_line = false;
     loop {
         let part = tokio::select! {
@@ -111,10 +111,10 @@ async fn send<W: AsyncWrite + Unpin>(
                 writer.pong(&ping).await?;
                 continue;
             }
-            part = answer.next() => part,
+            part = response.next() => part,
         };
         let Some(part) = part.transpose().map_err(io::Error::other)? else {
-            // The answer to a unary call has no line break.
+            // The response to a unary call has no line break.
             return if is_within_line {
                 writer.text(b"", true).await
             } else {

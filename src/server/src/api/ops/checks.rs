@@ -11,8 +11,8 @@ use quorate_edge::http::answer::{method_not_allowed, nosniff, plain, plain_error
 use super::Ops;
 use super::node::{Alarm, Check, NodeState, Probe};
 
-/// Answers `/livez` or `/readyz`: runs all checks of the probe except the excluded ones.
-pub(super) async fn answer_all(probe: Probe, State(ops): State<Arc<Ops>>, request: Request) -> Response {
+/// Responds to `/livez` or `/readyz`: runs all checks of the probe except the excluded ones.
+pub(super) async fn handle_all(probe: Probe, State(ops): State<Arc<Ops>>, request: Request) -> Response {
     let query = Query::of(request.uri());
     for name in query.all("exclude") {
         if !probe.checks().iter().any(|check| check.name() == name) {
@@ -25,16 +25,16 @@ pub(super) async fn answer_all(probe: Probe, State(ops): State<Arc<Ops>>, reques
         .copied()
         .filter(|check| !query.all("exclude").any(|name| name == check.name()))
         .collect();
-    answer(probe, &checks, &ops, request.method() == Method::GET, &query).await
+    handle(probe, &checks, &ops, request.method() == Method::GET, &query).await
 }
 
-/// Answers the path of a single check.
-pub(super) async fn answer_one(probe: Probe, check: Check, State(ops): State<Arc<Ops>>, request: Request) -> Response {
+/// Responds to the path of a single check.
+pub(super) async fn handle_one(probe: Probe, check: Check, State(ops): State<Arc<Ops>>, request: Request) -> Response {
     let query = Query::of(request.uri());
-    answer(probe, &[check], &ops, request.method() == Method::GET, &query).await
+    handle(probe, &[check], &ops, request.method() == Method::GET, &query).await
 }
 
-async fn answer(probe: Probe, checks: &[Check], ops: &Ops, is_get: bool, query: &Query) -> Response {
+async fn handle(probe: Probe, checks: &[Check], ops: &Ops, is_get: bool, query: &Query) -> Response {
     if !is_get {
         return method_not_allowed();
     }

@@ -9,14 +9,14 @@ use quorate_edge::http::answer::{method_not_allowed, plain_error, typed};
 
 use super::Ops;
 
-pub(super) async fn answer(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if request.method() != Method::GET {
         return method_not_allowed();
     }
-    let Some(said) = ops.node.founding().await else {
+    let Some(peer_status) = ops.node.founding().await else {
         return plain_error(StatusCode::SERVICE_UNAVAILABLE, "the member is not ready");
     };
-    match serde_json::to_string(&said) {
+    match serde_json::to_string(&peer_status) {
         Ok(body) => typed(StatusCode::OK, "application/json", body + "\n"),
         Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the answer"),
     }

@@ -12,7 +12,7 @@ use quorate_types::Error;
 use super::Ops;
 use super::node::NodeState;
 
-pub(super) async fn answer(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if request.method() != Method::GET {
         return method_not_allowed();
     }
@@ -20,7 +20,7 @@ pub(super) async fn answer(State(ops): State<Arc<Ops>>, request: Request) -> Res
     let reason = reason(&ops, &query).await;
     ops.node.observe_health(reason.is_none());
     match reason {
-        // etcd's answer ends without a newline here, and with one on failure. Probes compare it byte by byte.
+        // etcd's response ends without a newline here, and with one on failure. Probes compare it byte by byte.
         None => plain(StatusCode::OK, body("true", "")),
         Some(reason) => {
             tracing::debug!(%reason, "serving unhealthy");

@@ -14,7 +14,7 @@ use crate::bootstrap::peers::{CLUSTER_ID, QUORATE_VERSION};
 
 /// One element of `/members`, in etcd's field names and order.
 #[derive(Serialize)]
-struct Listed<'a> {
+struct MemberJson<'a> {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: &'a [String],
@@ -26,7 +26,7 @@ struct Listed<'a> {
     client_urls: &'a [String],
 }
 
-impl<'a> From<&'a Member> for Listed<'a> {
+impl<'a> From<&'a Member> for MemberJson<'a> {
     fn from(member: &'a Member) -> Self {
         Self {
             id: member.id,
@@ -38,16 +38,16 @@ impl<'a> From<&'a Member> for Listed<'a> {
     }
 }
 
-pub(super) async fn answer(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if request.method() != Method::GET {
         return method_not_allowed();
     }
-    // Answer with an error at once, because a joining member would believe an empty list. Members that found the
-    // cluster together ask each other before any of them knows the list. The error does not hold them up.
+    // Respond with an error at once, because a joining member would believe an empty list. Members that found the
+    // cluster together query each other before any of them knows the list. The error does not hold them up.
     let Some(membership) = ops.node.membership() else {
         return plain_error(StatusCode::SERVICE_UNAVAILABLE, "the member is not ready");
     };
-    let listed: Vec<_> = membership.members.iter().map(Listed::from).collect();
+    let listed: Vec<_> = membership.members.iter().map(MemberJson::from).collect();
     let Ok(body) = serde_json::to_string(&listed) else {
         return plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode members");
     };

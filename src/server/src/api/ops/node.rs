@@ -6,14 +6,14 @@ use std::pin::Pin;
 use quorate_types::Status;
 
 use super::report::Report;
-use crate::bootstrap::auto::said::Said;
+use crate::bootstrap::auto::peer_status::PeerStatus;
 use crate::bootstrap::peers::Membership;
-use crate::bootstrap::standing::Standing;
+use crate::bootstrap::startup_status::StartupStatus;
 
 /// The result of a test read.
 pub type ProbeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
 
-pub type FoundingFuture<'a> = Pin<Box<dyn Future<Output = Option<Said>> + Send + 'a>>;
+pub type FoundingFuture<'a> = Pin<Box<dyn Future<Output = Option<PeerStatus>> + Send + 'a>>;
 
 /// An alarm that some member has raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub trait NodeState: Send + Sync + 'static {
     /// Alarms of all members, in the order in which they were raised.
     fn alarms(&self) -> Vec<Alarm>;
 
-    /// Whether this member serves clients. While it starts, or waits for a cluster, it only answers these endpoints.
+    /// Whether this member serves clients. While it starts, or waits for a cluster, it only serves these endpoints.
     fn serves(&self) -> bool {
         true
     }
@@ -100,7 +100,7 @@ pub trait NodeState: Send + Sync + 'static {
     /// when the client disconnects.
     fn probe_linearizable(&self) -> ProbeFuture<'_>;
 
-    /// Tests the same read from this member's own state, without asking the leader.
+    /// Tests the same read from this member's own state, without querying the leader.
     fn probe_serializable(&self) -> ProbeFuture<'_>;
 
     /// `X.Y.Z`, or `None` until the members have agreed on one.
@@ -116,14 +116,14 @@ pub trait NodeState: Send + Sync + 'static {
         None
     }
 
-    /// What this member says to members that have no data yet. `None` while it is starting.
+    /// This member's status for members that have no data yet. `None` while it is starting.
     fn founding(&self) -> FoundingFuture<'_> {
         Box::pin(std::future::ready(None))
     }
 
-    /// What this member says of itself. Never waits for anything.
+    /// The status report of this member. Never waits for anything.
     fn report(&self) -> Report {
-        Report::of("", &Standing::default())
+        Report::of("", &StartupStatus::default())
     }
 
     /// The object `raft.status` of `/debug/vars`.
@@ -131,7 +131,7 @@ pub trait NodeState: Send + Sync + 'static {
         serde_json::json!({})
     }
 
-    /// Reports an answer of `/health`, for `etcd_server_health_success` and `_failures`.
+    /// Reports a response of `/health`, for `etcd_server_health_success` and `_failures`.
     fn observe_health(&self, _ok: bool) {}
 
     /// Reports the result of a check, for `etcd_server_healthcheck` and `etcd_server_healthchecks_total`.

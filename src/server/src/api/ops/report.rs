@@ -1,4 +1,4 @@
-//! `/quorate/member`: what this member says of itself. Controllers decide by it, and operators read it.
+//! `/quorate/member`: the status report of this member. Controllers decide by it, and operators read it.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 
 use super::Ops;
-use crate::bootstrap::standing::{Stage, Standing};
+use crate::bootstrap::startup_status::{Stage, StartupStatus};
 use crate::member::Member;
 
 pub const PATH: &str = "/quorate/member";
 
-/// The answer. Ids are hexadecimal, as etcd prints them.
+/// The response. Ids are hexadecimal, as etcd prints them.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -35,7 +35,7 @@ pub struct Report {
     pub serving: Option<Serving>,
 }
 
-/// Of a member that has opened its data, with or without a quorum.
+/// The log position of a member that has opened its data, with or without a quorum.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Log {
@@ -46,7 +46,7 @@ pub struct Log {
     pub applied_index: u64,
 }
 
-/// Only of a member that serves.
+/// Fields that only a serving member reports.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Serving {
@@ -64,21 +64,21 @@ pub struct Serving {
 
 impl Report {
     /// A member that does not serve yet.
-    pub fn of(name: &str, standing: &Standing) -> Self {
-        let lost = standing.lost_now();
-        let member = standing.member.or(lost.map(|lost| lost.member));
-        let cluster = standing.cluster.or(lost.map(|lost| lost.cluster));
+    pub fn of(name: &str, startup_status: &StartupStatus) -> Self {
+        let lost = startup_status.current_disk_loss();
+        let member = startup_status.member.or(lost.map(|lost| lost.member));
+        let cluster = startup_status.cluster.or(lost.map(|lost| lost.cluster));
         Self {
             name: name.to_owned(),
-            state: match standing.stage {
-                Stage::Starts => "starts",
-                Stage::Waits => "waits",
-                Stage::Damaged => "damaged",
+            state: match startup_status.stage {
+                Stage::Starting => "starts",
+                Stage::Waiting => "waits",
+                Stage::Corrupt => "damaged",
             },
             member_id: member.as_ref().map(MemberId::to_string),
             cluster_id: cluster.as_ref().map(ClusterId::to_string),
             lost_disk: lost.is_some(),
-            reasons: standing.reasons.clone(),
+            reasons: startup_status.reasons.clone(),
             log: None,
             serving: None,
         }
@@ -116,7 +116,7 @@ impl Report {
     }
 }
 
-pub(super) async fn answer(State(ops): State<Arc<Ops>>, request: Request) -> Response {
+pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return only_methods("GET, HEAD");
     }
@@ -131,30 +131,30 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::bootstrap::standing::Lost;
+    use crate::bootstrap::startup_status::DiskLoss;
 
-    fn text(standing: &Standing) -> String {
-        serde_json::to_string(&Report::of("m0", standing)).unwrap()
+    fn text(startup_status: &StartupStatus) -> String {
+        serde_json::to_string(&Report::of("m0", startup_status)).unwrap()
     }
 
     #[test]
-    fn a_member_says_only_what_it_knows() {
+    fn a_report_omits_unknown_fields() {
         assert_eq!(
-            text(&Standing::default()),
+            text(&StartupStatus::default()),
             r#"{"name":"m0","state":"starts","reasons":[]}"#
         );
-        let standing = Standing {
-            stage: Stage::Waits,
-            lost: Some(Lost {
+        let startup_status = StartupStatus {
+            stage: Stage::Waiting,
+            lost: Some(DiskLoss {
                 cluster: ClusterId(0xc1),
                 member: MemberId(0x8e9),
-                asked: Instant::now(),
+                queried_at: Instant::now(),
             }),
             reasons: vec!["its disk was lost".to_owned()],
-            ..Standing::default()
+            ..StartupStatus::default()
         };
         assert_eq!(
-            text(&standing),
+            text(&startup_status),
             r#"{"name":"m0","state":"waits","memberId":"8e9","clusterId":"c1","lostDisk":true,"reasons":["its disk was lost"]}"#
         );
     }

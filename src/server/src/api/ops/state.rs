@@ -3,9 +3,9 @@
 
 use super::node::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
 use super::report::{Report, Serving};
-use crate::bootstrap::auto::said::{Hex, Listed, Said};
+use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use crate::bootstrap::peers::Membership;
-use crate::bootstrap::standing::Standing;
+use crate::bootstrap::startup_status::StartupStatus;
 use crate::member::Member;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
@@ -25,11 +25,11 @@ pub struct State {
     member: SetOnce<Arc<Member>>,
     /// The member from the moment when its consensus runs, which is before it serves.
     started: OnceLock<Arc<Member>>,
-    roster: OnceLock<Roster>,
-    /// What the member says to others while it has no data.
-    said: Mutex<Option<Said>>,
-    /// What the member knows of itself until it serves.
-    standing: Mutex<Standing>,
+    member_source: OnceLock<MemberSource>,
+    /// The member's status for its peers while it has no data.
+    peer_status: Mutex<Option<PeerStatus>>,
+    /// The member's status until it serves.
+    startup_status: Mutex<StartupStatus>,
     health_ok: IntCounter,
     health_failed: IntCounter,
     check: IntGaugeVec,
@@ -37,11 +37,11 @@ pub struct State {
 }
 
 /// The members of the cluster. They are known before this member serves, and even if it never does.
-pub struct Roster {
+pub struct MemberSource {
     pub cluster: ClusterId,
     /// The members that founded the cluster, or those that this member was given when it joined. Used until the store
     /// has applied the member table.
-    pub told: Vec<pb::Member>,
+    pub initial_members: Vec<pb::Member>,
     /// The incarnations that this member founded the cluster with.
     pub founded_with: BTreeMap<u64, u64>,
     pub store: Store,
@@ -53,9 +53,9 @@ impl State {
             name: name.to_owned(),
             member: SetOnce::new(),
             started: OnceLock::new(),
-            roster: OnceLock::new(),
-            said: Mutex::default(),
-            standing: Mutex::default(),
+            member_source: OnceLock::new(),
+            peer_status: Mutex::default(),
+            startup_status: Mutex::default(),
             health_ok: registry.counter(
                 "etcd_server_health_success",
                 "Calls of /health that returned a success.",
@@ -75,18 +75,18 @@ impl State {
     }
 
     /// From now on [`NodeState::membership`] returns the members.
-    pub fn opened(&self, roster: Roster) {
-        let _ = self.roster.set(roster);
+    pub fn opened(&self, member_source: MemberSource) {
+        let _ = self.member_source.set(member_source);
     }
 
-    /// What [`NodeState::founding`] returns until the member has data.
-    pub fn say(&self, said: Option<Said>) {
-        *self.said.lock() = said;
+    /// Sets the result of [`NodeState::founding`] until the member has data.
+    pub fn publish_peer_status(&self, peer_status: Option<PeerStatus>) {
+        *self.peer_status.lock() = peer_status;
     }
 
-    /// What [`NodeState::report`] says until the member serves.
-    pub fn stands(&self, standing: Standing) {
-        *self.standing.lock() = standing;
+    /// Sets the result of [`NodeState::report`] until the member serves.
+    pub fn publish_startup_status(&self, startup_status: StartupStatus) {
+        *self.startup_status.lock() = startup_status;
     }
 
     /// From now on the member serves requests.
@@ -94,7 +94,7 @@ impl State {
         let _ = self.member.set(member);
     }
 
-    /// From now on the member tells the position of its log, even if it never finds a quorum.
+    /// From now on the member reports the position of its log, even if it never finds a quorum.
     pub fn started(&self, member: Arc<Member>) {
         let _ = self.started.set(member);
     }
@@ -113,7 +113,7 @@ impl State {
     }
 }
 
-/// How long a quorum may take to confirm the members table for a member without data, which asks again later.
+/// How long a quorum may take to confirm the members table for a member without data, which retries later.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads a single key, the cheapest read. A range would count all its keys, whatever its limit.
@@ -181,24 +181,24 @@ impl NodeState for State {
     }
 
     fn membership(&self) -> Option<Membership> {
-        let roster = self.roster.get()?;
-        let is_applied = roster.store.cluster_id().is_some();
+        let member_source = self.member_source.get()?;
+        let is_applied = member_source.store.cluster_id().is_some();
         let mut members = if is_applied {
-            roster.store.members()
+            member_source.store.members()
         } else {
-            roster.told.clone()
+            member_source.initial_members.clone()
         };
         members.sort_by_key(|member| member.id);
         Some(Membership {
-            cluster: roster.cluster,
+            cluster: member_source.cluster,
             members,
         })
     }
 
     fn founding(&self) -> FoundingFuture<'_> {
         Box::pin(async {
-            let Some(roster) = self.roster.get() else {
-                return self.said.lock().clone();
+            let Some(member_source) = self.member_source.get() else {
+                return self.peer_status.lock().clone();
             };
             let hex = |(id, incarnation): (&u64, &u64)| (Hex(*id), Hex(*incarnation));
             let members = match self.member() {
@@ -206,18 +206,18 @@ impl NodeState for State {
                     let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, member.linearize()).await;
                     let listed = |row: pb::Member| {
                         let incarnation = member.node.incarnation(row.id);
-                        Listed::new(row, incarnation)
+                        MemberRow::new(row, incarnation)
                     };
-                    let table = || roster.store.members().into_iter().map(listed).collect();
+                    let table = || member_source.store.members().into_iter().map(listed).collect();
                     matches!(confirmed, Ok(Ok(()))).then(table)
                 }
                 None => None,
             };
-            let removed = |id| (Hex(id), roster.store.incarnation(MemberId(id)).map(Hex));
-            Some(Said::Member {
-                removed: Some(roster.store.removed_members().into_iter().map(removed).collect()),
-                cluster_id: Hex(roster.cluster.0),
-                founded_with: roster.founded_with.iter().map(hex).collect(),
+            let removed = |id| (Hex(id), member_source.store.incarnation(MemberId(id)).map(Hex));
+            Some(PeerStatus::Member {
+                removed: Some(member_source.store.removed_members().into_iter().map(removed).collect()),
+                cluster_id: Hex(member_source.cluster.0),
+                founded_with: member_source.founded_with.iter().map(hex).collect(),
                 members,
             })
         })
@@ -225,7 +225,7 @@ impl NodeState for State {
 
     fn report(&self) -> Report {
         let Some(member) = self.member() else {
-            let report = Report::of(&self.name, &self.standing.lock());
+            let report = Report::of(&self.name, &self.startup_status.lock());
             return match self.started_member() {
                 Some(member) => report.with_log_of(member),
                 None => report,
@@ -284,9 +284,9 @@ impl NodeState for State {
 mod tests {
     use super::*;
 
-    struct Nobody;
+    struct NullSink;
 
-    impl quorate_store::EventSink for Nobody {
+    impl quorate_store::EventSink for NullSink {
         fn publish(&self, _: Vec<Arc<quorate_store::event::EventBatch>>) {}
 
         fn replaced(&self) {}
@@ -294,10 +294,10 @@ mod tests {
 
     /// Founding members need each other's member list before any of them has applied the member table.
     #[test]
-    fn a_member_tells_what_it_was_told_until_it_has_a_table() {
+    fn the_initial_members_are_listed_until_the_table_is_applied() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("store.redb");
-        let (store, _applier) = Store::open(&path, quorate_store::Options::default(), Box::new(Nobody)).unwrap();
+        let (store, _applier) = Store::open(&path, quorate_store::Options::default(), Box::new(NullSink)).unwrap();
         let state = State::new("m1", &Registry::new()).unwrap();
         assert_eq!(state.membership(), None);
         let member = |id| pb::Member {
@@ -305,15 +305,15 @@ mod tests {
             name: format!("m{id}"),
             ..Default::default()
         };
-        state.opened(Roster {
+        state.opened(MemberSource {
             cluster: ClusterId(0xc1),
-            told: vec![member(2), member(1)],
+            initial_members: vec![member(2), member(1)],
             founded_with: BTreeMap::new(),
             store,
         });
-        let told = state.membership().unwrap();
+        let membership = state.membership().unwrap();
         assert_eq!(
-            (told.cluster, told.members),
+            (membership.cluster, membership.members),
             (ClusterId(0xc1), vec![member(1), member(2)])
         );
         assert_eq!(state.cluster_version(), None, "unknown before the member serves");

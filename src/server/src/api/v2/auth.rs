@@ -20,47 +20,47 @@ use serde::de::DeserializeOwned;
 
 use self::changes::{Changed, RoleChange, UserChange};
 use super::body::read_json;
-use super::{answer, of_cluster};
+use super::{response, with_cluster_id};
 use crate::access::v2::records::{Role, User};
-use crate::access::v2::{Basis, Refused, V2Caller, V2Needs};
+use crate::access::v2::{AuthVersions, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Secret};
 use crate::member::Member;
 
 /// Longest body. A role may have many patterns.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// An answer, or a refusal.
-type Answered = Result<Response, Response>;
+/// A response, or a refusal.
+type HandlerResult = Result<Response, Response>;
 
 /// `path` is what follows `/v2/auth`.
-pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
+pub async fn handle(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
     let method = request.method().clone();
     let names: Vec<_> = path.split('/').skip(1).filter(|name| !name.is_empty()).collect();
     let allowed = match names[..] {
         ["users" | "roles"] => "GET",
         ["users" | "roles", _] => "GET,PUT,DELETE",
         ["enable"] if path == "/enable" => "GET,PUT,DELETE",
-        ["users" | "roles", ..] => return answer::error(400, "Invalid path"),
+        ["users" | "roles", ..] => return response::error(400, "Invalid path"),
         _ => return plain_error(StatusCode::NOT_FOUND, "404 page not found"),
     };
     if !allowed.split(',').any(|allowed| method == *allowed) {
         return only_methods(allowed);
     }
-    let needs = match names[..] {
-        ["enable"] if method == Method::GET => V2Needs::Nothing,
-        _ => V2Needs::Administration,
+    let requirement = match names[..] {
+        ["enable"] if method == Method::GET => V2Requirement::Nothing,
+        _ => V2Requirement::Administration,
     };
-    if let Err(refused) = caller.check(member, needs).await {
-        return answer::refused(refused);
+    if let Err(refused) = caller.check(member, requirement).await {
+        return response::refused(refused);
     }
-    let answered = match names[..] {
+    let result = match names[..] {
         ["users"] => Ok(list_users(member)),
         ["roles"] => Ok(list_roles(member)),
-        ["users", name] => of_user(member, caller, name, request).await,
-        [_, name] => of_role(member, caller, name, request).await,
+        ["users", name] => handle_user(member, caller, name, request).await,
+        [_, name] => handle_role(member, caller, name, request).await,
         _ => enable(member, caller, &method).await,
     };
-    of_cluster(answered.unwrap_or_else(|refusal| refusal), member)
+    with_cluster_id(result.unwrap_or_else(|refusal| refusal), member)
 }
 
 fn list_users(member: &Member) -> Response {
@@ -76,7 +76,7 @@ fn list_users(member: &Member) -> Response {
         );
     });
     body.push_str("}\n");
-    answer::json(200, body)
+    response::json(200, body)
 }
 
 fn list_roles(member: &Member) -> Response {
@@ -84,31 +84,39 @@ fn list_roles(member: &Member) -> Response {
     let mut body = String::from(r#"{"roles":"#);
     list(&mut body, Some(&roles), show_role);
     body.push_str("}\n");
-    answer::json(200, body)
+    response::json(200, body)
 }
 
-async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request<RequestBody>) -> Answered {
+async fn handle_user(
+    member: &Arc<Member>,
+    caller: &V2Caller,
+    name: &str,
+    request: Request<RequestBody>,
+) -> HandlerResult {
     let mut body = String::new();
     match request.method().clone() {
         Method::GET => {
             member.store.auth(|auth| {
                 let user = User::find(&auth.v2, name);
-                let user = user.ok_or_else(|| answer::error(404, &format!("auth: User {name} does not exist.")))?;
+                let user = user.ok_or_else(|| response::error(404, &format!("auth: User {name} does not exist.")))?;
                 let roles = found_roles(&auth.v2, &user);
                 let missing = user.roles().find(|role| !roles.iter().any(|found| found.role == *role));
                 if let Some(role) = missing {
-                    return Err(answer::error(404, &format!("auth: Role {role} does not exist.")));
+                    return Err(response::error(404, &format!("auth: Role {role} does not exist.")));
                 }
                 show_user(&mut body, &user, &roles);
                 Ok(())
             })?;
             body.push('\n');
-            Ok(answer::json(200, body))
+            Ok(response::json(200, body))
         }
         Method::PUT => {
             let mut given: UserChange = read(request).await?;
             if given.user.as_deref().unwrap_or_default() != name {
-                return Err(answer::error(400, "User JSON name does not match the name in the URL"));
+                return Err(response::error(
+                    400,
+                    "User JSON name does not match the name in the URL",
+                ));
             }
             let hash = match given.password.take().filter(|password| !password.is_empty()) {
                 Some(password) => Some(hash(member, caller, name, password.into()).await?),
@@ -121,55 +129,63 @@ async fn of_user(member: &Arc<Member>, caller: &V2Caller, name: &str, request: R
             body.push_str(r#","roles":"#);
             list(&mut body, user.roles.as_ref(), |body, role| text(body, role.as_bytes()));
             body.push_str("}\n");
-            Ok(answer::json(if created { 201 } else { 200 }, body))
+            Ok(response::json(if created { 201 } else { 200 }, body))
         }
         _ => {
             change(member, caller, |users| changes::delete_user(users, name)).await?;
-            Ok(answer::json(200, Body::empty()))
+            Ok(response::json(200, Body::empty()))
         }
     }
 }
 
-async fn of_role(member: &Arc<Member>, caller: &V2Caller, name: &str, request: Request<RequestBody>) -> Answered {
+async fn handle_role(
+    member: &Arc<Member>,
+    caller: &V2Caller,
+    name: &str,
+    request: Request<RequestBody>,
+) -> HandlerResult {
     let (role, created) = match request.method().clone() {
         Method::GET => {
             let role = member.store.auth(|auth| Role::find(&auth.v2, name));
-            let missing = || answer::error(404, &format!("auth: Role {name} does not exist."));
+            let missing = || response::error(404, &format!("auth: Role {name} does not exist."));
             (role.ok_or_else(missing)?, false)
         }
         Method::PUT => {
             let given: RoleChange = read(request).await?;
             if given.role.as_deref().unwrap_or_default() != name {
-                return Err(answer::error(400, "Role JSON name does not match the name in the URL"));
+                return Err(response::error(
+                    400,
+                    "Role JSON name does not match the name in the URL",
+                ));
             }
             change(member, caller, |users| given.apply(users, name)).await?
         }
         _ => {
             change(member, caller, |users| changes::delete_role(users, name)).await?;
-            return Ok(answer::json(200, Body::empty()));
+            return Ok(response::json(200, Body::empty()));
         }
     };
     let mut body = String::new();
     show_role(&mut body, &role);
     body.push('\n');
-    Ok(answer::json(if created { 201 } else { 200 }, body))
+    Ok(response::json(if created { 201 } else { 200 }, body))
 }
 
-async fn enable(member: &Arc<Member>, caller: &V2Caller, method: &Method) -> Answered {
+async fn enable(member: &Arc<Member>, caller: &V2Caller, method: &Method) -> HandlerResult {
     match *method {
         Method::GET => {
             let enabled = member.store.auth(|auth| auth.v2.is_enabled());
-            return Ok(answer::json(200, format!("{{\"enabled\":{enabled}}}\n")));
+            return Ok(response::json(200, format!("{{\"enabled\":{enabled}}}\n")));
         }
         Method::PUT => change(member, caller, changes::enable).await?,
         _ => change(member, caller, changes::disable).await?,
     }
-    Ok(answer::json(200, Body::empty()))
+    Ok(response::json(200, Body::empty()))
 }
 
 /// The first JSON value of the body. As in Go, anything may follow it.
 async fn read<T: DeserializeOwned>(request: Request<RequestBody>) -> Result<T, Response> {
-    let invalid = || answer::error(400, "Invalid JSON in request body.");
+    let invalid = || response::error(400, "Invalid JSON in request body.");
     let body = read_json(request.into_body(), BODY_BYTES_MAX).await?.bytes;
     let mut values = serde_json::Deserializer::from_slice(&body).into_iter::<T>();
     values.next().and_then(Result::ok).ok_or_else(invalid)
@@ -178,34 +194,34 @@ async fn read<T: DeserializeOwned>(request: Request<RequestBody>) -> Result<T, R
 async fn hash(member: &Member, caller: &V2Caller, user: &str, password: Secret) -> Result<String, Response> {
     let hash = member.users.hash_v2(caller.address(), user, password).await;
     let hash = hash.map_err(|error| match error {
-        Error::PasswordTooLong => answer::error(400, "the password has more than 72 bytes"),
-        error => answer::refused(error.into()),
+        Error::PasswordTooLong => response::error(400, "the password has more than 72 bytes"),
+        error => response::refused(error.into()),
     })?;
     Ok(String::from_utf8_lossy(&hash).into_owned())
 }
 
-/// Stores what `derive` makes of the present users and roles. It is asked again if they change meanwhile.
+/// Stores what `derive` makes of the present users and roles. It is called again if they change meanwhile.
 async fn change<T>(
     member: &Arc<Member>,
     caller: &V2Caller,
     derive: impl Fn(&V2Users) -> Changed<T>,
 ) -> Result<T, Response> {
-    let failed = |status: Status| answer::refused(Refused::Unjudged(status));
+    let failed = |status: Status| response::refused(Refused::Undecided(status));
     if !member.reach_level(AUTH_KNOWN).await.map_err(failed)? {
         let text = "Not capable of accessing auth feature during rolling upgrades.";
-        return Err(answer::error(500, text));
+        return Err(response::error(500, text));
     }
     for _ in 0..ATTEMPTS_MAX {
         // The caller needs the permission in the state that it changes. The check includes a read barrier.
         let granted = caller
-            .check(member, V2Needs::Administration)
+            .check(member, V2Requirement::Administration)
             .await
-            .map_err(answer::refused)?;
+            .map_err(response::refused)?;
         let (version, derived) = member.store.auth(|auth| (auth.v2.version(), derive(&auth.v2)));
-        if granted.basis != Basis::of(&member.store) {
+        if granted.versions != AuthVersions::of(&member.store) {
             continue;
         }
-        let (records, shown) = derived.map_err(|(status, text)| answer::error(status, &text))?;
+        let (records, shown) = derived.map_err(|(status, text)| response::error(status, &text))?;
         let write = AuthWrite {
             change: Some(Change::V2Users(V2UsersWrite { version, records })),
         };
@@ -213,8 +229,8 @@ async fn change<T>(
         match outcome.map_err(failed)?.result {
             Ok(_) => return Ok(shown),
             Err(Error::AuthOldRevision) => {}
-            Err(Error::UserEmpty | Error::UserNotFound) => return Err(answer::refused(Refused::Credentials)),
-            Err(error) => return Err(answer::refused(error.into())),
+            Err(Error::UserEmpty | Error::UserNotFound) => return Err(response::refused(Refused::Credentials)),
+            Err(error) => return Err(response::refused(error.into())),
         }
     }
     Err(failed(Error::AuthOldRevision.into()))

@@ -8,9 +8,9 @@ use quorate_edge::http::RequestBody;
 use quorate_store::tables::v2::json;
 use quorate_types::Status;
 
-use super::answer;
 use super::error::{KeyError, Refusal};
 use super::form::is_form;
+use super::response;
 
 /// Longest form; etcd's value.
 const FORM_BYTES_MAX: usize = 10 << 20;
@@ -38,8 +38,8 @@ pub async fn read_form(headers: &HeaderMap, body: RequestBody) -> Result<Receive
     })
 }
 
-/// Refuses a value whose JSON text would be longer than `limit`. Each response holds that text whole, and an escape makes six
-/// bytes of one.
+/// Refuses a value whose JSON text would be longer than `limit`. Each response holds that text whole, and an escape
+/// makes six bytes of one.
 pub fn check_escaped_length(value: &[u8], limit: usize) -> Result<(), KeyError> {
     if value.len() <= limit / 6 {
         return Ok(());
@@ -72,6 +72,6 @@ pub async fn read_json(body: RequestBody, limit: usize) -> Result<Received, Resp
             admission::Refusal::TooLarge { .. } => 400,
             _ => refusal.http_status().as_u16(),
         };
-        answer::error(status, &Status::from(refusal).message)
+        response::error(status, &Status::from(refusal).message)
     })
 }

@@ -1,5 +1,5 @@
 //! When a key expires, as a time of day. The replicated clock of the v2 keys knows only how much time passes. So the
-//! member that answers adds its own time of day.
+//! member that responds adds its own time of day.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,12 +7,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Smaller changes of the difference are not shown, so that a key shows the same end each time.
+/// Smaller changes of the difference are not shown, so that a key shows the same expiry in each response.
 const STEP_MILLIS: i64 = 300;
 
 /// The difference between the time of day and the replicated clock, in milliseconds.
 #[derive(Debug, Default)]
-pub struct Difference(AtomicI64);
+pub struct ClockOffset(AtomicI64);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TimeOfDay {
@@ -21,7 +21,7 @@ pub struct TimeOfDay {
 
 impl TimeOfDay {
     /// `now` is what the replicated clock shows.
-    pub fn of(known: &Difference, now: i64) -> Self {
+    pub fn of(known: &ClockOffset, now: i64) -> Self {
         let millis = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
@@ -54,13 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_shown_the_same_each_time() {
-        let known = Difference::default();
+    fn an_expiry_time_is_stable() {
+        let known = ClockOffset::default();
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         let first = TimeOfDay::of(&known, 5_000).text()(6_000);
         assert_eq!(TimeOfDay::of(&known, 5_100).text()(6_000), first);
         assert_ne!(TimeOfDay::of(&known, 15_000).text()(6_000), first);
-        let exact = TimeOfDay::of(&Difference(AtomicI64::new(1_000)), now() - 1_000);
+        let exact = TimeOfDay::of(&ClockOffset(AtomicI64::new(1_000)), now() - 1_000);
         assert_eq!(exact.text()(500), "1970-01-01T00:00:01.5Z");
         assert_eq!(exact.text()(i64::MAX), "9999-12-31T23:59:59Z");
     }

@@ -6,7 +6,7 @@ use quorate_edge::admission;
 use quorate_store::tables::v2::{event, json};
 use quorate_types::{Code, Error as ApiError, Status};
 
-use super::answer;
+use super::response;
 use crate::access::v2::Refused;
 use crate::quota::memory::is_v2_full;
 
@@ -70,12 +70,12 @@ impl KeyError {
         }
     }
 
-    pub fn answer(&self) -> Response {
+    pub fn to_response(&self) -> Response {
         let mut body = String::new();
         json::error(&mut body, self.number, self.message, &self.cause, self.index);
         body.push('\n');
-        let mut response = answer::json(self.status, body);
-        answer::number(&mut response, answer::ETCD_INDEX, self.index);
+        let mut response = response::json(self.status, body);
+        response::number(&mut response, response::ETCD_INDEX, self.index);
         response
     }
 }
@@ -111,7 +111,7 @@ impl From<Refused> for KeyError {
     fn from(refused: Refused) -> Self {
         match refused {
             Refused::Credentials => Self::new(Refusal::NoCredentials, "Insufficient credentials"),
-            Refused::Unjudged(status) => status.into(),
+            Refused::Undecided(status) => status.into(),
         }
     }
 }

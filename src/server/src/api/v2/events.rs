@@ -9,7 +9,7 @@ use super::counts::KeyCounts;
 use super::waiters::Waiters;
 use crate::api::ops::state::State;
 
-enum Told {
+enum Update {
     Changed(Vec<Change>),
     /// A snapshot has replaced the keys.
     Replaced,
@@ -20,19 +20,19 @@ enum Told {
 pub struct KeyEvents {
     waiters: Arc<Waiters>,
     counts: Arc<KeyCounts>,
-    queue: mpsc::UnboundedSender<Told>,
+    queue: mpsc::UnboundedSender<Update>,
 }
 
-/// The end that tells the waiters.
-pub struct Teller {
+/// The end that notifies the waiters.
+pub struct Notifier {
     waiters: Arc<Waiters>,
-    queue: mpsc::UnboundedReceiver<Told>,
+    queue: mpsc::UnboundedReceiver<Update>,
 }
 
 impl KeyEvents {
-    pub fn new(waiters: Arc<Waiters>, counts: Arc<KeyCounts>) -> (Self, Teller) {
+    pub fn new(waiters: Arc<Waiters>, counts: Arc<KeyCounts>) -> (Self, Notifier) {
         let (sender, queue) = mpsc::unbounded_channel();
-        let teller = Teller {
+        let notifier = Notifier {
             waiters: waiters.clone(),
             queue,
         };
@@ -41,7 +41,7 @@ impl KeyEvents {
             counts,
             queue: sender,
         };
-        (events, teller)
+        (events, notifier)
     }
 
     pub fn changed(&self, changes: Vec<Change>) {
@@ -49,26 +49,26 @@ impl KeyEvents {
         self.counts.expired(expired.count());
         // A client that begins to wait from now on looks at the keys first, which have these changes already.
         if self.waiters.count() > 0 {
-            let _ = self.queue.send(Told::Changed(changes));
+            let _ = self.queue.send(Update::Changed(changes));
         }
     }
 
     /// Called before anything that was written since can be read.
     pub fn users_changed(&self) {
-        self.waiters.send_away();
+        self.waiters.disconnect_all();
     }
 
     pub fn replaced(&self) {
-        let _ = self.queue.send(Told::Replaced);
+        let _ = self.queue.send(Update::Replaced);
     }
 }
 
-impl Teller {
+impl Notifier {
     pub async fn run(mut self, state: Arc<State>) {
-        while let Some(told) = self.queue.recv().await {
-            match told {
-                Told::Changed(changes) => self.waiters.tell(&changes),
-                Told::Replaced => {
+        while let Some(update) = self.queue.recv().await {
+            match update {
+                Update::Changed(changes) => self.waiters.notify(&changes),
+                Update::Replaced => {
                     if let Some(member) = state.member() {
                         member.store.v2(|keys| self.waiters.resume(keys));
                     }

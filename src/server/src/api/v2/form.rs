@@ -64,7 +64,7 @@ impl<'t> Form<'t> {
     }
 }
 
-/// What is before the first `at`, and what is after it.
+/// Splits the text at the first `at`.
 fn split(text: &[u8], at: u8) -> (&[u8], &[u8]) {
     match memchr(at, text) {
         Some(end) => (&text[..end], &text[end + 1..]),

@@ -18,27 +18,27 @@ use quorate_store::tables::v2::json;
 use quorate_store::tables::v2::listing::{Cancelled, Listing};
 use quorate_types::Error;
 
-use super::answer::{self, number};
+use super::backlog::SharedEvent;
 use super::body::{check_escaped_length, read_form};
 use super::clock::TimeOfDay;
+use super::discovery_limits;
 use super::error::{KeyError, Refusal};
 use super::form::Form;
-use super::notice::Notice;
-use super::registry;
 use super::request::KeyRequest;
-use super::waiters::{Ticket, Wanted};
-use super::{V2, of_cluster};
-use crate::access::v2::{Basis, Granted, Refused, V2Caller, V2Needs};
+use super::response::{self, number};
+use super::waiters::{Ticket, WatchRequest};
+use super::{V2, with_cluster_id};
+use crate::access::v2::{AuthVersions, Granted, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Access};
 use crate::member::{Member, refuse_if_stale};
 
-/// What the answer to a write contains beside paths and values.
-const ANSWER_BYTES: usize = 256;
+/// Bytes in the response to a write besides paths and values.
+const RESPONSE_OVERHEAD_BYTES: usize = 256;
 
-/// Memory that is reserved at once for the answer to a read. Most values fit in.
+/// Memory that is reserved at once for the response to a read. Most values fit in.
 const FIRST_BYTES: usize = 512;
 
-/// Size of the parts of a long answer. A connection holds one of them for a client that does not read.
+/// Size of the parts of a long response. A connection holds one of them for a client that does not read.
 const PART_BYTES: usize = 64 << 10;
 
 impl V2 {
@@ -51,18 +51,18 @@ impl V2 {
         head: &Parts,
         body: RequestBody,
     ) -> Response {
-        let answered = match head.method {
+        let result = match head.method {
             Method::HEAD | Method::GET => {
                 let admitted = body.ticket().clone();
-                self.answer_read(member, caller, path, head, &admitted).await
+                self.handle_read(member, caller, path, head, &admitted).await
             }
-            Method::PUT | Method::POST | Method::DELETE => self.answer_write(member, caller, path, head, body).await,
+            Method::PUT | Method::POST | Method::DELETE => self.handle_write(member, caller, path, head, body).await,
             _ => return only_methods("HEAD,GET,PUT,POST,DELETE"),
         };
-        of_cluster(answered.unwrap_or_else(|error| error.answer()), member)
+        with_cluster_id(result.unwrap_or_else(|error| error.to_response()), member)
     }
 
-    async fn answer_write(
+    async fn handle_write(
         &self,
         member: &Arc<Member>,
         caller: &V2Caller,
@@ -71,16 +71,17 @@ impl V2 {
         body: RequestBody,
     ) -> Result<Response, KeyError> {
         let access = Access::Write;
-        let needs = |recursive| V2Needs::Keys {
+        let requirement = |recursive| V2Requirement::Keys {
             access,
             path,
             recursive,
         };
-        // The check comes before the body. Its refusal comes after a short one, because etcd reports invalid fields first.
-        let granted = match caller.check(member, needs(false)).await {
+        // The check comes before the body. Its refusal comes after a short one, because etcd reports invalid fields
+        // first.
+        let granted = match caller.check(member, requirement(false)).await {
             Ok(granted) => Some(granted),
             Err(Refused::Credentials) => None,
-            Err(unjudged) => return Err(unjudged.into()),
+            Err(undecided) => return Err(undecided.into()),
         };
         body.ticket()
             .authenticate(granted.as_ref().map(drop).ok_or(Error::PermissionDenied.into()));
@@ -90,18 +91,24 @@ impl V2 {
             _ => read_form(&head.headers, body).await?,
         };
         // The command takes the place of the form in the reserved memory.
-        let asked = parse(head, path, &std::mem::take(&mut form.bytes))?;
-        check_escaped_length(&asked.value, escaped_bytes_max)?;
+        let request = parse(head, path, &std::mem::take(&mut form.bytes))?;
+        check_escaped_length(&request.value, escaped_bytes_max)?;
         refuse_if_stale()?;
-        let (mut granted, needs) = (granted.ok_or(Refused::Credentials)?, needs(asked.recursive));
-        if asked.recursive || granted.basis != Basis::of(&member.store) {
-            granted = caller.check(member, needs).await?;
+        let (mut granted, requirement) = (granted.ok_or(Refused::Credentials)?, requirement(request.recursive));
+        if request.recursive || granted.versions != AuthVersions::of(&member.store) {
+            granted = caller.check(member, requirement).await?;
         }
-        self.write(member, caller, needs, granted, &mut Write::of(asked, &head.method))
-            .await
+        self.write(
+            member,
+            caller,
+            requirement,
+            granted,
+            &mut Write::of(request, &head.method),
+        )
+        .await
     }
 
-    async fn answer_read(
+    async fn handle_read(
         &self,
         member: &Arc<Member>,
         caller: &V2Caller,
@@ -109,16 +116,16 @@ impl V2 {
         head: &Parts,
         admitted: &admission::Ticket,
     ) -> Result<Response, KeyError> {
-        let (method, asked) = (&head.method, parse(head, path, &[])?);
+        let (method, request) = (&head.method, parse(head, path, &[])?);
         refuse_if_stale()?;
-        let needs = V2Needs::Keys {
+        let requirement = V2Requirement::Keys {
             access: Access::Read,
             path,
-            recursive: asked.recursive,
+            recursive: request.recursive,
         };
-        let mut granted = caller.check(member, needs).await?;
+        let mut granted = caller.check(member, requirement).await?;
         admitted.authenticate(Ok(()));
-        if asked.wait {
+        if request.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
         }
         if !member.node.can_reach_level(V2_KNOWN) {
@@ -126,17 +133,17 @@ impl V2 {
         }
         for _ in 0..ATTEMPTS_MAX {
             if let Some(registry) = &self.registry {
-                Box::pin(registry.check_read(member, caller, &asked.path)).await?;
+                Box::pin(registry.check_read(member, caller, &request.path)).await?;
             }
-            let answer = match asked.wait && !(asked.quorum && *method == Method::GET) {
-                true => self.wait(member, &asked),
-                false => self.read(member, method, &asked).await,
+            let response = match request.wait && !(request.quorum && *method == Method::GET) {
+                true => self.wait(member, &request),
+                false => self.read(member, method, &request).await,
             };
-            // What was read may be newer than the caller's rights.
-            if granted.basis == Basis::of(&member.store) {
-                return answer;
+            // The data may be newer than the caller's permissions.
+            if granted.versions == AuthVersions::of(&member.store) {
+                return response;
             }
-            granted = caller.check(member, needs).await?;
+            granted = caller.check(member, requirement).await?;
         }
         Err(Error::AuthOldRevision.into())
     }
@@ -145,7 +152,7 @@ impl V2 {
         &self,
         member: &Arc<Member>,
         caller: &V2Caller,
-        needs: V2Needs<'_>,
+        requirement: V2Requirement<'_>,
         mut granted: Granted,
         write: &mut Write,
     ) -> Result<Response, KeyError> {
@@ -153,11 +160,11 @@ impl V2 {
             return Err(Error::NotCapable.into());
         }
         member.check_quota(if write.grows { write.bytes as u64 + 1 } else { 0 })?;
-        let _turn = match &self.registry {
+        let _guard = match &self.registry {
             Some(registry) => Box::pin(registry.check_write(member, &write.command)).await?,
             None => None,
         };
-        write.judged_by(&granted);
+        write.set_auth_version(&granted);
         let mut attempts = 1;
         let reply = loop {
             match member.propose(&granted.principal, &write.command).await?.result {
@@ -166,8 +173,8 @@ impl V2 {
                     if attempts < ATTEMPTS_MAX =>
                 {
                     attempts += 1;
-                    granted = caller.check(member, needs).await?;
-                    write.judged_by(&granted);
+                    granted = caller.check(member, requirement).await?;
+                    write.set_auth_version(&granted);
                 }
                 result => break result?,
             }
@@ -177,28 +184,28 @@ impl V2 {
         };
         let event = result?;
         let is_new = event.action == Action::Create || event.action == Action::Set && event.before.is_none();
-        // The answer shows the key as it was and as it is.
-        let mut body = String::with_capacity(ANSWER_BYTES + 2 * write.bytes);
+        // The response shows the key as it was and as it is.
+        let mut body = String::with_capacity(RESPONSE_OVERHEAD_BYTES + 2 * write.bytes);
         match write.no_value && event.action.stores() {
             true => body.push_str(&format!(r#"{{"action":"{}"}}"#, event.action.name())),
             false => json::event(&mut body, &event, &|end| self.time(member, true)(end)),
         }
         body.push('\n');
-        let answer = answer::json(if is_new { 201 } else { 200 }, body);
-        Ok(headed(answer, member, event.index))
+        let response = response::json(if is_new { 201 } else { 200 }, body);
+        Ok(with_headers(response, member, event.index))
     }
 
-    async fn read(&self, member: &Member, method: &Method, asked: &KeyRequest) -> Result<Response, KeyError> {
-        if asked.quorum && method == Method::GET {
+    async fn read(&self, member: &Member, method: &Method, request: &KeyRequest) -> Result<Response, KeyError> {
+        if request.quorum && method == Method::GET {
             member.linearize().await?;
         }
         let (index, ends, found) = member.store.v2(|keys| {
             let ends = keys.has_ends();
             let now = if ends { member.node.v2_time() } else { 0 };
-            (keys.index(), ends, keys.get(&asked.path, asked.recursive, now))
+            (keys.index(), ends, keys.get(&request.path, request.recursive, now))
         });
         self.counts.read(found.is_ok());
-        let mut rest = Rest {
+        let mut rest = RemainingBody {
             listing: found?,
             time: self.time(member, ends),
             ended: false,
@@ -215,49 +222,49 @@ impl V2 {
                 Body::from_stream(stream::StreamExt::chain(parts, more))
             }
         };
-        Ok(headed(answer::json(200, body), member, index))
+        Ok(with_headers(response::json(200, body), member, index))
     }
 
-    fn wait(&self, member: &Member, asked: &KeyRequest) -> Result<Response, KeyError> {
-        let wanted = Wanted {
-            path: asked.path.clone(),
-            recursive: asked.recursive,
-            stream: asked.stream,
+    fn wait(&self, member: &Member, request: &KeyRequest) -> Result<Response, KeyError> {
+        let watch = WatchRequest {
+            path: request.path.clone(),
+            recursive: request.recursive,
+            stream: request.stream,
         };
         let (index, missed, ticket) = member.store.v2(|keys| {
-            let mut since = match asked.wait_index {
+            let mut since = match request.wait_index {
                 0 => keys.index() + 1,
                 since => since,
             };
             let mut missed = VecDeque::new();
             loop {
-                let found = keys.history().first_since(&wanted.path, wanted.recursive, since);
+                let found = keys.history().first_since(&watch.path, watch.recursive, since);
                 let Some(event) = found.map_err(|error| event_error(error, keys.index()))? else {
                     break;
                 };
                 since = event.index + 1;
-                if self.registry.is_some() && registry::hides(&wanted.path, event) {
+                if self.registry.is_some() && discovery_limits::hides(&watch.path, event) {
                     continue;
                 }
                 missed.push_back(self.waiters.backlog.notice(event));
-                if !wanted.stream {
+                if !watch.stream {
                     return Ok((keys.index(), missed, None));
                 }
             }
-            let ticket = self.waiters.add(&wanted, since).ok_or(Error::Stopped)?;
+            let ticket = self.waiters.add(&watch, since).ok_or(Error::Stopped)?;
             Ok::<_, KeyError>((keys.index(), missed, Some(ticket)))
         })?;
-        let answer = Waited {
+        let response = WatchBody {
             missed,
             ticket,
-            stream: wanted.stream,
+            stream: watch.stream,
             time: self.time(member, true),
         };
-        let lines = stream::unfold(answer, |mut answer| async {
-            answer.next().await.map(|line| (line, answer))
+        let lines = stream::unfold(response, |mut response| async {
+            response.next().await.map(|line| (line, response))
         });
         let body = Body::from_stream(stream::StreamExt::map(lines, Ok::<Bytes, Error>));
-        Ok(headed(answer::json(200, body), member, index))
+        Ok(with_headers(response::json(200, body), member, index))
     }
 
     /// Formats when keys expire. Without `ends` there are none, and it costs nothing.
@@ -285,28 +292,27 @@ fn parse(head: &Parts, path: &[u8], body: &[u8]) -> Result<KeyRequest, KeyError>
     KeyRequest::read(&head.method, path, &form)
 }
 
-/// Adds the headers of all successful answers.
-fn headed(mut response: Response, member: &Member, index: u64) -> Response {
-    number(&mut response, answer::ETCD_INDEX, index);
-    number(&mut response, answer::RAFT_INDEX, member.store.applied_index());
-    number(&mut response, answer::RAFT_TERM, member.node.term());
+/// Adds the headers of all successful responses.
+fn with_headers(mut response: Response, member: &Member, index: u64) -> Response {
+    number(&mut response, response::ETCD_INDEX, index);
+    number(&mut response, response::RAFT_INDEX, member.store.applied_index());
+    number(&mut response, response::RAFT_TERM, member.node.term());
     response
 }
 
-/// A write that is asked for. The functions that wait for it borrow it, because each would otherwise make room for a
-/// copy.
+/// A requested write. The functions that wait for it borrow it, because each would otherwise make room for a copy.
 struct Write {
     command: Command,
-    /// What the path and the value take.
+    /// The size of path and value.
     bytes: usize,
     grows: bool,
     no_value: bool,
 }
 
 impl Write {
-    fn of(asked: KeyRequest, method: &Method) -> Self {
-        let no_value = asked.no_value;
-        let command = asked.command(method);
+    fn of(request: KeyRequest, method: &Method) -> Self {
+        let no_value = request.no_value;
+        let command = request.command(method);
         Self {
             bytes: command.path.len() + command.value.len(),
             command: Command::V2Write(command),
@@ -315,22 +321,22 @@ impl Write {
         }
     }
 
-    /// Notes the users by which the caller has the right to it.
-    fn judged_by(&mut self, granted: &Granted) {
+    /// Records the version of the users by which the caller is authorized.
+    fn set_auth_version(&mut self, granted: &Granted) {
         if let Command::V2Write(write) = &mut self.command {
-            write.users_version = granted.basis.v2;
+            write.users_version = granted.versions.v2;
         }
     }
 }
 
-/// The rest of a long answer.
-struct Rest<T> {
+/// The rest of a long response.
+struct RemainingBody<T> {
     listing: Listing,
     time: T,
     ended: bool,
 }
 
-impl<T: Fn(i64) -> String> Rest<T> {
+impl<T: Fn(i64) -> String> RemainingBody<T> {
     fn next(&mut self) -> Option<Result<Bytes, Cancelled>> {
         if self.ended {
             return None;
@@ -348,17 +354,17 @@ impl<T: Fn(i64) -> String> Rest<T> {
     }
 }
 
-/// The answer to a client that waits.
-struct Waited<T> {
-    /// Events from before the question.
-    missed: VecDeque<Arc<Notice>>,
-    /// `None` if the answer has already all that was asked for.
+/// The response to a client that waits.
+struct WatchBody<T> {
+    /// Events from before the request.
+    missed: VecDeque<Arc<SharedEvent>>,
+    /// `None` if the response is already complete.
     ticket: Option<Ticket>,
     stream: bool,
     time: T,
 }
 
-impl<T: Fn(i64) -> String> Waited<T> {
+impl<T: Fn(i64) -> String> WatchBody<T> {
     async fn next(&mut self) -> Option<Bytes> {
         let notice = match (self.missed.pop_front(), &mut self.ticket) {
             (Some(notice), _) => notice,
@@ -372,7 +378,7 @@ impl<T: Fn(i64) -> String> Waited<T> {
     }
 }
 
-/// Whether the answer to this write can leave out the nodes.
+/// Whether the response to this write can leave out the nodes.
 trait Stores {
     fn stores(self) -> bool;
 }

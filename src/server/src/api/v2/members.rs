@@ -16,8 +16,8 @@ use quorate_types::{Error, MemberId, Status, Url};
 use serde_json::Value;
 
 use super::body::read_json;
-use super::{answer, of_cluster};
-use crate::access::v2::{V2Caller, V2Needs};
+use super::{response, with_cluster_id};
+use crate::access::v2::{V2Caller, V2Requirement};
 use crate::member::Member;
 use crate::reconfigure;
 
@@ -25,31 +25,31 @@ use crate::reconfigure;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// `path` is what follows `/v2/members`.
-pub async fn answer(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
+pub async fn handle(member: &Arc<Member>, caller: &V2Caller, path: &str, request: Request<RequestBody>) -> Response {
     let method = request.method().clone();
     if !matches!(method, Method::GET | Method::POST | Method::DELETE | Method::PUT) {
         return only_methods("GET,POST,DELETE,PUT");
     }
-    let needs = match method {
-        Method::GET => V2Needs::Nothing,
-        _ => V2Needs::Membership,
+    let requirement = match method {
+        Method::GET => V2Requirement::Nothing,
+        _ => V2Requirement::Membership,
     };
-    let principal = match caller.check(member, needs).await {
+    let principal = match caller.check(member, requirement).await {
         Ok(granted) => granted.principal,
-        Err(refused) => return answer::refused(refused),
+        Err(refused) => return response::refused(refused),
     };
     let name = path.strip_prefix('/').unwrap_or(path);
-    let answered = match method {
+    let result = match method {
         Method::GET => get(member, name),
         Method::POST => add(member, &principal, request).await,
         _ if name.is_empty() => Ok(plain_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")),
         _ => match u64::from_str_radix(name, 16) {
-            Err(_) => Err(answer::error(404, &format!("No such member: {name}"))),
+            Err(_) => Err(response::error(404, &format!("No such member: {name}"))),
             Ok(id) if method == Method::DELETE => remove(member, &principal, id).await,
             Ok(id) => update(member, &principal, id, request).await,
         },
     };
-    of_cluster(answered.unwrap_or_else(|refusal| refusal), member)
+    with_cluster_id(result.unwrap_or_else(|refusal| refusal), member)
 }
 
 pub fn machines(member: &Member, method: &Method) -> Response {
@@ -66,10 +66,10 @@ pub fn machines(member: &Member, method: &Method) -> Response {
     plain(StatusCode::OK, urls.join(", "))
 }
 
-/// An answer, or a refusal.
-type Answered = Result<Response, Response>;
+/// A response, or a refusal.
+type HandlerResult = Result<Response, Response>;
 
-fn get(member: &Member, name: &str) -> Answered {
+fn get(member: &Member, name: &str) -> HandlerResult {
     let mut body = String::new();
     match name {
         "" => {
@@ -82,12 +82,15 @@ fn get(member: &Member, name: &str) -> Answered {
         }
         "leader" => {
             let leader = member.node.leader().and_then(|id| member.store.member(MemberId(id)));
-            show(&mut body, &leader.ok_or_else(|| answer::error(503, "During election"))?);
+            show(
+                &mut body,
+                &leader.ok_or_else(|| response::error(503, "During election"))?,
+            );
         }
-        _ => return Err(answer::error(404, "Not found")),
+        _ => return Err(response::error(404, "Not found")),
     }
     body.push('\n');
-    Ok(answer::json(200, body))
+    Ok(response::json(200, body))
 }
 
 fn show(out: &mut String, member: &pb::Member) {
@@ -104,51 +107,51 @@ fn show(out: &mut String, member: &pb::Member) {
     out.push('}');
 }
 
-async fn add(member: &Arc<Member>, principal: &Principal, request: Request<RequestBody>) -> Answered {
+async fn add(member: &Arc<Member>, principal: &Principal, request: Request<RequestBody>) -> HandlerResult {
     let peer_urls = read_urls(request).await?;
     let added = reconfigure::add(member, principal, peer_urls, false).await;
     let added = added.map_err(refused)?.0;
     let mut body = String::new();
     show(&mut body, &added);
     body.push('\n');
-    Ok(answer::json(201, body))
+    Ok(response::json(201, body))
 }
 
-async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Answered {
+async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> HandlerResult {
     if member.store.is_removed(MemberId(id)) {
-        return Err(answer::error(410, &format!("Member permanently removed: {id:x}")));
+        return Err(response::error(410, &format!("Member permanently removed: {id:x}")));
     }
     let removed = reconfigure::remove(member, principal, id).await;
     removed.map_err(|error| unknown_or_refused(id, error))?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: Request<RequestBody>) -> Answered {
+async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: Request<RequestBody>) -> HandlerResult {
     let peer_urls = read_urls(request).await?;
     if member.store.is_removed(MemberId(id)) {
-        return Err(answer::error(500, "Internal Server Error"));
+        return Err(response::error(500, "Internal Server Error"));
     }
     let updated = reconfigure::update(member, principal, id, peer_urls).await;
     updated.map_err(|error| unknown_or_refused(id, error))?;
-    Ok(answer::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 fn unknown_or_refused(id: u64, error: Status) -> Response {
     match error.message == Error::MemberNotFound.text() {
-        true => answer::error(404, &format!("No such member: {id:x}")),
+        true => response::error(404, &format!("No such member: {id:x}")),
         false => refused(error),
     }
 }
 
 fn refused(error: Status) -> Response {
     if error.message == Error::PeerUrlExists.text() {
-        return answer::error(409, "membership: peerURL exists");
+        return response::error(409, "membership: peerURL exists");
     }
     if error.message == Error::MemberExists.text() {
-        return answer::error(409, "membership: ID exists");
+        return response::error(409, "membership: ID exists");
     }
     tracing::warn!(%error, "refused a membership change of the v2 API");
-    answer::error(500, "Internal Server Error")
+    response::error(500, "Internal Server Error")
 }
 
 /// Reads `{"peerURLs":[…]}`.
@@ -164,11 +167,11 @@ async fn read_urls(request: Request<RequestBody>) -> Result<Vec<String>, Respons
     };
     if kind != "application/json" {
         let text = format!("Bad Content-Type {kind}, accept application/json");
-        return Err(answer::error(415, &text));
+        return Err(response::error(415, &text));
     }
-    let bad = |text: &str| answer::error(400, text);
+    let bad = |text: &str| response::error(400, text);
     let body = read_json(request.into_body(), BODY_BYTES_MAX).await?.bytes;
-    let body: Value = serde_json::from_slice(&body).map_err(|error| bad(&in_gos_words(&error, &body)))?;
+    let body: Value = serde_json::from_slice(&body).map_err(|error| bad(&go_error_text(&error, &body)))?;
     let urls = match body.get("peerURLs") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(urls)) => {
@@ -184,7 +187,7 @@ async fn read_urls(request: Request<RequestBody>) -> Result<Vec<String>, Respons
     })
 }
 
-fn wrong_type(found: &Value, wanted: &str) -> String {
+fn wrong_type(found: &Value, expected: &str) -> String {
     let found = match found {
         Value::Null => "null",
         Value::Bool(_) => "bool",
@@ -193,10 +196,10 @@ fn wrong_type(found: &Value, wanted: &str) -> String {
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
-    format!("json: cannot unmarshal {found} into Go struct field .peerURLs of type {wanted}")
+    format!("json: cannot unmarshal {found} into Go struct field .peerURLs of type {expected}")
 }
 
-fn in_gos_words(error: &serde_json::Error, body: &[u8]) -> String {
+fn go_error_text(error: &serde_json::Error, body: &[u8]) -> String {
     if error.is_eof() {
         return "unexpected end of JSON input".to_owned();
     }

@@ -26,7 +26,7 @@ pub struct KeyRequest {
     /// 0: from now on.
     pub wait_index: u64,
     pub stream: bool,
-    /// The answer to a successful write shows no nodes.
+    /// The response to a successful write shows no nodes.
     pub no_value: bool,
     pub value: Vec<u8>,
     dir: bool,
@@ -136,7 +136,7 @@ impl KeyRequest {
             refresh: self.refresh,
             prev_value: self.prev_value.into(),
             prev_index: self.prev_index,
-            // The gate fills it in.
+            // Authorization fills it in.
             users_version: 0,
         }
     }

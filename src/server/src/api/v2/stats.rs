@@ -10,7 +10,7 @@ use quorate_types::go::GoDuration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{V2, answer};
+use super::{V2, response};
 use crate::member::Member;
 
 impl V2 {
@@ -42,12 +42,12 @@ impl V2 {
             }
         }
         body.push('}');
-        answer::json(200, body)
+        response::json(200, body)
     }
 
     pub(super) fn leader_stats(&self, member: &Member) -> Response {
         if member.node.leader() != Some(member.id.0) {
-            return answer::error(403, "not current leader");
+            return response::error(403, "not current leader");
         }
         let mut body = format!(r#"{{"leader":"{}","followers":{{"#, member.id);
         let members = member.store.members();
@@ -67,11 +67,11 @@ impl V2 {
             );
         }
         body.push_str("}}");
-        answer::json(200, body)
+        response::json(200, body)
     }
 
     pub(super) fn store_stats(&self) -> Response {
-        answer::json(200, self.counts.json(self.waiters.count()))
+        response::json(200, self.counts.json(self.waiters.count()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Clients that wait for a change of a v2 key.
 //!
 //! ```text
-//!   apply ── changes ──► queue ──► one task: waiters by path ──► each waiter's own queue ──► its HTTP answer
+//!   apply ── changes ──► queue ──► one task: waiters by path ──► each waiter's own queue ──► its HTTP response
 //! ```
 //!
 //! A waiter is added while the keys can't change, together with the look into their history. So it gets every change
@@ -15,15 +15,15 @@ use quorate_store::tables::v2::event::Change;
 use quorate_store::tables::v2::{Tree, path};
 use tokio::sync::mpsc;
 
-use super::notice::{Backlog, Notice};
-use super::registry;
+use super::backlog::{Backlog, SharedEvent};
+use super::discovery_limits;
 
 /// Events that wait for a client that reads slowly. With one more, its connection is closed; etcd's value.
 const BEHIND_MAX: usize = 100;
 
-/// What a client waits for.
+/// The events that a client waits for.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct WatchRequest {
     /// Clean.
     pub path: Vec<u8>,
     pub recursive: bool,
@@ -38,12 +38,12 @@ struct Waiter {
     stream: bool,
     /// The first index that it has not seen.
     since: u64,
-    to: mpsc::Sender<Arc<Notice>>,
+    to: mpsc::Sender<Arc<SharedEvent>>,
 }
 
 impl Waiter {
     /// Returns false if the waiter is to be removed.
-    fn tell(&mut self, notice: &Arc<Notice>) -> bool {
+    fn notify(&mut self, notice: &Arc<SharedEvent>) -> bool {
         if notice.index < self.since {
             return true;
         }
@@ -73,7 +73,7 @@ pub struct Ticket {
     waiters: Arc<Waiters>,
     path: Vec<u8>,
     number: u64,
-    pub notices: mpsc::Receiver<Arc<Notice>>,
+    pub notices: mpsc::Receiver<Arc<SharedEvent>>,
 }
 
 impl Drop for Ticket {
@@ -97,22 +97,22 @@ impl Waiting {
         }
     }
 
-    fn tell(&mut self, change: &Change, backlog: &Backlog) {
+    fn notify(&mut self, change: &Change, backlog: &Backlog) {
         let notice = backlog.notice(&change.event);
         let changed = &change.event.node.path;
         for above in path::above(changed) {
             let hides = path::hides(above, changed);
-            self.keep(above, |waiter| !waiter.recursive || hides || waiter.tell(&notice));
+            self.keep(above, |waiter| !waiter.recursive || hides || waiter.notify(&notice));
         }
-        self.keep(changed, |waiter| waiter.tell(&notice));
+        self.keep(changed, |waiter| waiter.notify(&notice));
         // The removal of a directory also concerns those that wait for something in it.
         for removed in change.removed.iter().filter(|removed| *removed != changed) {
-            self.keep(removed, |waiter| waiter.tell(&notice));
+            self.keep(removed, |waiter| waiter.notify(&notice));
         }
     }
 
     /// Catches up with what a snapshot has replaced. A waiter that the history can't tell what it missed is removed:
-    /// its client asks again, and learns that from the answer.
+    /// its client retries, and learns that from the response.
     fn resume(&mut self, keys: &Tree, backlog: &Backlog) {
         let paths: Vec<_> = self.by_path.keys().cloned().collect();
         for path in paths {
@@ -120,8 +120,8 @@ impl Waiting {
                 loop {
                     match keys.history().first_since(&path, waiter.recursive, waiter.since) {
                         Ok(None) => return true,
-                        Ok(Some(event)) if registry::hides(&path, event) => waiter.since = event.index + 1,
-                        Ok(Some(event)) if waiter.tell(&backlog.notice(event)) => {}
+                        Ok(Some(event)) if discovery_limits::hides(&path, event) => waiter.since = event.index + 1,
+                        Ok(Some(event)) if waiter.notify(&backlog.notice(event)) => {}
                         Ok(Some(_)) | Err(_) => return false,
                     }
                 }
@@ -141,8 +141,8 @@ impl Waiters {
 
     /// Adds a waiter for events from index `since` on. Call this while the keys can't change. `None`: this member is
     /// stopping.
-    pub fn add(self: &Arc<Self>, wanted: &Wanted, since: u64) -> Option<Ticket> {
-        let (to, notices) = mpsc::channel(if wanted.stream { BEHIND_MAX } else { 1 });
+    pub fn add(self: &Arc<Self>, watch: &WatchRequest, since: u64) -> Option<Ticket> {
+        let (to, notices) = mpsc::channel(if watch.stream { BEHIND_MAX } else { 1 });
         let mut waiting = self.waiting.lock();
         if waiting.closed {
             return None;
@@ -152,15 +152,15 @@ impl Waiters {
         let number = waiting.numbers;
         let waiter = Waiter {
             number,
-            recursive: wanted.recursive,
-            stream: wanted.stream,
+            recursive: watch.recursive,
+            stream: watch.stream,
             since,
             to,
         };
-        waiting.by_path.entry(wanted.path.clone()).or_default().push(waiter);
+        waiting.by_path.entry(watch.path.clone()).or_default().push(waiter);
         Some(Ticket {
             waiters: self.clone(),
-            path: wanted.path.clone(),
+            path: watch.path.clone(),
             number,
             notices,
         })
@@ -170,11 +170,11 @@ impl Waiters {
         self.waiting.lock().count
     }
 
-    pub fn tell(&self, changes: &[Change]) {
+    pub fn notify(&self, changes: &[Change]) {
         let mut waiting = self.waiting.lock();
         if waiting.count > 0 {
             let seen = changes.iter().filter(|change| !change.event.is_refresh);
-            seen.for_each(|change| waiting.tell(change, &self.backlog));
+            seen.for_each(|change| waiting.notify(change, &self.backlog));
         }
     }
 
@@ -182,14 +182,15 @@ impl Waiters {
         self.waiting.lock().resume(keys, &self.backlog);
     }
 
-    /// Ends all answers, because their clients may have lost their rights. Clients ask again after an empty answer.
-    pub fn send_away(&self) {
+    /// Ends all responses, because their clients may have lost their permissions. Clients retry after an empty
+    /// response.
+    pub fn disconnect_all(&self) {
         let mut waiting = self.waiting.lock();
         waiting.by_path.clear();
         waiting.count = 0;
     }
 
-    /// Ends all answers, so that their clients ask another member.
+    /// Ends all responses, so that their clients switch to another member.
     pub fn close(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiting {
@@ -212,25 +213,25 @@ mod tests {
         }
     }
 
-    fn wanted(path: &str, recursive: bool, stream: bool) -> Wanted {
-        Wanted {
+    fn watch(path: &str, recursive: bool, stream: bool) -> WatchRequest {
+        WatchRequest {
             path: path.into(),
             recursive,
             stream,
         }
     }
 
-    fn heard(ticket: &mut Ticket) -> Vec<u64> {
+    fn received(ticket: &mut Ticket) -> Vec<u64> {
         std::iter::from_fn(|| ticket.notices.try_recv().ok())
             .map(|notice| notice.index)
             .collect()
     }
 
     #[test]
-    fn each_waiter_hears_what_concerns_it() {
+    fn each_waiter_receives_its_own_events() {
         let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
-        let add = |path, recursive, stream| waiters.add(&wanted(path, recursive, stream), 2).unwrap();
+        let add = |path, recursive, stream| waiters.add(&watch(path, recursive, stream), 2).unwrap();
         let mut all = add("/", true, true);
         let mut once = add("/a", true, false);
         let mut node = add("/a", false, true);
@@ -241,13 +242,13 @@ mod tests {
             keys.set(path.as_bytes(), write()).unwrap();
         }
         keys.delete(b"/a", true, true).unwrap();
-        waiters.tell(&keys.take_changes());
-        assert_eq!(heard(&mut all), [2, 4, 5], "1 was before its time, 3 is hidden");
-        assert_eq!(heard(&mut once), [2]);
-        assert_eq!(heard(&mut node), [5]);
-        assert_eq!(heard(&mut deep), [2, 5]);
-        assert!(heard(&mut missing).is_empty(), "it was not removed");
-        assert_eq!(heard(&mut hidden), [3, 5]);
+        waiters.notify(&keys.take_changes());
+        assert_eq!(received(&mut all), [2, 4, 5], "1 was before its time, 3 is hidden");
+        assert_eq!(received(&mut once), [2]);
+        assert_eq!(received(&mut node), [5]);
+        assert_eq!(received(&mut deep), [2, 5]);
+        assert!(received(&mut missing).is_empty(), "it was not removed");
+        assert_eq!(received(&mut hidden), [3, 5]);
         assert_eq!(waiters.count(), 5, "one has got its event");
         drop((all, once, node, deep, missing, hidden));
         assert_eq!((waiters.count(), waiters.waiting.lock().by_path.len()), (0, 0));
@@ -257,15 +258,15 @@ mod tests {
     fn a_client_that_does_not_read_is_dropped_alone() {
         let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
-        let mut slow = waiters.add(&wanted("/", true, true), 1).unwrap();
-        let mut quick = waiters.add(&wanted("/", true, true), 1).unwrap();
+        let mut slow = waiters.add(&watch("/", true, true), 1).unwrap();
+        let mut quick = waiters.add(&watch("/", true, true), 1).unwrap();
         for index in 1..=BEHIND_MAX as u64 + 1 {
             keys.set(b"/a", write()).unwrap();
-            waiters.tell(&keys.take_changes());
-            assert_eq!(heard(&mut quick), [index]);
+            waiters.notify(&keys.take_changes());
+            assert_eq!(received(&mut quick), [index]);
         }
         assert_eq!(waiters.count(), 1);
-        assert_eq!(heard(&mut slow).len(), BEHIND_MAX);
+        assert_eq!(received(&mut slow).len(), BEHIND_MAX);
         assert!(matches!(
             slow.notices.try_recv(),
             Err(mpsc::error::TryRecvError::Disconnected)
@@ -276,20 +277,20 @@ mod tests {
     fn a_snapshot_hides_nothing_from_a_waiter() {
         let waiters = Arc::new(Waiters::new(usize::MAX));
         let mut keys = Tree::new(0);
-        let mut stream = waiters.add(&wanted("/a", false, true), 1).unwrap();
-        let mut once = waiters.add(&wanted("/b", false, false), 1).unwrap();
+        let mut stream = waiters.add(&watch("/a", false, true), 1).unwrap();
+        let mut once = waiters.add(&watch("/b", false, false), 1).unwrap();
         for path in ["/a", "/b", "/a", "/b"] {
             keys.set(path.as_bytes(), write()).unwrap();
         }
         waiters.resume(&keys);
-        waiters.tell(&keys.take_changes());
-        assert_eq!((heard(&mut stream), heard(&mut once)), (vec![1, 3], vec![2]));
+        waiters.notify(&keys.take_changes());
+        assert_eq!((received(&mut stream), received(&mut once)), (vec![1, 3], vec![2]));
         for _ in 0..2000 {
             keys.set(b"/c", write()).unwrap();
         }
         waiters.resume(&keys);
         assert_eq!(waiters.count(), 0, "what it may have missed is not known any more");
         waiters.close();
-        assert!(waiters.add(&wanted("/", true, true), 1).is_none());
+        assert!(waiters.add(&watch("/", true, true), 1).is_none());
     }
 }

@@ -28,7 +28,7 @@ pub async fn disable(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -
     reply(&pb::AuthDisableResponse { header })
 }
 
-/// Every caller may ask whether users have to log in.
+/// Every caller may query whether authentication is enabled.
 pub async fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let _: pb::AuthStatusRequest = decode(member, caller, Method::AuthStatus, message)?;
     member.linearize().await?;
@@ -69,7 +69,7 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     })
 }
 
-/// Responds to a login while users do not have to log in.
+/// Responds to a login while authentication is disabled.
 ///
 /// After etcd's error, the Go client 3.4 never sends a token on that connection, so its watches could not resume after
 /// `auth enable`. It gets a placeholder that is never valid, and replaces it when a member refuses it.
@@ -129,7 +129,7 @@ pub async fn user_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthUserGetRequest, _) =
         decode_command(member, caller, Method::AuthUserGet, message)?;
-    look(member).await?;
+    linearize_auth(member).await?;
     let roles = member
         .store
         .auth(|auth| auth.user(&request.name).map(|user| user.roles.clone()));
@@ -143,7 +143,7 @@ pub async fn user_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn user_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthUserListRequest, _) =
         decode_command(member, caller, Method::AuthUserList, message)?;
-    look(member).await?;
+    linearize_auth(member).await?;
     let users = member.store.auth(|auth| auth.users());
     access::recheck(member, caller, Method::AuthUserList, &request, &principal)?;
     reply(&pb::AuthUserListResponse {
@@ -160,8 +160,8 @@ pub async fn user_delete(member: &Arc<Member>, caller: Caller<'_>, message: Byte
     reply(&pb::AuthUserDeleteResponse { header })
 }
 
-/// As in etcd, a client may send a hash in place of the password, and an empty password leaves the user without one that
-/// fits.
+/// As in etcd, a client may send a hash in place of the password, and an empty password leaves the user without one
+/// that fits.
 pub async fn user_change_password(
     member: &Arc<Member>,
     caller: Caller<'_>,
@@ -211,7 +211,7 @@ pub async fn role_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthRoleGetRequest, _) =
         decode_command(member, caller, Method::AuthRoleGet, message)?;
-    look(member).await?;
+    linearize_auth(member).await?;
     let permissions = member.store.auth(|auth| auth.permissions(&request.role));
     access::recheck(member, caller, Method::AuthRoleGet, &request, &principal)?;
     reply(&pb::AuthRoleGetResponse {
@@ -223,7 +223,7 @@ pub async fn role_get(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn role_list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::AuthRoleListRequest, _) =
         decode_command(member, caller, Method::AuthRoleList, message)?;
-    look(member).await?;
+    linearize_auth(member).await?;
     let roles = member.store.auth(|auth| auth.roles());
     access::recheck(member, caller, Method::AuthRoleList, &request, &principal)?;
     reply(&pb::AuthRoleListResponse {
@@ -280,7 +280,7 @@ fn address(caller: Caller<'_>) -> Option<IpAddr> {
     caller.address().map(|address| address.ip())
 }
 
-/// Proposes a change, if all members can apply it. Returns the header of the answer.
+/// Proposes a change, if all members can apply it. Returns the header of the response.
 async fn change(
     member: &Arc<Member>,
     principal: &Principal,
@@ -296,7 +296,7 @@ async fn change(
 }
 
 /// Waits until this member can show users and roles as they are.
-async fn look(member: &Arc<Member>) -> Result<(), Status> {
+async fn linearize_auth(member: &Arc<Member>) -> Result<(), Status> {
     member.linearize().await?;
     match member.node.can_reach_level(AUTH_KNOWN) {
         true => Ok(()),

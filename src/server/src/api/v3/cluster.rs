@@ -1,5 +1,5 @@
-//! Cluster membership. [`reconfigure`] makes the changes. Headers have no revision, because membership is not part of the
-//! store's history.
+//! Cluster membership. [`reconfigure`] makes the changes. Headers have no revision, because membership is not part of
+//! the store's history.
 
 use super::{decode_command, reply};
 use crate::access;

@@ -1,6 +1,6 @@
-//! Downgrades: etcd's members write their files in an older format before an older release takes over. The files of this
-//! node need no change, so a downgrade only lowers the cluster's version, which clients and tools look at. It ends when it
-//! is cancelled, because no member of this release ever reports an older version.
+//! Downgrades: etcd's members write their files in an older format before an older release takes over. The files of
+//! this node need no change, so a downgrade only lowers the cluster's version, which clients and tools look at. It ends
+//! when it is cancelled, because no member of this release ever reports an older version.
 
 use super::{decode_command, reply};
 use crate::member::Member;
@@ -36,7 +36,7 @@ pub async fn downgrade(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
             String::new()
         }
     };
-    // As in etcd, the answer to a successful start shows the version before.
+    // As in etcd, the response to a successful start shows the version before.
     let before = member.cluster_version();
     let changes = match action {
         DowngradeAction::Validate => false,

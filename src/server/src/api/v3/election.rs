@@ -1,7 +1,7 @@
-//! The election service: the first in a [queue](super::queue) leads, and its value is what it says as leader.
+//! The election service: the first in a [queue](super::queue) leads, and its value is its proclamation.
 
-use super::queue::{self, Place, Queue, hold_lease, is_created_at, without_code};
-use super::{decode, decode_streamed, leader, reply};
+use super::queue::{self, Queue, QueueEntry, hold_lease, is_created_at, without_code};
+use super::{decode, decode_streamed, reply, require_leader};
 use crate::access;
 use crate::member::Member;
 use bytes::Bytes;
@@ -16,28 +16,28 @@ use quorate_types::{Error, Status};
 use std::future::poll_fn;
 use std::sync::Arc;
 
-/// Answers when the caller leads.
+/// Responds when the caller leads.
 pub async fn campaign(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::CampaignRequest = decode(member, caller, Method::ElectionCampaign, message)?;
     let elected = async {
-        let place = Place::take(member, caller, &request.name, request.lease, request.value).await?;
-        place.wait().await?;
+        let entry = QueueEntry::take(member, caller, &request.name, request.lease, request.value).await?;
+        entry.wait().await?;
         let response = pb::CampaignResponse {
-            header: Some(place.header),
+            header: Some(entry.header),
             leader: Some(pb::LeaderKey {
                 name: request.name,
-                key: place.key.clone(),
-                rev: place.created,
-                lease: place.lease,
+                key: entry.key.clone(),
+                rev: entry.created,
+                lease: entry.lease,
             }),
         };
-        place.keep();
+        entry.keep();
         Ok(response)
     };
     reply(&elected.await.map_err(without_code)?)
 }
 
-/// Changes what the leader says.
+/// Changes the leader's value.
 pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::ProclaimRequest = decode(member, caller, Method::ElectionProclaim, message)?;
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
@@ -50,9 +50,9 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
             ..Default::default()
         });
         let txn = queue::txn(Some(is_created_at(&leader.key, leader.rev)), vec![put]);
-        let answer = queue::write(member, caller, txn).await?;
-        match answer.succeeded {
-            true => Ok(answer.header),
+        let response = queue::write(member, caller, txn).await?;
+        match response.succeeded {
+            true => Ok(response.header),
             false => Err(Error::ElectionNotLeader.into()),
         }
     };
@@ -66,8 +66,10 @@ pub async fn resign(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
     let leads = is_created_at(&leader.key, leader.rev);
     let txn = queue::txn(Some(leads), vec![queue::delete(&leader.key)]);
-    let answer = queue::write(member, caller, txn).await.map_err(without_code)?;
-    reply(&pb::ResignResponse { header: answer.header })
+    let response = queue::write(member, caller, txn).await.map_err(without_code)?;
+    reply(&pb::ResignResponse {
+        header: response.header,
+    })
 }
 
 pub async fn leader(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
@@ -79,7 +81,7 @@ pub async fn leader(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
     reply(&pb::LeaderResponse { header, kv })
 }
 
-/// Sends what the current leader says, and then every change of it. It may skip leaders and values that were replaced at
+/// Sends the current leader's value, and then every change of it. It may skip leaders and values that were replaced at
 /// once, but never the last one.
 pub async fn observe(
     member: &Arc<Member>,
@@ -94,7 +96,7 @@ pub async fn observe(
     let queue = Queue::of(&request.name);
     tokio::select! {
         ended = follow(member, caller, &queue, outgoing) => ended,
-        lost = leader::lost(member), if caller.requires_leader() => Err(lost),
+        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
 
@@ -113,17 +115,17 @@ async fn follow(member: &Arc<Member>, caller: Caller<'_>, queue: &Queue, mut out
             ..Default::default()
         };
         let mut changes = Changes::of(member, caller, create).await?;
-        say(&mut outgoing, header, leader).await?;
+        send_leader(&mut outgoing, header, leader).await?;
         // `None`: the leader has resigned, or the changes were compacted before they could be read.
         while let Some((header, pairs)) = changes.next().await? {
             for pair in pairs {
-                say(&mut outgoing, header, pair).await?;
+                send_leader(&mut outgoing, header, pair).await?;
             }
         }
     }
 }
 
-async fn say(outgoing: &mut Outgoing, header: etcd::ResponseHeader, leader: KeyValue) -> Result<(), Status> {
+async fn send_leader(outgoing: &mut Outgoing, header: etcd::ResponseHeader, leader: KeyValue) -> Result<(), Status> {
     let response = pb::LeaderResponse {
         header: Some(header),
         kv: Some(leader),
@@ -135,7 +137,7 @@ async fn say(outgoing: &mut Outgoing, header: etcd::ResponseHeader, leader: KeyV
 struct Changes<'a> {
     member: &'a Member,
     stream: WatchStream,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl<'a> Changes<'a> {
@@ -146,12 +148,12 @@ impl<'a> Changes<'a> {
         Ok(Self {
             member,
             stream,
-            is_over: false,
+            is_finished: false,
         })
     }
 
     async fn next(&mut self) -> Result<Option<(etcd::ResponseHeader, Vec<KeyValue>)>, Status> {
-        while !self.is_over {
+        while !self.is_finished {
             let next = poll_fn(|cx| self.stream.poll_next(cx)).await;
             let response = next.ok_or(Error::Stopped)?;
             let header = Header {
@@ -167,12 +169,12 @@ impl<'a> Changes<'a> {
             let mut pairs = Vec::new();
             for event in response.events {
                 if event.r#type() == EventType::Delete {
-                    self.is_over = true;
+                    self.is_finished = true;
                     break;
                 }
                 pairs.extend(event.kv);
             }
-            self.is_over |= response.canceled;
+            self.is_finished |= response.canceled;
             if !pairs.is_empty() {
                 return Ok(Some((response.header.unwrap_or_default(), pairs)));
             }

@@ -63,7 +63,8 @@ pub async fn write_txn(
     size: usize,
 ) -> Result<pb::TxnResponse, Status> {
     let validated = validate::txn(&request, member.limits.txn_ops);
-    // Validation bounds the work of the permission check. Without that check, the quota's error comes first, as in etcd.
+    // Validation bounds the work of the permission check. Without that check, the quota's error comes first, as in
+    // etcd.
     if member.store.auth_revision().is_some() {
         validated?;
     }

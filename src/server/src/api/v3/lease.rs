@@ -1,6 +1,6 @@
 //! Leases. The log replicates which leases exist; only the leader keeps their deadlines.
 
-use super::{decode, decode_command, decode_streamed, leader, mismatched, reply};
+use super::{decode, decode_command, decode_streamed, mismatched, reply, require_leader};
 use crate::access;
 use crate::member::{Member, refuse_if_stale};
 use crate::metrics::counts::StreamApi;
@@ -84,7 +84,7 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
         ttl: -1,
         ..Default::default()
     };
-    if let Some(left) = in_time(member, member.node.time_to_live(request.id)).await? {
+    if let Some(left) = with_timeout(member, member.node.time_to_live(request.id)).await? {
         response.ttl = left.remaining_secs;
         response.granted_ttl = left.granted_secs;
         if request.keys {
@@ -120,12 +120,12 @@ pub async fn keep_alive(
     outgoing: Outgoing,
 ) -> Result<(), Status> {
     tokio::select! {
-        ended = answer(member, caller, incoming, outgoing) => ended,
-        lost = leader::lost(member), if caller.requires_leader() => Err(lost),
+        ended = renew_all(member, caller, incoming, outgoing) => ended,
+        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
 
-async fn answer(
+async fn renew_all(
     member: &Member,
     caller: Caller<'_>,
     mut incoming: Incoming,
@@ -174,12 +174,12 @@ async fn answer(
 /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
 pub async fn renewed(member: &Member, lease: i64) -> Result<Option<i64>, Status> {
     refuse_if_stale()?;
-    in_time(member, member.node.renew(lease)).await
+    with_timeout(member, member.node.renew(lease)).await
 }
 
-async fn in_time<T>(member: &Member, asked: impl Future<Output = Result<T, LeaseError>>) -> Result<T, Status> {
-    match tokio::time::timeout(member.limits.request_timeout, asked).await {
-        Ok(Ok(answer)) => Ok(answer),
+async fn with_timeout<T>(member: &Member, request: impl Future<Output = Result<T, LeaseError>>) -> Result<T, Status> {
+    match tokio::time::timeout(member.limits.request_timeout, request).await {
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(LeaseError::NotLeader)) => Err(Error::NoLeader.into()),
         Ok(Err(LeaseError::Stopped)) => Err(Error::Stopped.into()),
         Err(_) if member.node.leader().is_none() => Err(Error::NoLeader.into()),

@@ -1,6 +1,6 @@
 //! The lock service: the first in a [queue](super::queue) owns the lock.
 
-use super::queue::{self, Place, without_code};
+use super::queue::{self, QueueEntry, without_code};
 use super::{decode, reply};
 use crate::member::Member;
 use bytes::Bytes;
@@ -9,14 +9,14 @@ use quorate_types::Status;
 use quorate_types::proto::v3lockpb as pb;
 use std::sync::Arc;
 
-/// Answers when the caller owns the lock.
+/// Responds when the caller owns the lock.
 pub async fn lock(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::LockRequest = decode(member, caller, Method::LockLock, message)?;
     let locked = async {
-        let place = Place::take(member, caller, &request.name, request.lease, Bytes::new()).await?;
-        let header = place.wait().await?;
-        let key = place.key.clone();
-        place.keep();
+        let entry = QueueEntry::take(member, caller, &request.name, request.lease, Bytes::new()).await?;
+        let header = entry.wait().await?;
+        let key = entry.key.clone();
+        entry.keep();
         Ok(pb::LockResponse {
             header: Some(header),
             key,

@@ -53,7 +53,7 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
     })
 }
 
-/// Only the leader accepts this request. It is answered when another member leads.
+/// Only the leader accepts this request. The call returns when another member leads.
 pub async fn move_leader(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let request: pb::MoveLeaderRequest = decode(member, caller, Method::MaintenanceMoveLeader, message)?;
     let is_voter = |target: &pb::Member| !target.is_learner;
@@ -119,7 +119,7 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
 /// suits comparisons better.
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::HashRequest, _) = decode_command(member, caller, Method::MaintenanceHash, message)?;
-    let ((hash, revision), _slot) = range::off_thread(member, export::hash).await?;
+    let ((hash, revision), _slot) = range::run_blocking(member, export::hash).await?;
     access::recheck(member, caller, Method::MaintenanceHash, &request, &principal)?;
     reply(&pb::HashResponse {
         header: Some(member.header(revision)),
@@ -133,7 +133,7 @@ pub async fn hash_kv(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -
     member.linearize().await?;
     // Runs on the blocking pool, because it reads the whole history.
     let begun = Instant::now();
-    let hashed = range::off_thread(member, move |store| store.hash_kv(request.revision)).await;
+    let hashed = range::run_blocking(member, move |store| store.hash_kv(request.revision)).await;
     member.counts.hash_took.observe(begun.elapsed().as_secs_f64());
     access::recheck(member, caller, Method::MaintenanceHashKv, &request, &principal)?;
     let (hash, _slot) = hashed?;

@@ -6,9 +6,9 @@
 //! NAME/694d7a30  created at revision 17   waits for the one above
 //! ```
 //!
-//! A place in the queue is a key that is attached to a lease, which is also its name. So a caller that dies loses its
-//! place, and a caller that asks again with the same lease keeps it. The steps are ordinary requests with the rights of the
-//! caller. Waiting costs nothing, because each caller watches only two keys.
+//! An entry in the queue is a key that is attached to a lease, which is also its name. So a caller that dies loses its
+//! place, and a caller that retries with the same lease keeps it. The steps are ordinary requests with the permissions
+//! of the caller. Waiting costs nothing, because each caller watches only two keys.
 
 use super::{kv, lease, range};
 use crate::access;
@@ -47,7 +47,7 @@ impl Queue {
         }
     }
 
-    /// Asks for the first key of the queue in this order of creation.
+    /// Requests the first key of the queue in this order of creation.
     fn first(&self, order: SortOrder) -> pb::RangeRequest {
         pb::RangeRequest {
             key: self.prefix.clone(),
@@ -70,7 +70,7 @@ impl Queue {
         Ok((header, pairs.into_iter().flatten().next()))
     }
 
-    /// Asks for the puts of all keys after this revision.
+    /// Requests the puts of all keys after this revision.
     pub fn puts_after(&self, revision: i64) -> pb::WatchCreateRequest {
         pb::WatchCreateRequest {
             key: self.prefix.clone(),
@@ -82,38 +82,39 @@ impl Queue {
     }
 }
 
-/// A caller's place in a queue. If it is dropped before [`Place::keep`], the caller has given up, and leaves the queue.
-pub struct Place<'a> {
+/// A caller's entry in a queue. If it is dropped before [`QueueEntry::keep`], the caller has given up, and leaves the
+/// queue.
+pub struct QueueEntry<'a> {
     member: &'a Arc<Member>,
     caller: Caller<'a>,
     queue: Queue,
     pub key: Bytes,
     pub lease: i64,
-    /// Whether the lease was granted for this place.
+    /// Whether the lease was granted for this entry.
     has_own_lease: bool,
     /// The create revision of the key.
     pub created: i64,
     /// The revision at which this call wrote the key; 0 before.
     written: i64,
-    /// What the store answered to that.
+    /// The response header of that write.
     pub header: pb::ResponseHeader,
     is_first: bool,
     is_kept: bool,
 }
 
-impl<'a> Place<'a> {
-    /// Enters the queue, or finds the place that this lease has already. `lease` 0 asks for a new lease.
+impl<'a> QueueEntry<'a> {
+    /// Enters the queue, or finds the entry that this lease has already. `lease` 0 requests a new lease.
     pub async fn take(
         member: &'a Arc<Member>,
         caller: Caller<'a>,
         name: &[u8],
         lease: i64,
         value: Bytes,
-    ) -> Result<Place<'a>, Status> {
+    ) -> Result<QueueEntry<'a>, Status> {
         let has_own_lease = lease == 0;
         let lease = hold_lease(member, caller, lease).await?;
         let queue = Queue::of(name);
-        let mut place = Place {
+        let mut entry = QueueEntry {
             member,
             caller,
             key: [&queue.prefix[..], &hex(lease)].concat().into(),
@@ -126,12 +127,12 @@ impl<'a> Place<'a> {
             is_first: false,
             is_kept: false,
         };
-        place.enter(value).await?;
-        Ok(place)
+        entry.enter(value).await?;
+        Ok(entry)
     }
 
-    /// Writes the key even if it is there. An earlier call with this lease may just have been cancelled; it removes the key
-    /// only if no other call has written it since.
+    /// Writes the key even if it is there. An earlier call with this lease may just have been cancelled; it removes the
+    /// key only if no other call has written it since.
     async fn enter(&mut self, value: Bytes) -> Result<(), Status> {
         let put = pb::PutRequest {
             key: self.key.clone(),
@@ -142,12 +143,12 @@ impl<'a> Place<'a> {
         };
         let owner = self.queue.first(SortOrder::Ascend);
         let txn = txn(None, vec![Request::RequestPut(put), Request::RequestRange(owner)]);
-        let answer = write(self.member, self.caller, txn).await?;
-        self.header = answer.header.unwrap_or_default();
+        let response = write(self.member, self.caller, txn).await?;
+        self.header = response.header.unwrap_or_default();
         self.written = self.header.revision;
         self.created = self.written;
-        for response in answer.responses {
-            match response.response {
+        for op in response.responses {
+            match op.response {
                 Some(Response::ResponsePut(put)) => {
                     self.created = put.prev_kv.map_or(self.written, |before| before.create_revision);
                 }
@@ -193,17 +194,17 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The caller gets its answer, so it keeps the place until it leaves or its lease ends.
+    /// The caller gets its response, so it keeps the entry until it leaves or its lease expires.
     pub fn keep(mut self) {
         self.is_kept = true;
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
         let command = match (self.is_kept, self.has_own_lease, self.written) {
             (true, _, _) | (false, false, 0) => return,
-            // The caller does not know this lease. Its end also deletes the key.
+            // The caller does not know this lease. Revoking it also deletes the key.
             (false, true, _) => Command::LeaseRevoke(LeaseRevoke {
                 id: self.lease,
                 expired_in_term: 0,
@@ -214,14 +215,14 @@ impl Drop for Place<'_> {
             }
         };
         let member = self.member.clone();
-        // Without a runtime the process is ending, and the lease will remove the key.
+        // Without a runtime the process is exiting, and the lease will remove the key.
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(async move { drop(member.propose_own(&command).await) });
         }
     }
 }
 
-/// The lease for a place: the caller's, renewed once, or a new one.
+/// The lease for an entry: the caller's, renewed once, or a new one.
 pub async fn hold_lease(member: &Arc<Member>, caller: Caller<'_>, lease: i64) -> Result<i64, Status> {
     if lease == 0 {
         let grant = pb::LeaseGrantRequest { ttl: TTL_SECS, id: 0 };
@@ -258,14 +259,14 @@ async fn deletion(member: &Member, caller: Caller<'_>, keys: [&Bytes; 2], revisi
     loop {
         let next = poll_fn(|cx| stream.poll_next(cx)).await;
         let response = next.ok_or(Error::LostWatcher)?;
-        // A watcher also ends if the revision was compacted, or if the caller has lost the right to read the key.
+        // A watcher also ends if the revision was compacted, or if the caller has lost the permission to read the key.
         if response.events_len() > 0 || response.canceled {
             return Ok(());
         }
     }
 }
 
-/// Runs a transaction with the rights of the caller.
+/// Runs a transaction with the permissions of the caller.
 pub async fn write(member: &Arc<Member>, caller: Caller<'_>, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
     let size = prost::Message::encoded_len(&txn);
     kv::write_txn(member, caller, txn, size).await

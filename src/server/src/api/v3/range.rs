@@ -1,7 +1,7 @@
 //! KV reads: Range, RangeStream, and transactions that only read.
 
+use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::decode_command;
-use super::parts::{Parts, WHOLE_BYTES};
 use crate::access;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
@@ -32,9 +32,9 @@ pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     let selected = linearized(member, request.clone(), ReadPace::Immediate).await;
     reading.done(selected.is_ok());
     access::recheck(member, caller, Method::KvRange, &request, &principal)?;
-    let (answer, held) = selected?;
-    let mut parts = Parts::new(member, held);
-    push_range(&mut parts, answer, |answer| member.header(answer.revision));
+    let (result, held) = selected?;
+    let mut parts = ChunkedResponse::new(member, held);
+    push_range(&mut parts, result, |result| member.header(result.revision));
     parts.reply().await
 }
 
@@ -54,10 +54,14 @@ async fn linearized(
 }
 
 /// Appends a RangeResponse: header, pairs, `more` and `count`.
-fn push_range(parts: &mut Parts, answer: RangeAnswer, header: impl FnOnce(&RangeAnswer) -> pb::ResponseHeader) {
-    parts.push(encode_header(&header(&answer)));
-    let tail = encode_tail(&answer);
-    parts.push_pairs(answer);
+fn push_range(
+    parts: &mut ChunkedResponse,
+    result: RangeAnswer,
+    header: impl FnOnce(&RangeAnswer) -> pb::ResponseHeader,
+) {
+    parts.push(encode_header(&header(&result)));
+    let tail = encode_tail(&result);
+    parts.push_pairs(result);
     parts.push(tail);
 }
 
@@ -69,13 +73,13 @@ fn encode_header(header: &pb::ResponseHeader) -> BytesMut {
 }
 
 /// The fields after the pairs.
-fn encode_tail(answer: &RangeAnswer) -> BytesMut {
+fn encode_tail(result: &RangeAnswer) -> BytesMut {
     let mut tail = BytesMut::with_capacity(16);
-    if answer.more {
-        prost::encoding::bool::encode(3, &answer.more, &mut tail);
+    if result.more {
+        prost::encoding::bool::encode(3, &result.more, &mut tail);
     }
-    if answer.count != 0 {
-        prost::encoding::int64::encode(4, &answer.count, &mut tail);
+    if result.count != 0 {
+        prost::encoding::int64::encode(4, &result.count, &mut tail);
     }
     tail
 }
@@ -93,29 +97,29 @@ async fn select(
     taken: ReadPace,
 ) -> Result<(RangeAnswer, Option<Reserved>), Status> {
     match member.store.select(&request, taken)? {
-        Selection::Done(answer) => {
-            let held = reserve(member, answer.memory()).await?;
-            Ok((answer, held))
+        Selection::Done(result) => {
+            let held = reserve(member, result.memory()).await?;
+            Ok((result, held))
         }
         Selection::Rest(rest) => {
-            let (answer, _slot) = match member.large_reads.clone().try_acquire_owned() {
+            let (result, _slot) = match member.large_reads.clone().try_acquire_owned() {
                 Ok(slot) => in_slot(member, slot, move |_| rest.finish()).await?,
                 Err(_) => {
-                    // Drop what was read so far, so that a read holds no memory while it waits for a permit. It starts
-                    // again afterwards.
+                    // Drop what was read so far, so that a read holds no memory while it waits for a permit. It
+                    // restarts afterwards.
                     drop(rest);
-                    off_thread(member, move |store| store.select(&request, taken)?.finish()).await?
+                    run_blocking(member, move |store| store.select(&request, taken)?.finish()).await?
                 }
             };
-            let held = reserve(member, answer.memory()).await?;
-            Ok((answer, held))
+            let held = reserve(member, result.memory()).await?;
+            Ok((result, held))
         }
     }
 }
 
 /// Runs a long read on the blocking pool, a few at a time, and returns the result with its permit. Reserve memory for
 /// what you keep before you drop the permit.
-pub async fn off_thread<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     member: &Arc<Member>,
     read: impl FnOnce(&quorate_store::Store) -> Result<T, quorate_store::Error> + Send + 'static,
 ) -> Result<(T, OwnedSemaphorePermit), Status> {
@@ -130,12 +134,12 @@ async fn in_slot<T: Send + 'static>(
     read: impl FnOnce(&quorate_store::Store) -> Result<T, quorate_store::Error> + Send + 'static,
 ) -> Result<(T, OwnedSemaphorePermit), Status> {
     let store = member.store.clone();
-    // The permit moves into the task, because the read goes on even if the caller disconnects.
+    // The permit moves into the task, because the read continues even if the caller disconnects.
     let done = tokio::task::spawn_blocking(move || read(&store).map(|result| (result, slot)));
     Ok(done.await.map_err(|_| Status::from(Error::Stopped))??)
 }
 
-/// Reserves memory for an answer that is held until the client has read it.
+/// Reserves memory for a response that is held until the client has read it.
 async fn reserve(member: &Arc<Member>, bytes: usize) -> Result<Option<Reserved>, Status> {
     match bytes {
         small if small <= WHOLE_BYTES => Ok(None),
@@ -143,7 +147,7 @@ async fn reserve(member: &Arc<Member>, bytes: usize) -> Result<Option<Reserved>,
     }
 }
 
-/// Answers a transaction that only reads. It is not replicated: it reads this member's state, behind a read barrier
+/// Responds to a transaction that only reads. It is not replicated: it reads this member's state, behind a read barrier
 /// unless all its ranges are serializable.
 pub async fn read_only_txn(
     member: &Arc<Member>,
@@ -154,27 +158,27 @@ pub async fn read_only_txn(
         member.linearize().await?;
     }
     let reading = member.counts.requests.read_only_txn();
-    let (answer, slot) = if is_short_txn(&request) {
+    let (result, slot) = if is_short_txn(&request) {
         (member.store.read_txn(&request)?, None)
     } else {
-        let (answer, slot) = off_thread(member, move |store| store.read_txn(&request)).await?;
-        (answer, Some(slot))
+        let (result, slot) = run_blocking(member, move |store| store.read_txn(&request)).await?;
+        (result, Some(slot))
     };
     access::confirm(member, principal)?;
     reading.done(true);
-    member.counts.selected_in_txn(answer.ranges.len());
+    member.counts.selected_in_txn(result.ranges.len());
     // Reserve the memory of all ranges at once. Otherwise two transactions could each hold a part and wait for the
     // other's.
-    let held = reserve(member, answer.ranges.iter().map(RangeAnswer::memory).sum()).await?;
+    let held = reserve(member, result.ranges.iter().map(RangeAnswer::memory).sum()).await?;
     drop(slot);
-    let mut parts = Parts::new(member, held);
-    parts.push(encode_header(&member.header(answer.revision)));
-    if answer.succeeded {
+    let mut parts = ChunkedResponse::new(member, held);
+    parts.push(encode_header(&member.header(result.revision)));
+    if result.succeeded {
         let mut succeeded = BytesMut::with_capacity(2);
         prost::encoding::bool::encode(2, &true, &mut succeeded);
         parts.push(succeeded);
     }
-    for range in answer.ranges {
+    for range in result.ranges {
         push_response_op(&mut parts, range);
     }
     parts.reply().await
@@ -198,11 +202,11 @@ pub async fn pairs(
         member.linearize().await?;
         let request = request.clone();
         let read = move |store: &quorate_store::Store| {
-            let answer = store.read_txn(&request)?;
-            let pairs = answer.ranges.into_iter().map(RangeAnswer::into_kvs);
-            Ok((answer.revision, pairs.collect::<Result<_, _>>()?))
+            let result = store.read_txn(&request)?;
+            let pairs = result.ranges.into_iter().map(RangeAnswer::into_kvs);
+            Ok((result.revision, pairs.collect::<Result<_, _>>()?))
         };
-        let ((revision, pairs), _slot) = off_thread(member, read).await?;
+        let ((revision, pairs), _slot) = run_blocking(member, read).await?;
         if access::confirm(member, &principal).is_ok() {
             return Ok((member.header(revision), pairs));
         }
@@ -220,7 +224,7 @@ fn is_short_txn(request: &pb::TxnRequest) -> bool {
 
 /// Appends an element of a TxnResponse's `responses`: a ResponseOp with a RangeResponse, whose header has only the
 /// revision.
-fn push_response_op(parts: &mut Parts, range: RangeAnswer) {
+fn push_response_op(parts: &mut ChunkedResponse, range: RangeAnswer) {
     let header = encode_header(&pb::ResponseHeader {
         revision: range.revision.0,
         ..Default::default()
@@ -237,7 +241,7 @@ fn push_response_op(parts: &mut Parts, range: RangeAnswer) {
     parts.push(tail);
 }
 
-/// Answers a range read with a sequence of messages at one revision. Header, `more` and `count` come with the last
+/// Responds to a range read with a sequence of messages at one revision. Header, `more` and `count` come with the last
 /// message.
 pub async fn stream(
     member: &Arc<Member>,
@@ -258,14 +262,14 @@ pub async fn stream(
     if validate::is_filtered(&request) {
         return Err(Error::RangeStreamFilter.into());
     }
-    let (mut answer, _held) = loop {
+    let (mut result, _held) = loop {
         let selected = linearized(member, request.clone(), ReadPace::Streamed).await?;
         if access::confirm(member, &principal).is_ok() {
             break selected;
         }
         principal = access::admit(member, caller, Method::KvRangeStream, &request).await?;
     };
-    let header = member.header(answer.revision);
+    let header = member.header(result.revision);
     let request_bytes = member.limits.request_bytes;
     let bytes_max = STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2));
     let mut keys = STREAM_KEYS_FIRST;
@@ -273,15 +277,15 @@ pub async fn stream(
     loop {
         // Read a piece only when the client has room for some of it.
         pace.keep(outgoing.ready()).await??;
-        let piece = answer.next_piece(keys, bytes_max);
+        let piece = result.next_piece(keys, bytes_max);
         let held = reserve(member, piece.as_ref().map_or(0, Piece::encoded_len)).await?;
         let pairs = piece
-            .map(|piece| answer.encode(&piece))
+            .map(|piece| result.encode(&piece))
             .transpose()?
             .unwrap_or_default();
-        let last = answer.pairs_left() == 0;
+        let last = result.pairs_left() == 0;
         let (head, tail) = if last {
-            (encode_header(&header), encode_tail(&answer))
+            (encode_header(&header), encode_tail(&result))
         } else {
             (BytesMut::new(), BytesMut::new())
         };

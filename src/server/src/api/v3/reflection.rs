@@ -1,5 +1,5 @@
-//! Server reflection: tells clients such as grpcurl which services and messages there are. etcd has none, so it is off by
-//! default. The versions `v1` and `v1alpha` of the service have the same messages.
+//! Server reflection: tells clients such as grpcurl which services and messages there are. etcd has none, so it is off
+//! by default. The versions `v1` and `v1alpha` of the service have the same messages.
 
 use super::decode_streamed;
 use crate::member::Member;
@@ -22,12 +22,12 @@ pub async fn serve(
 ) -> Result<(), Status> {
     while let Some(message) = incoming.message().await? {
         let request: pb::ServerReflectionRequest = decode_streamed(member, caller, method, message).await?;
-        outgoing.send(answer(request).encode_to_vec()).await?;
+        outgoing.send(handle(request).encode_to_vec()).await?;
     }
     Ok(())
 }
 
-fn answer(request: pb::ServerReflectionRequest) -> pb::ServerReflectionResponse {
+fn handle(request: pb::ServerReflectionRequest) -> pb::ServerReflectionResponse {
     let response = match &request.message_request {
         Some(MessageRequest::ListServices(_)) => Ok(services()),
         Some(MessageRequest::FileByFilename(name)) => {
@@ -89,12 +89,12 @@ fn files(file: Option<&'static File>) -> Option<MessageResponse> {
 mod tests {
     use super::*;
 
-    fn ask(request: MessageRequest) -> MessageResponse {
+    fn query(request: MessageRequest) -> MessageResponse {
         let request = pb::ServerReflectionRequest {
             host: "h".to_owned(),
             message_request: Some(request),
         };
-        let response = answer(request.clone());
+        let response = handle(request.clone());
         assert_eq!(response.original_request, Some(request));
         response.message_response.unwrap()
     }
@@ -105,7 +105,7 @@ mod tests {
             MessageRequest::FileContainingSymbol("v3electionpb.Election".to_owned()),
             MessageRequest::FileByFilename("v3electionpb/v3election.proto".to_owned()),
         ] {
-            let MessageResponse::FileDescriptorResponse(files) = ask(request) else {
+            let MessageResponse::FileDescriptorResponse(files) = query(request) else {
                 panic!("no files")
             };
             // The election's own file, and those of etcdserverpb, mvccpb and authpb.
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn services_are_listed_and_the_unknown_is_not_found() {
-        let MessageResponse::ListServicesResponse(list) = ask(MessageRequest::ListServices(String::new())) else {
+        let MessageResponse::ListServicesResponse(list) = query(MessageRequest::ListServices(String::new())) else {
             panic!("no list")
         };
         let names: Vec<_> = list.service.iter().map(|service| &service.name[..]).collect();
@@ -125,7 +125,7 @@ mod tests {
             MessageRequest::FileByFilename("quorate.proto".to_owned()),
             MessageRequest::AllExtensionNumbersOfType(String::new()),
         ] {
-            let MessageResponse::ErrorResponse(error) = ask(request) else {
+            let MessageResponse::ErrorResponse(error) = query(request) else {
                 panic!("no error")
             };
             assert_eq!(error.error_code, 5);

@@ -4,9 +4,9 @@ use crate::member::Member;
 use quorate_store::command::Principal;
 use quorate_types::{Error, Status};
 
-/// What etcd's internal request adds to the client's request before the size is compared with `--max-request-bytes`:
-/// tag and length of the request and of the header, and the tag of the header's id. Valid for requests of 16 KiB to 2
-/// MiB.
+/// Bytes that etcd's internal request adds to the client's request before the size is compared with
+/// `--max-request-bytes`: tag and length of the request and of the header, and the tag of the header's id. Valid for
+/// requests of 16 KiB to 2 MiB.
 const REQUEST_OVERHEAD: usize = 8;
 
 impl Member {

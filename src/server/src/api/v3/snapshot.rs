@@ -6,8 +6,8 @@
 //!                            └── a blocking thread ──┘
 //! ```
 //!
-//! The file is made while it is sent. While the client reads it, the store can't reuse the space of the data in it. So a
-//! client that reads too slowly loses the call.
+//! The file is generated while it is sent. While the client reads it, the store can't reuse the space of the data in
+//! it. So a client that reads too slowly loses the call.
 
 use crate::access;
 use crate::member::Member;

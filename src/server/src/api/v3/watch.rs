@@ -1,10 +1,11 @@
 //! Watch: one gRPC stream carries many watchers. The hub owns them; this module passes it requests and sends its
 //! responses.
 //!
-//! A stream that was opened before `auth enable` has no token, even if its client has a password. Clients take a cancelled
-//! watcher as final. So such a stream ends with `Unavailable` instead, which makes them log in and resume their watchers.
+//! A stream that was opened before `auth enable` has no token, even if its client has a password. Clients take a
+//! cancelled watcher as final. So such a stream ends with `Unavailable` instead, which makes them log in and resume
+//! their watchers.
 
-use super::leader;
+use super::require_leader;
 use crate::access;
 use crate::member::Member;
 use crate::metrics::counts::{StreamApi, WatchResponseKind};
@@ -42,7 +43,7 @@ pub async fn serve(
     tokio::select! {
         ended = requests(member, caller, &stream, &predates_auth, incoming) => ended,
         ended = responses(member, &stream, &predates_auth, outgoing) => ended,
-        lost = leader::lost(member), if caller.requires_leader() => Err(lost),
+        lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
 
@@ -66,14 +67,14 @@ async fn requests(
         let request = pb::WatchRequest::decode(message).map_err(transport::bad_stream_message)?;
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                // A refusal is an answer, because the stream's other watchers go on.
-                let mut judged = access::admit(member, caller, Method::Watch, &create).await;
-                if let Ok(principal @ Principal::Unnamed) = &mut judged {
+                // A refusal is a response, because the stream's other watchers continue.
+                let mut authorized = access::admit(member, caller, Method::Watch, &create).await;
+                if let Ok(principal @ Principal::Unnamed) = &mut authorized {
                     predates_auth.store(true, Ordering::Relaxed);
                     *principal = access::future_principal(member, caller);
                 }
                 let mut stream = stream.lock();
-                match judged {
+                match authorized {
                     Ok(principal) => {
                         stream.act_for(principal);
                         stream.create(create);
@@ -202,9 +203,9 @@ mod tests {
     use quorate_types::{KeyRange, Revision};
 
     /// A history that these watchers never read.
-    struct Nothing;
+    struct EmptyHistory;
 
-    impl History for Nothing {
+    impl History for EmptyHistory {
         fn revision(&self) -> Revision {
             Revision(1)
         }
@@ -250,8 +251,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_ready_is_written_together_up_to_a_bound() {
-        let (hub, mut stepper) = Hub::manual(Arc::new(Nothing), Options::default());
+    fn ready_responses_are_batched_up_to_a_limit() {
+        let (hub, mut stepper) = Hub::manual(Arc::new(EmptyHistory), Options::default());
         let stream = Mutex::new(hub.stream());
         for _ in 0..100 {
             stream.lock().create(pb::WatchCreateRequest {

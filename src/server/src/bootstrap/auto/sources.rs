@@ -1,11 +1,11 @@
-//! Whom a member without data asks, and who the founders are.
+//! Finds the founders, and the peers that a member without data queries.
 
 use std::collections::BTreeSet;
 
 use quorate_raft::founding;
 use quorate_types::Url;
 
-use super::super::discovery::{self, Entry, Failed};
+use super::super::discovery::{self, Entry, RequestError};
 use super::super::founders;
 use super::super::srv;
 use super::super::{Error, Sources};
@@ -23,7 +23,7 @@ pub struct Contact {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Sought {
+pub struct Candidates {
     pub contacts: Vec<Contact>,
     /// The fixed list of founders, if this member is one of them.
     pub founders: Option<InitialCluster>,
@@ -35,16 +35,16 @@ pub struct Sought {
     pub missing: Option<String>,
 }
 
-pub struct Seeker<'a> {
+pub struct PeerFinder<'a> {
     config: &'a Config,
     sources: Sources<'a>,
     /// A list that can't change any more.
-    fixed: Option<Sought>,
+    fixed: Option<Candidates>,
     /// The warnings about SRV records that are logged already.
     warned: BTreeSet<String>,
 }
 
-impl<'a> Seeker<'a> {
+impl<'a> PeerFinder<'a> {
     /// Refuses an invalid `--initial-cluster`.
     pub fn new(config: &'a Config, sources: &Sources<'a>) -> Result<Self, Error> {
         let fixed = match config.discovery {
@@ -60,10 +60,10 @@ impl<'a> Seeker<'a> {
     }
 
     /// For a member that has data, and so founds nothing. Settings that it can't use don't matter then.
-    pub fn only_asks(config: &'a Config, sources: &Sources<'a>) -> Self {
-        let fixed = matches!(config.discovery, Discovery::None).then(|| Sought {
+    pub fn without_founding(config: &'a Config, sources: &Sources<'a>) -> Self {
+        let fixed = matches!(config.discovery, Discovery::None).then(|| Candidates {
             contacts: others(config).unwrap_or_default(),
-            ..Sought::default()
+            ..Candidates::default()
         });
         Self {
             config,
@@ -74,7 +74,7 @@ impl<'a> Seeker<'a> {
     }
 
     /// `may_found`: this member may become a founder, if the list is not complete yet.
-    pub fn seek(&mut self, may_found: bool) -> Sought {
+    pub fn find(&mut self, may_found: bool) -> Candidates {
         if let Some(fixed) = &self.fixed {
             return fixed.clone();
         }
@@ -82,95 +82,100 @@ impl<'a> Seeker<'a> {
             Discovery::Srv(srv) => self.in_dns(srv),
             Discovery::Url { url, .. } => self.at_service(url, may_found),
             Discovery::Keys(keys) => self.at_service(&keys.token.0, may_found),
-            Discovery::None => Ok(Sought::default()),
+            Discovery::None => Ok(Candidates::default()),
         };
-        found.unwrap_or_else(|reason| Sought {
+        found.unwrap_or_else(|reason| Candidates {
             missing: Some(reason),
-            ..Sought::default()
+            ..Candidates::default()
         })
     }
 
-    /// DNS names the members to ask. They are the founders only if there are as many as the settings say.
-    fn in_dns(&mut self, srv: &crate::config::Srv) -> Result<Sought, String> {
+    /// DNS names the members to query. They are the founders only if there are as many as the settings say.
+    fn in_dns(&mut self, srv: &crate::config::Srv) -> Result<Candidates, String> {
         let Sources { lookup, resolve, .. } = self.sources;
-        let answer = srv::query(self.config, srv, lookup, resolve).map_err(|error| error.to_string())?;
-        let members = answer.members.join(",");
+        let response = srv::query(self.config, srv, lookup, resolve).map_err(|error| error.to_string())?;
+        let members = response.members.join(",");
         let settings = Config {
             initial_cluster: members.clone(),
             ..self.config.clone()
         };
-        let named = answer.members.len();
+        let named = response.members.len();
         // A target without an address is not among the members, so the others would found another cluster.
-        let is_complete = answer.is_listed && answer.unresolved.is_empty();
+        let is_complete = response.is_listed && response.unresolved.is_empty();
         let size = self.config.initial_cluster_size;
-        for warning in &answer.warnings {
+        for warning in &response.warnings {
             if self.warned.insert(warning.clone()) {
                 srv::warn_of(warning);
             }
         }
-        let mut sought = match is_complete && size.is_some_and(|size| founding::is_whole(named, size)) {
+        let mut candidates = match is_complete && size.is_some_and(|size| founding::is_whole(named, size)) {
             true => listed(&settings, &self.sources).map_err(|error| error.to_string())?,
-            false => Sought {
+            false => Candidates {
                 contacts: others(&settings).map_err(|error| error.to_string())?,
-                ..Sought::default()
+                ..Candidates::default()
             },
         };
-        if sought.founders.is_none() {
+        if candidates.founders.is_none() {
             let names = match members.is_empty() {
                 true => "no member".to_owned(),
                 false => members,
             };
-            let wanted = size.map_or_else(String::new, |size| {
+            let expected = size.map_or_else(String::new, |size| {
                 format!(", and --initial-cluster-size is {size}, this member included")
             });
-            let reasons = answer
+            let reasons = response
                 .reasons
                 .iter()
-                .chain(&answer.unresolved)
+                .chain(&response.unresolved)
                 .map(|reason| format!("; {reason}"));
-            sought.missing = Some(format!("DNS names {names}{wanted}{}", reasons.collect::<String>()));
+            candidates.missing = Some(format!("DNS names {names}{expected}{}", reasons.collect::<String>()));
         } else {
-            let own = sought.founders.as_ref().map_or(0, |founders| founders.member_id);
-            sought.source = format!("dns {} {} {own:x}", srv.domain, srv.service_name);
+            let own = candidates.founders.as_ref().map_or(0, |founders| founders.member_id);
+            candidates.source = format!("dns {} {} {own:x}", srv.domain, srv.service_name);
         }
-        Ok(sought)
+        Ok(candidates)
     }
 
     /// The first entries at a discovery service are the founders. They don't change any more once they are complete.
-    fn at_service(&mut self, token: &str, may_found: bool) -> Result<Sought, String> {
+    fn at_service(&mut self, token: &str, may_found: bool) -> Result<Candidates, String> {
         let (settings, ours) = founders::entry(self.config, token, &self.sources).map_err(|error| error.to_string())?;
         let failed = |failed| match failed {
-            Failed::Retry(reason) => format!("the discovery service can't be asked: {reason}"),
-            Failed::Refused(error) => error.to_string(),
+            RequestError::Retry(reason) => format!("the discovery service can't be asked: {reason}"),
+            RequestError::Refused(error) => error.to_string(),
         };
         let service = (self.sources.discovery)(&self.config.discovery).map_err(|error| error.to_string())?;
-        let found = look(&*service, &ours, may_found).map_err(failed)?;
+        let found = query_founders(&*service, &ours, may_found).map_err(failed)?;
         let Some((members, is_founder)) = found else {
             return Err(format!(
                 "members are missing at the discovery service, {}",
-                service.place()
+                service.location()
             ));
         };
         let settings = Config {
             initial_cluster: members,
             ..settings
         };
-        let sought = match is_founder {
+        let candidates = match is_founder {
             true => listed(&settings, &self.sources),
-            false => others(&settings).map(|contacts| Sought {
+            false => others(&settings).map(|contacts| Candidates {
                 contacts,
-                ..Sought::default()
+                ..Candidates::default()
             }),
         };
-        let mut sought = sought.map_err(|error| error.to_string())?;
-        sought.source = format!("token {}", ours.id);
-        self.fixed = Some(sought.clone());
-        Ok(sought)
+        let mut candidates = candidates.map_err(|error| error.to_string())?;
+        candidates.source = format!("token {}", ours.id);
+        self.fixed = Some(candidates.clone());
+        Ok(candidates)
     }
 }
 
-/// The founders in the form of `--initial-cluster`, and whether this member is one of them. `None` while some are missing.
-fn look(service: &dyn discovery::Service, ours: &Entry, may_found: bool) -> Result<Option<(String, bool)>, Failed> {
+/// The founders in the form of `--initial-cluster`, and whether this member is one of them. `None` while some are
+/// missing.
+fn query_founders(
+    service: &dyn discovery::Service,
+    ours: &Entry,
+    may_found: bool,
+) -> Result<Option<(String, bool)>, RequestError> {
     let founders = discovery::founders(service)?;
     let id = ours.id.to_string();
     let is_founder = founders.iter().flatten().any(|entry| entry.id == id);
@@ -185,20 +190,20 @@ fn look(service: &dyn discovery::Service, ours: &Entry, may_found: bool) -> Resu
 }
 
 /// `--initial-cluster` as the list of founders. A member that is not in it can only join.
-fn listed(config: &Config, sources: &Sources<'_>) -> Result<Sought, Error> {
-    let founders = match initial_cluster::found(&config.founding(), sources.resolve, sources.patience) {
+fn listed(config: &Config, sources: &Sources<'_>) -> Result<Candidates, Error> {
+    let founders = match initial_cluster::found(&config.founding(), sources.resolve, sources.resolve_timeout) {
         Ok(founders) => founders,
         Err(initial_cluster::Error::NotListed(_)) => {
-            return Ok(Sought {
+            return Ok(Candidates {
                 contacts: others(config)?,
-                ..Sought::default()
+                ..Candidates::default()
             });
         }
         Err(error) => return Err(error.into()),
     };
     let contacts = founders.members.iter().filter(|member| member.id != founders.member_id);
     let contacts = contacts.map(|member| contact(Some(member.id), member.peer_urls.clone()));
-    Ok(Sought {
+    Ok(Candidates {
         contacts: contacts.collect(),
         members: config.initial_cluster.clone(),
         source: format!("list {:x}", founders.cluster_id),
@@ -207,7 +212,7 @@ fn listed(config: &Config, sources: &Sources<'_>) -> Result<Sought, Error> {
     })
 }
 
-/// The members in `--initial-cluster` that this one may ask, if it is not a founder.
+/// The members in `--initial-cluster` that this one may query, if it is not a founder.
 fn others(config: &Config) -> Result<Vec<Contact>, Error> {
     let others = initial_cluster::others(&config.founding())?;
     Ok(others.into_iter().map(|urls| contact(None, urls)).collect())

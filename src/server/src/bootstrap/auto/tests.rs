@@ -3,28 +3,28 @@ use std::path::Path;
 
 use quorate_client::srv::Target;
 
-use super::said::Hex;
+use super::peer_status::Hex;
 use super::*;
-use crate::bootstrap::peers::{Answers, Peers};
-use crate::bootstrap::scripted::{config, nowhere};
+use crate::bootstrap::mock_peers::{config, nowhere};
+use crate::bootstrap::peers::{Peers, Responses};
 use crate::bootstrap::{Prepared, Start, discovery, prepare};
 
 const A: &str = "http://127.0.0.1:1";
 const B: &str = "http://127.0.0.2:1";
 const FOUNDERS: &str = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.2:1";
 
-/// Another member, which answers one line after the other and then repeats the last. `None`: it does not answer.
-struct Other<'a> {
-    lines: RefCell<Vec<Option<Said>>>,
-    /// The promise that must be on disk whenever this one is asked.
+/// Another member, which returns one status after the other and then repeats the last. `None`: it does not respond.
+struct MockPeer<'a> {
+    lines: RefCell<Vec<Option<PeerStatus>>>,
+    /// The promise that must be on disk whenever this one is queried.
     promise: &'a Path,
-    heard: RefCell<Vec<String>>,
+    requested: RefCell<Vec<String>>,
 }
 
-impl Peers for Other<'_> {
-    fn get(&self, urls: &[Url], path: &'static str, patience: Duration) -> Answers {
-        assert_eq!(path, said::PATH);
-        self.heard
+impl Peers for MockPeer<'_> {
+    fn get(&self, urls: &[Url], path: &'static str, timeout: Duration) -> Responses {
+        assert_eq!(path, peer_status::PATH);
+        self.requested
             .borrow_mut()
             .push(std::fs::read_to_string(self.promise).unwrap());
         let mut lines = self.lines.borrow_mut();
@@ -33,30 +33,30 @@ impl Peers for Other<'_> {
         } else {
             lines[0].clone()
         };
-        let answer = |url: Url| {
-            let said = line.as_ref().map(|said| serde_json::to_vec(said).unwrap());
-            let reply = said.map(|body| Reply {
+        let response = |url: Url| {
+            let body = line.as_ref().map(|status| serde_json::to_vec(status).unwrap());
+            let reply = body.map(|body| Reply {
                 body: body.into(),
                 ..Reply::default()
             });
-            (url, reply.ok_or(Failure::TimedOut(patience)))
+            (url, reply.ok_or(Failure::TimedOut(timeout)))
         };
-        Box::new(urls.iter().cloned().map(answer).collect::<Vec<_>>().into_iter())
+        Box::new(urls.iter().cloned().map(response).collect::<Vec<_>>().into_iter())
     }
 }
 
 struct Outcome {
     prepared: Result<Prepared, Error>,
-    /// What the member said to others.
-    said: Vec<Option<Said>>,
-    /// What it knew of itself, after each round of questions.
-    stood: Vec<Standing>,
-    /// Its promise, each time when the others were asked.
+    /// The statuses that the member published for its peers.
+    statuses: Vec<Option<PeerStatus>>,
+    /// Its startup status after each round of requests.
+    startup_statuses: Vec<StartupStatus>,
+    /// Its promise, each time when the others were queried.
     promises: Vec<String>,
 }
 
-/// Starts member `a`. `names`: the answers of DNS.
-fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<Said>]) -> Outcome {
+/// Starts member `a`. `names`: the responses of DNS.
+fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<PeerStatus>]) -> Outcome {
     let data_dir = format!("--data-dir={}", root.display());
     let own = [
         "--name=a",
@@ -64,18 +64,18 @@ fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<Said>]) 
         "--initial-cluster-state=auto",
     ];
     let args: Vec<_> = own.iter().chain([&data_dir.as_str()]).chain(args).copied().collect();
-    let other = Other {
+    let other = MockPeer {
         lines: RefCell::new(lines.to_vec()),
         promise: &root.join("member/promise.json"),
-        heard: RefCell::default(),
+        requested: RefCell::default(),
     };
-    let (said, stood) = (RefCell::default(), RefCell::default());
-    let asked = std::cell::Cell::new(0);
+    let (statuses, startup_statuses) = (RefCell::default(), RefCell::default());
+    let lookups = std::cell::Cell::new(0);
     let lookup = |name: &str| {
         if name.contains("-ssl") {
             return Err(format!("lookup {name}: no such host"));
         }
-        let at = asked.replace(asked.get() + 1).min(names.len() - 1);
+        let at = lookups.replace(lookups.get() + 1).min(names.len() - 1);
         let target = |host: &&str| Target {
             priority: 0,
             weight: 0,
@@ -89,16 +89,16 @@ fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<Said>]) 
         lookup: &lookup,
         discovery: &|_| Err(discovery::Error::SizeNotFound("token".to_owned())),
         peers: &other,
-        say: &|line| Vec::push(&mut said.borrow_mut(), line),
-        stands: &|standing| Vec::push(&mut stood.borrow_mut(), standing),
-        patience: Duration::ZERO,
+        publish_peer_status: &|line| Vec::push(&mut statuses.borrow_mut(), line),
+        publish_startup_status: &|status| Vec::push(&mut startup_statuses.borrow_mut(), status),
+        resolve_timeout: Duration::ZERO,
     };
     let prepared = prepare(&config(&args), &sources);
     Outcome {
         prepared,
-        said: said.into_inner(),
-        stood: stood.into_inner(),
-        promises: other.heard.into_inner(),
+        statuses: statuses.into_inner(),
+        startup_statuses: startup_statuses.into_inner(),
+        promises: other.requested.into_inner(),
     }
 }
 
@@ -115,13 +115,18 @@ fn founders_keep_their_promise() {
     let temp = tempfile::tempdir().unwrap();
     let (cluster, a, b) = founded();
     // The other one starts later.
-    let outcome = start(temp.path(), &[FOUNDERS], &[], &[None, Some(Said::promise(cluster, 20))]);
+    let outcome = start(
+        temp.path(),
+        &[FOUNDERS],
+        &[],
+        &[None, Some(PeerStatus::promise(cluster, 20))],
+    );
     let prepared = outcome.prepared.unwrap();
     assert_eq!((prepared.start, prepared.identity.cluster.0), (Start::Found, cluster));
     let incarnation = prepared.identity.incarnation;
     assert_eq!(prepared.record.founded_with, [(a, incarnation), (b, 20)].into());
-    assert_eq!(outcome.said[0], Some(Said::promise(cluster, incarnation)));
-    assert_eq!(outcome.said.last().unwrap(), &None, "its data speaks for it now");
+    assert_eq!(outcome.statuses[0], Some(PeerStatus::promise(cluster, incarnation)));
+    assert_eq!(outcome.statuses.last().unwrap(), &None, "its data speaks for it now");
     assert_eq!(outcome.promises.len(), 2);
     assert!(outcome.promises[0].contains(&format!("{incarnation:x}")));
     drop(prepared);
@@ -130,8 +135,8 @@ fn founders_keep_their_promise() {
     assert_eq!(again.record.founded_with.len(), 2);
 }
 
-fn running(cluster: u64, urls: &[&str], incarnation: Option<u64>) -> Option<Said> {
-    let row = |(id, url): (u64, &&str)| Listed {
+fn running(cluster: u64, urls: &[&str], incarnation: Option<u64>) -> Option<PeerStatus> {
+    let row = |(id, url): (u64, &&str)| MemberRow {
         id: Hex(id),
         name: String::new(),
         peer_urls: vec![(*url).to_owned()],
@@ -139,7 +144,7 @@ fn running(cluster: u64, urls: &[&str], incarnation: Option<u64>) -> Option<Said
         is_learner: false,
         incarnation: incarnation.map(Hex),
     };
-    Some(Said::Member {
+    Some(PeerStatus::Member {
         cluster_id: Hex(cluster),
         founded_with: Default::default(),
         members: Some((1..).zip(urls).map(row).collect()),
@@ -165,7 +170,7 @@ fn a_member_joins_when_it_is_added() {
 }
 
 #[test]
-fn a_lost_disk_is_told_as_long_as_a_quorum_says_so() {
+fn a_lost_disk_is_reported_while_a_quorum_confirms_it() {
     let temp = tempfile::tempdir().unwrap();
     let (cluster, ..) = founded();
     let lines = [
@@ -176,12 +181,12 @@ fn a_lost_disk_is_told_as_long_as_a_quorum_says_so() {
     ];
     let outcome = start(temp.path(), &[FOUNDERS], &[], &lines);
     assert_eq!(outcome.prepared.unwrap().start, Start::Join);
-    let lost = |standing: &Standing| standing.lost_now().map(|lost| (lost.cluster.0, lost.member));
-    let told: Vec<_> = outcome.stood.iter().map(lost).collect();
-    assert_eq!(told, [None, Some((cluster, MemberId(1))), None, None]);
-    let (last, before) = outcome.stood.split_last().unwrap();
-    assert_eq!(*last, Standing::starts(ClusterId(cluster), MemberId(2)));
-    let waits = |standing: &Standing| standing.stage == Stage::Waits && !standing.reasons.is_empty();
+    let lost = |status: &StartupStatus| status.current_disk_loss().map(|lost| (lost.cluster.0, lost.member));
+    let reported: Vec<_> = outcome.startup_statuses.iter().map(lost).collect();
+    assert_eq!(reported, [None, Some((cluster, MemberId(1))), None, None]);
+    let (last, before) = outcome.startup_statuses.split_last().unwrap();
+    assert_eq!(*last, StartupStatus::starting(ClusterId(cluster), MemberId(2)));
+    let waits = |status: &StartupStatus| status.stage == Stage::Waiting && !status.reasons.is_empty();
     assert!(before.iter().all(waits), "{before:?}");
 }
 
@@ -190,7 +195,7 @@ fn a_lost_disk_is_told_as_long_as_a_quorum_says_so() {
 fn a_removed_member_joins_only_its_cluster() {
     let temp = tempfile::tempdir().unwrap();
     let (cluster, ..) = founded();
-    let promise = || Some(Said::promise(cluster, 20));
+    let promise = || Some(PeerStatus::promise(cluster, 20));
     drop(start(temp.path(), &[FOUNDERS], &[], &[promise()]).prepared.unwrap());
     DataDir::mark_removed(temp.path(), None).unwrap();
     let lines = [promise(), running(0xc2, &[A], None), running(cluster, &[A], None)];
@@ -198,8 +203,13 @@ fn a_removed_member_joins_only_its_cluster() {
     let prepared = outcome.prepared.unwrap();
     assert_eq!((prepared.start, prepared.identity.cluster.0), (Start::Join, cluster));
     assert_eq!(
-        outcome.said,
-        [Some(Said::Waits), Some(Said::Waits), Some(Said::Waits), None]
+        outcome.statuses,
+        [
+            Some(PeerStatus::Waits),
+            Some(PeerStatus::Waits),
+            Some(PeerStatus::Waits),
+            None
+        ]
     );
 }
 
@@ -218,8 +228,8 @@ fn dns_names_founders_only_if_they_are_as_many_as_expected() {
     let lines = [None, None, None, running(cluster, &[A], None)];
     let outcome = start(temp.path(), &args, &names, &lines);
     assert_eq!(outcome.prepared.unwrap().start, Start::Join);
-    let promised = |said: &Option<Said>| matches!(said, Some(Said::Promise { .. }));
-    let promised: Vec<_> = outcome.said.iter().map(promised).collect();
+    let promised = |statuses: &Option<PeerStatus>| matches!(statuses, Some(PeerStatus::Promise { .. }));
+    let promised: Vec<_> = outcome.statuses.iter().map(promised).collect();
     assert_eq!(promised, [false, false, true, false, false]);
 }
 
@@ -228,7 +238,7 @@ fn a_member_is_in_no_other_cluster_than_the_expected_one() {
     let temp = tempfile::tempdir().unwrap();
     let (cluster, ..) = founded();
     let expected = format!("--expect-cluster-id={cluster:x}");
-    let lines = [Some(Said::promise(cluster, 20)), running(cluster, &[A], None)];
+    let lines = [Some(PeerStatus::promise(cluster, 20)), running(cluster, &[A], None)];
     let joined = start(temp.path(), &[FOUNDERS, &expected], &[], &lines);
     assert_eq!(joined.prepared.unwrap().start, Start::Join);
     let other = start(temp.path(), &["--expect-cluster-id=c2"], &[], &[None])

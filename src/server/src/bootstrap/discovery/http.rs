@@ -8,7 +8,7 @@ use quorate_client::http::{Client, InvalidUrl, Location, Proxies, Proxy};
 use tokio::runtime::Handle;
 
 use super::Error;
-use super::v2::{Answer, Ask, UrlService, Web};
+use super::v2::{UrlService, Web, WebRequest, WebResponse};
 use crate::peer::dial::Dialer;
 
 pub struct HttpWeb {
@@ -26,7 +26,7 @@ impl HttpWeb {
             "" => Proxies::default(),
             proxy => Proxies::always(Proxy::parse(proxy).map_err(invalid("--discovery-proxy"))?),
         };
-        let client = Client::new(Dialer::to_the_public())
+        let client = Client::new(Dialer::for_external_servers())
             .with_proxies(proxies)
             .with_redirects();
         Ok(UrlService {
@@ -37,13 +37,13 @@ impl HttpWeb {
 }
 
 impl Web for HttpWeb {
-    fn ask(&self, ask: &Ask) -> Result<Answer, String> {
-        let request = request(&self.base, ask).map_err(|error| error.to_string())?;
-        let response = self.client.send(&self.base.server, request, ask.timeout);
+    fn send(&self, web_request: &WebRequest) -> Result<WebResponse, String> {
+        let request = request(&self.base, web_request).map_err(|error| error.to_string())?;
+        let response = self.client.send(&self.base.server, request, web_request.timeout);
         let response = self.runtime.block_on(response).map_err(|error| error.to_string())?;
         let index = response.headers().get("x-etcd-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        Ok(Answer {
+        Ok(WebResponse {
             status: response.status().as_u16(),
             index: index.unwrap_or(0),
             body: response.into_body(),
@@ -51,16 +51,16 @@ impl Web for HttpWeb {
     }
 }
 
-fn request(base: &Location, ask: &Ask) -> http::Result<Request<Bytes>> {
-    let target = join(base, &ask.target);
-    let mut request = match ask.form {
+fn request(base: &Location, web_request: &WebRequest) -> http::Result<Request<Bytes>> {
+    let target = join(base, &web_request.target);
+    let mut request = match web_request.form {
         Some(_) => Request::put(target).header(CONTENT_TYPE, "application/x-www-form-urlencoded"),
         None => Request::get(target),
     };
     if let Some(login) = &base.authorization {
         request = request.header(AUTHORIZATION, login);
     }
-    request.body(ask.form.clone().unwrap_or_default().into())
+    request.body(web_request.form.clone().unwrap_or_default().into())
 }
 
 /// Appends a path and a query to those of the discovery URL. Empty segments are dropped, as by Go's `path.Join`.
@@ -81,13 +81,13 @@ mod tests {
 
     #[test]
     fn keys_are_appended_to_the_clean_path_and_the_query_stays() {
-        for (url, target, wanted) in [
+        for (url, target, expected) in [
             ("http://d//a/./t/", "/_config/size", "/a/t/_config/size"),
             ("http://d/t?key=1#x", "", "/t?key=1"),
             ("http://d/t?key=1", "/a?prevExist=false", "/t/a?prevExist=false&key=1"),
             ("http://d", "?wait=true", "/?wait=true"),
         ] {
-            assert_eq!(join(&Location::parse(url).unwrap(), target), wanted);
+            assert_eq!(join(&Location::parse(url).unwrap(), target), expected);
         }
     }
 }

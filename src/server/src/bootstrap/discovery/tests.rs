@@ -6,11 +6,11 @@ use super::*;
 #[derive(Default)]
 struct Table {
     size: Option<&'static str>,
-    entries: RefCell<Vec<Found>>,
+    entries: RefCell<Vec<StoredEntry>>,
     marked: RefCell<BTreeSet<String>>,
     /// Members that register while the first one waits.
     late: RefCell<Vec<(&'static str, &'static str)>>,
-    /// The next requests are executed, and their answers are lost.
+    /// The next requests are executed, and their responses are lost.
     silent: Cell<usize>,
     pauses: Cell<usize>,
 }
@@ -35,10 +35,10 @@ impl Table {
             return;
         }
         let created = entries.len() as u64 + 1;
-        // The order of the answer does not matter.
+        // The order of the response does not matter.
         entries.insert(
             0,
-            Found {
+            StoredEntry {
                 id: id.to_owned(),
                 value: value.to_owned(),
                 created,
@@ -46,46 +46,46 @@ impl Table {
         );
     }
 
-    fn answer<T>(&self, answer: T) -> Result<T, Failed> {
+    fn respond<T>(&self, response: T) -> Result<T, RequestError> {
         match self.silent.get().checked_sub(1) {
-            None => Ok(answer),
+            None => Ok(response),
             Some(left) => {
                 self.silent.set(left);
-                Err(Failed::Retry("connection reset".to_owned()))
+                Err(RequestError::Retry("connection reset".to_owned()))
             }
         }
     }
 }
 
 impl Service for Table {
-    fn place(&self) -> &str {
+    fn location(&self) -> &str {
         "http://discovery/token"
     }
 
-    fn size(&self) -> Result<Option<String>, Failed> {
-        self.answer(self.size.map(str::to_owned))
+    fn size(&self) -> Result<Option<String>, RequestError> {
+        self.respond(self.size.map(str::to_owned))
     }
 
-    fn entries(&self) -> Result<(Vec<Found>, u64), Failed> {
-        self.answer((self.entries.borrow().clone(), 0))
+    fn entries(&self) -> Result<(Vec<StoredEntry>, u64), RequestError> {
+        self.respond((self.entries.borrow().clone(), 0))
     }
 
-    fn register(&self, ours: &Entry) -> Result<(), Failed> {
+    fn register(&self, ours: &Entry) -> Result<(), RequestError> {
         self.marked.borrow_mut().insert(ours.id.to_string());
         self.add(&ours.id.to_string(), &ours.value);
-        self.answer(())
+        self.respond(())
     }
 
-    fn marked(&self) -> Result<BTreeSet<String>, Failed> {
-        self.answer(self.marked.borrow().clone())
+    fn marked(&self) -> Result<BTreeSet<String>, RequestError> {
+        self.respond(self.marked.borrow().clone())
     }
 
-    fn wait(&self, _: u64, _: Duration) -> Result<(), Failed> {
+    fn wait(&self, _: u64, _: Duration) -> Result<(), RequestError> {
         if let Some((id, value)) = self.late.borrow_mut().pop() {
             self.add(id, value);
             self.marked.borrow_mut().insert(id.to_owned());
         }
-        self.answer(())
+        self.respond(())
     }
 
     fn pause(&self, _: Duration) {
@@ -107,12 +107,12 @@ fn founders_find_each_other_in_the_order_of_their_entries() {
     table.late.borrow_mut().push(("b", "m2=http://m2:2380"));
     let all = "m0=http://m0:2380,m1=http://m1:2380,m2=http://m2:2380";
     assert_eq!(joined(&table).unwrap(), all);
-    // A member that ended before it had founded the cluster finds its own entry.
+    // A member that exited before it had founded the cluster finds its own entry.
     assert_eq!(joined(&table).unwrap(), all);
 }
 
 #[test]
-fn a_service_that_fails_is_asked_again() {
+fn failed_requests_are_retried() {
     for silent in 1..8 {
         let table = Table::of("1");
         table.silent.set(silent);

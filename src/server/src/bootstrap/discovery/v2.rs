@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::{Entry, Error, Failed, Found, Service};
+use super::{Entry, Error, RequestError, Service, StoredEntry};
 
-/// Longest wait for an answer, except for a change of the entries.
+/// Longest wait for a response, except for a change of the entries.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Codes of etcd's v2 errors.
@@ -23,7 +23,7 @@ const KEY_EXISTS: u32 = 105;
 
 /// A request to the service.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct WebRequest {
     /// Appended to the discovery URL.
     pub target: String,
     /// A PUT with this form; otherwise a GET.
@@ -32,16 +32,16 @@ pub struct Ask {
 }
 
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct WebResponse {
     pub status: u16,
     /// `X-Etcd-Index`, or 0.
     pub index: u64,
     pub body: Bytes,
 }
 
-/// Sends a request and waits for the answer. An error means that there was none.
+/// Sends a request and waits for the response. An error means that there was none.
 pub trait Web {
-    fn ask(&self, ask: &Ask) -> Result<Answer, String>;
+    fn send(&self, web_request: &WebRequest) -> Result<WebResponse, String>;
 }
 
 pub struct UrlService<W> {
@@ -76,35 +76,35 @@ impl Node {
 }
 
 impl<W: Web> UrlService<W> {
-    fn get(&self, target: &str) -> Result<(Reply, u64), Failed> {
-        let (reply, index) = self.read(&Ask {
+    fn get(&self, target: &str) -> Result<(Reply, u64), RequestError> {
+        let (reply, index) = self.read(&WebRequest {
             target: target.to_owned(),
             form: None,
             timeout: TIMEOUT,
         })?;
         match reply.error {
             None | Some(KEY_NOT_FOUND) => Ok((reply, index)),
-            Some(code) => Err(Failed::Retry(format!("error {code} for {}{target}", self.url))),
+            Some(code) => Err(RequestError::Retry(format!("error {code} for {}{target}", self.url))),
         }
     }
 
-    /// Sends a request, and takes the answer of a service that is overloaded or has no leader for none.
-    fn send(&self, ask: &Ask) -> Result<Answer, Failed> {
-        let answer = self.web.ask(ask).map_err(Failed::Retry)?;
-        match answer.status {
-            429 | 500.. => Err(Failed::Retry(format!("HTTP status {}", answer.status))),
-            _ => Ok(answer),
+    /// Sends a request, and takes the response of a service that is overloaded or has no leader for none.
+    fn send(&self, web_request: &WebRequest) -> Result<WebResponse, RequestError> {
+        let response = self.web.send(web_request).map_err(RequestError::Retry)?;
+        match response.status {
+            429 | 500.. => Err(RequestError::Retry(format!("HTTP status {}", response.status))),
+            _ => Ok(response),
         }
     }
 
-    fn read(&self, ask: &Ask) -> Result<(Reply, u64), Failed> {
-        let answer = self.send(ask)?;
-        let reply = serde_json::from_slice::<Reply>(&answer.body).ok();
+    fn read(&self, web_request: &WebRequest) -> Result<(Reply, u64), RequestError> {
+        let response = self.send(web_request)?;
+        let reply = serde_json::from_slice::<Reply>(&response.body).ok();
         match reply.filter(|reply| reply.node.is_some() || reply.error.is_some()) {
-            Some(reply) => Ok((reply, answer.index)),
-            None => Err(Failed::Refused(Error::BadEndpoint {
+            Some(reply) => Ok((reply, response.index)),
+            None => Err(RequestError::Refused(Error::BadEndpoint {
                 url: self.url.clone(),
-                reason: match answer.status {
+                reason: match response.status {
                     status @ (401 | 403) => format!("HTTP status {status}: check the user and password in --discovery"),
                     status => format!("HTTP status {status} without a key"),
                 },
@@ -113,9 +113,9 @@ impl<W: Web> UrlService<W> {
     }
 }
 
-fn put(target: String, value: &str) -> Ask {
+fn put(target: String, value: &str) -> WebRequest {
     let mut form = url::form_urlencoded::Serializer::new(String::new());
-    Ask {
+    WebRequest {
         target,
         form: Some(form.append_pair("value", value).finish()),
         timeout: TIMEOUT,
@@ -123,19 +123,19 @@ fn put(target: String, value: &str) -> Ask {
 }
 
 impl<W: Web> Service for UrlService<W> {
-    fn place(&self) -> &str {
+    fn location(&self) -> &str {
         &self.url
     }
 
-    fn size(&self) -> Result<Option<String>, Failed> {
+    fn size(&self) -> Result<Option<String>, RequestError> {
         let (reply, _) = self.get("/_config/size")?;
         Ok(reply.node.map(|node| node.value))
     }
 
-    fn entries(&self) -> Result<(Vec<Found>, u64), Failed> {
+    fn entries(&self) -> Result<(Vec<StoredEntry>, u64), RequestError> {
         let (reply, index) = self.get("")?;
         let nodes = reply.node.unwrap_or_default().nodes;
-        let entry = |node: &Node| Found {
+        let entry = |node: &Node| StoredEntry {
             id: node.name().to_owned(),
             value: node.value.clone(),
             created: node.created,
@@ -144,37 +144,39 @@ impl<W: Web> Service for UrlService<W> {
         Ok((entries.collect(), index))
     }
 
-    fn register(&self, ours: &Entry) -> Result<(), Failed> {
+    fn register(&self, ours: &Entry) -> Result<(), RequestError> {
         // The mark comes first, so that a member with an entry has one. A service that keeps no marks refuses it.
         self.send(&put(format!("/_quorate/{}", ours.id), ""))?;
         let (reply, _) = self.read(&put(format!("/{}?prevExist=false", ours.id), &ours.value))?;
         match reply.error {
-            // An earlier attempt whose answer was lost has added it.
+            // An earlier attempt whose response was lost has added it.
             None | Some(KEY_EXISTS) => Ok(()),
-            Some(code) => Err(Failed::Retry(format!("error {code} for the entry of this member"))),
+            Some(code) => Err(RequestError::Retry(format!(
+                "error {code} for the entry of this member"
+            ))),
         }
     }
 
-    fn marked(&self) -> Result<BTreeSet<String>, Failed> {
+    fn marked(&self) -> Result<BTreeSet<String>, RequestError> {
         match self.get("/_quorate") {
             Ok((reply, _)) => {
                 let nodes = reply.node.unwrap_or_default().nodes;
                 Ok(nodes.iter().map(|node| node.name().to_owned()).collect())
             }
-            Err(Failed::Refused(_)) => Ok(BTreeSet::new()),
+            Err(RequestError::Refused(_)) => Ok(BTreeSet::new()),
             Err(failed) => Err(failed),
         }
     }
 
-    fn wait(&self, index: u64, timeout: Duration) -> Result<(), Failed> {
-        let changed = self.web.ask(&Ask {
+    fn wait(&self, index: u64, timeout: Duration) -> Result<(), RequestError> {
+        let changed = self.web.send(&WebRequest {
             target: format!("?recursive=true&wait=true&waitIndex={}", index + 1),
             form: None,
             timeout,
         });
-        // A service that does not wait must not be asked without a pause.
-        if !changed.is_ok_and(|answer| answer.status == 200) {
-            self.pause(super::RETRY_PAUSE_MIN);
+        // A service that does not wait must not be queried without a pause.
+        if !changed.is_ok_and(|response| response.status == 200) {
+            self.pause(super::BACKOFF_MIN);
         }
         Ok(())
     }
@@ -184,12 +186,12 @@ impl<W: Web> Service for UrlService<W> {
 mod tests {
     use super::*;
 
-    /// Always gives the same answer.
+    /// Always gives the same response.
     struct Page(u16, &'static str);
 
     impl Web for Page {
-        fn ask(&self, _: &Ask) -> Result<Answer, String> {
-            Ok(Answer {
+        fn send(&self, _: &WebRequest) -> Result<WebResponse, String> {
+            Ok(WebResponse {
                 status: self.0,
                 index: 7,
                 body: self.1.into(),
@@ -211,18 +213,18 @@ mod tests {
             {"key":"/t/a1","value":"m=http://m:1","modifiedIndex":4,"createdIndex":3}]}}"#;
         let (entries, index) = service(200, body).entries().unwrap();
         assert_eq!(index, 7);
-        let wanted = Found {
+        let expected = StoredEntry {
             id: "a1".to_owned(),
             value: "m=http://m:1".to_owned(),
             created: 3,
         };
-        assert_eq!(entries, [wanted]);
+        assert_eq!(entries, [expected]);
     }
 
     #[test]
     fn a_page_that_is_no_discovery_service_is_named() {
         let failed = |status| service(status, "<html>").size().unwrap_err();
-        let Failed::Refused(error) = failed(404) else {
+        let RequestError::Refused(error) = failed(404) else {
             panic!("asking again does not help")
         };
         let text = error.to_string();
@@ -230,8 +232,8 @@ mod tests {
             text.contains("bad discovery endpoint: http://discovery/token does not answer"),
             "{text}"
         );
-        assert!(matches!(failed(502), Failed::Retry(_)));
-        assert!(matches!(failed(429), Failed::Retry(_)));
+        assert!(matches!(failed(502), RequestError::Retry(_)));
+        assert!(matches!(failed(429), RequestError::Retry(_)));
         let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/t","index":7}"#;
         assert_eq!(service(404, missing).size().unwrap(), None);
     }
@@ -241,9 +243,9 @@ mod tests {
     fn no_entry_is_added_before_its_mark() {
         struct Busy(std::cell::RefCell<Vec<String>>);
         impl Web for Busy {
-            fn ask(&self, ask: &Ask) -> Result<Answer, String> {
-                self.0.borrow_mut().push(ask.target.clone());
-                Page(503, "").ask(ask)
+            fn send(&self, web_request: &WebRequest) -> Result<WebResponse, String> {
+                self.0.borrow_mut().push(web_request.target.clone());
+                Page(503, "").send(web_request)
             }
         }
         let service = UrlService {
@@ -254,7 +256,7 @@ mod tests {
             id: quorate_types::MemberId(0xa),
             value: "m=http://m:1".to_owned(),
         };
-        assert!(matches!(service.register(&ours), Err(Failed::Retry(_))));
+        assert!(matches!(service.register(&ours), Err(RequestError::Retry(_))));
         assert_eq!(*service.web.0.borrow(), ["/_quorate/a"]);
     }
 }

@@ -13,7 +13,7 @@ use quorate_client::{Call, Client, ClientTlsOptions, Code, Config, Credentials, 
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, WatchCreateRequest};
 use tokio::runtime::Handle;
 
-use super::{Entry, Error, Failed, Found, Service};
+use super::{Entry, Error, RequestError, Service, StoredEntry};
 use crate::config::KeyDiscovery;
 
 const REGISTRY: &str = "/_etcd/registry";
@@ -31,7 +31,7 @@ fn client(settings: &KeyDiscovery) -> Config {
         dial_timeout,
         request_timeout,
         insecure,
-        trusts_anyone,
+        skip_tls_verify,
         cert,
         key,
         ca,
@@ -42,7 +42,11 @@ fn client(settings: &KeyDiscovery) -> Config {
     let tls = ClientTlsOptions {
         identity: cert.clone().zip(key.clone()),
         trusted_ca_file: ca.clone(),
-        trust: if *trusts_anyone { Trust::Anyone } else { Trust::Verified },
+        trust: if *skip_tls_verify {
+            Trust::Anyone
+        } else {
+            Trust::Verified
+        },
         ..ClientTlsOptions::default()
     };
     Config {
@@ -73,11 +77,11 @@ impl KeyService {
         })
     }
 
-    fn send<C: Call>(&self, request: C) -> Result<C::Answer, Failed> {
+    fn send<C: Call>(&self, request: C) -> Result<C::Answer, RequestError> {
         self.runtime.block_on(self.client.send(request)).map_err(failed)
     }
 
-    fn list(&self, below: &str) -> Result<RangeResponse, Failed> {
+    fn list(&self, below: &str) -> Result<RangeResponse, RequestError> {
         let (key, range_end) = self.range(below);
         self.send(RangeRequest {
             key: key.into(),
@@ -97,14 +101,14 @@ impl KeyService {
     }
 }
 
-fn failed(status: Status) -> Failed {
+fn failed(status: Status) -> RequestError {
     let text = status.message().to_owned();
     match status.code() {
-        // Another attempt would get the same answer.
+        // Another attempt would get the same response.
         Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument | Code::Unimplemented => {
             Error::Settings(text).into()
         }
-        _ => Failed::Retry(text),
+        _ => RequestError::Retry(text),
     }
 }
 
@@ -114,12 +118,12 @@ fn name(key: &[u8]) -> String {
 }
 
 impl Service for KeyService {
-    fn place(&self) -> &str {
-        // Who knows the token can join the cluster, so it is not in messages.
+    fn location(&self) -> &str {
+        // The token is enough to join the cluster, so it is not in messages.
         "/_etcd/registry/TOKEN"
     }
 
-    fn size(&self) -> Result<Option<String>, Failed> {
+    fn size(&self) -> Result<Option<String>, RequestError> {
         let found = self.send(RangeRequest {
             key: self.key("_config/size").into(),
             ..Default::default()
@@ -128,10 +132,10 @@ impl Service for KeyService {
         Ok(size.map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
-    fn entries(&self) -> Result<(Vec<Found>, u64), Failed> {
+    fn entries(&self) -> Result<(Vec<StoredEntry>, u64), RequestError> {
         let found = self.list("members")?;
         let revision = found.header.map_or(0, |header| header.revision);
-        let entries = found.kvs.iter().map(|pair| Found {
+        let entries = found.kvs.iter().map(|pair| StoredEntry {
             id: name(&pair.key),
             value: String::from_utf8_lossy(&pair.value).trim().to_owned(),
             created: pair.create_revision.cast_unsigned(),
@@ -139,7 +143,7 @@ impl Service for KeyService {
         Ok((entries.collect(), revision.cast_unsigned()))
     }
 
-    fn register(&self, ours: &Entry) -> Result<(), Failed> {
+    fn register(&self, ours: &Entry) -> Result<(), RequestError> {
         // The mark comes first, so that a member with an entry has one.
         for (below, value) in [("_quorate", ""), ("members", &ours.value)] {
             self.send(PutRequest {
@@ -151,12 +155,12 @@ impl Service for KeyService {
         Ok(())
     }
 
-    fn marked(&self) -> Result<BTreeSet<String>, Failed> {
+    fn marked(&self) -> Result<BTreeSet<String>, RequestError> {
         let found = self.list("_quorate")?;
         Ok(found.kvs.iter().map(|pair| name(&pair.key)).collect())
     }
 
-    fn wait(&self, index: u64, timeout: Duration) -> Result<(), Failed> {
+    fn wait(&self, index: u64, timeout: Duration) -> Result<(), RequestError> {
         let (key, range_end) = self.range("members");
         let request = WatchCreateRequest {
             key: key.into(),
@@ -166,8 +170,8 @@ impl Service for KeyService {
         };
         let change = async {
             let mut watch = self.client.watch(request).await?;
-            while let Some(answer) = watch.next().await {
-                if !answer?.events.is_empty() {
+            while let Some(response) = watch.next().await {
+                if !response?.events.is_empty() {
                     return Ok(());
                 }
             }

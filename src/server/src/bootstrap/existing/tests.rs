@@ -1,4 +1,4 @@
-use super::super::scripted::{Scripted, config, member, nowhere};
+use super::super::mock_peers::{MockPeers, config, member, nowhere};
 use super::*;
 use quorate_types::ClusterId;
 use std::io;
@@ -28,50 +28,53 @@ fn three() -> Vec<String> {
     vec![member(1, &[A], true), member(2, &[B], true), member(3, &[C], false)]
 }
 
-fn join_with(peers: &Scripted) -> Result<JoinInfo, Error> {
+fn join_with(peers: &MockPeers) -> Result<JoinInfo, Error> {
     join(&joining(), &nowhere, peers, Duration::ZERO)
 }
 
-fn refusal(peers: &Scripted) -> String {
+fn refusal(peers: &MockPeers) -> String {
     join_with(peers).unwrap_err().to_string()
 }
 
 #[test]
 fn ids_come_from_the_cluster() {
-    let peers = Scripted::default()
+    let peers = MockPeers::default()
         .members(B, CLUSTER, &three())
         .version(A, "3.7.0")
         .version(B, "3.7.0");
-    let place = join_with(&peers).unwrap();
-    assert_eq!((place.member, place.told.cluster), (MemberId(3), ClusterId(CLUSTER)));
-    let ids: Vec<_> = place.told.members.iter().map(|member| member.id).collect();
+    let joined = join_with(&peers).unwrap();
+    assert_eq!(
+        (joined.member, joined.membership.cluster),
+        (MemberId(3), ClusterId(CLUSTER))
+    );
+    let ids: Vec<_> = joined.membership.members.iter().map(|member| member.id).collect();
     assert_eq!(ids, [1, 2, 3]);
-    assert_eq!(place.told.members[0].peer_ur_ls, [A]);
-    assert_eq!(place.told.members[0].client_ur_ls, ["http://10.0.9.9:2379"]);
-    let asked = [
+    assert_eq!(joined.membership.members[0].peer_ur_ls, [A]);
+    assert_eq!(joined.membership.members[0].client_ur_ls, ["http://10.0.9.9:2379"]);
+    let requests = [
         (A, peers::MEMBERS),
         (B, peers::MEMBERS),
         (A, peers::VERSION),
         (B, peers::VERSION),
     ];
-    let asked: Vec<_> = asked.map(|(url, path)| (url.to_owned(), path)).into();
-    assert_eq!(*peers.asked.borrow(), asked);
+    let requests: Vec<_> = requests.map(|(url, path)| (url.to_owned(), path)).into();
+    assert_eq!(*peers.requests.borrow(), requests);
 }
 
 #[test]
-fn nobody_to_ask_and_nobody_who_answers() {
+fn joining_fails_without_a_responding_peer() {
     let text = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
-    assert_eq!(refusal(&Scripted::default()), text);
+    assert_eq!(refusal(&MockPeers::default()), text);
     let alone = joining_with(&format!("c={C}"));
-    let refused = join(&alone, &nowhere, &Scripted::default(), Duration::ZERO).unwrap_err();
+    let refused = join(&alone, &nowhere, &MockPeers::default(), Duration::ZERO).unwrap_err();
     assert_eq!(refused.to_string(), text);
 }
 
 #[test]
-fn mismatches_are_told_of_etcd_tells_them() {
+fn mismatches_have_etcds_texts() {
     let two = vec![member(1, &[A], true), member(2, &[B], false)];
     assert_eq!(
-        refusal(&Scripted::default().members(A, CLUSTER, &two)),
+        refusal(&MockPeers::default().members(A, CLUSTER, &two)),
         format!(
             "error validating peerURLs {{ClusterID:c1 Members:[\
              &{{ID:1 RaftAttributes:{{PeerURLs:[{A}] IsLearner:false}} Attributes:{{Name:m ClientURLs:[http://10.0.9.9:2379]}}}} \
@@ -81,20 +84,20 @@ fn mismatches_are_told_of_etcd_tells_them() {
     );
     let mut other = three();
     other[2] = member(0x1f, &["http://10.0.0.9:2380", "http://10.0.1.9:2380"], false);
-    let refused = refusal(&Scripted::default().members(A, CLUSTER, &other));
+    let refused = refusal(&MockPeers::default().members(A, CLUSTER, &other));
     let last = initial_cluster::join(&joining().founding()).unwrap();
     let last = &last.members.last().unwrap().peer_urls[0];
-    let wanted = format!(
+    let expected = format!(
         "}}: PeerURLs: no match found for existing member (1f, [http://10.0.0.9:2380 http://10.0.1.9:2380]), last \
          resolver error (len([\"http://10.0.0.9:2380\" \"http://10.0.1.9:2380\"]) != len([\"{last}\"]))"
     );
-    assert!(refused.ends_with(&wanted), "{refused}");
+    assert!(refused.ends_with(&expected), "{refused}");
     other[2] = member(0x1f, &["http://10.0.0.9:2380"], false);
-    let refused = refusal(&Scripted::default().members(A, CLUSTER, &other));
-    let wanted = format!("last resolver error (resolved urls: \"http://10.0.0.9:2380\" != \"{last}\")");
-    assert!(refused.ends_with(&wanted), "{refused}");
+    let refused = refusal(&MockPeers::default().members(A, CLUSTER, &other));
+    let expected = format!("last resolver error (resolved urls: \"http://10.0.0.9:2380\" != \"{last}\")");
+    assert!(refused.ends_with(&expected), "{refused}");
     other[2] = member(0x1f, &["nonsense"], false);
-    let refused = refusal(&Scripted::default().members(A, CLUSTER, &other));
+    let refused = refusal(&MockPeers::default().members(A, CLUSTER, &other));
     assert!(
         refused.ends_with(r#"last resolver error (failed to parse string to URL: "nonsense")"#),
         "{refused}"
@@ -103,23 +106,23 @@ fn mismatches_are_told_of_etcd_tells_them() {
 
 /// `member add` has returned, but one of the other members has not applied it yet.
 #[test]
-fn a_list_of_yesterday_does_not_end_a_start_that_another_member_allows() {
+fn a_stale_member_list_does_not_prevent_a_join() {
     let before = &three()[..2];
     for peers in [
-        Scripted::default()
+        MockPeers::default()
             .members(A, CLUSTER, before)
             .members(B, CLUSTER, &three()),
-        Scripted::default()
+        MockPeers::default()
             .members(B, CLUSTER, &three())
             .members(A, CLUSTER, before),
     ] {
-        let place = join_with(&peers.version(B, "3.7.0")).unwrap();
-        assert_eq!((place.member, place.told.members.len()), (MemberId(3), 3));
+        let joined = join_with(&peers.version(B, "3.7.0")).unwrap();
+        assert_eq!((joined.member, joined.membership.members.len()), (MemberId(3), 3));
     }
-    // If no answer matches, the reported reason does not depend on which member answers first.
+    // If no response matches, the reported reason does not depend on which member responds first.
     for (one, other) in [(A, B), (B, A)] {
         let cluster = |url: &str| if url == A { 0xa } else { 0xb };
-        let peers = Scripted::default()
+        let peers = MockPeers::default()
             .members(one, cluster(one), before)
             .members(other, cluster(other), before);
         assert!(refusal(&peers).contains("ClusterID:a "), "{one}");
@@ -131,7 +134,7 @@ fn a_list_of_yesterday_does_not_end_a_start_that_another_member_allows() {
 fn a_member_that_has_served_does_not_join_again_without_its_data() {
     let mut served = three();
     served[2] = member(3, &[C], true);
-    let peers = Scripted::default().members(A, CLUSTER, &served).version(A, "3.7.0");
+    let peers = MockPeers::default().members(A, CLUSTER, &served).version(A, "3.7.0");
     assert_eq!(refusal(&peers), "member 3 has already been bootstrapped");
 }
 
@@ -139,8 +142,8 @@ fn a_member_that_has_served_does_not_join_again_without_its_data() {
 fn a_learner_joins_as_one() {
     let mut members = three();
     members[2] = format!(r#"{{"id":3,"peerURLs":["{C}"],"isLearner":true}}"#);
-    let peers = Scripted::default().members(A, CLUSTER, &members).version(A, "3.7.0");
-    assert!(join_with(&peers).unwrap().told.members[2].is_learner);
+    let peers = MockPeers::default().members(A, CLUSTER, &members).version(A, "3.7.0");
+    assert!(join_with(&peers).unwrap().membership.members[2].is_learner);
 }
 
 #[test]
@@ -161,12 +164,12 @@ fn names_and_addresses_are_matched_one_to_one() {
         member(3, &["http://c.example:2380"], false),
     ];
     let peers = || {
-        Scripted::default()
+        MockPeers::default()
             .members("http://a.example:2380", CLUSTER, &members)
             .version("http://a.example:2380", "3.7.0")
     };
-    let place = join(&config, &resolve, &peers(), Duration::ZERO);
-    assert_eq!(place.unwrap().member, MemberId(3));
+    let joined = join(&config, &resolve, &peers(), Duration::ZERO);
+    assert_eq!(joined.unwrap().member, MemberId(3));
 
     // Two names of the same host can't match two different members of the cluster.
     let same = |_: &str| -> io::Result<Vec<IpAddr>> { Ok(vec!["10.0.0.1".parse().unwrap()]) };
@@ -175,9 +178,9 @@ fn names_and_addresses_are_matched_one_to_one() {
 }
 
 #[test]
-fn versions_of_all_that_answer_must_fit() {
+fn all_responding_peers_need_a_compatible_version() {
     let with = |versions: &[(&str, &str)]| {
-        let peers = Scripted::default().members(A, CLUSTER, &three());
+        let peers = MockPeers::default().members(A, CLUSTER, &three());
         let peers = versions
             .iter()
             .fold(peers, |peers, (url, version)| peers.version(url, version));
@@ -220,7 +223,7 @@ fn versions_of_all_that_answer_must_fit() {
 
 #[test]
 fn a_cluster_of_etcd_is_not_joined() {
-    let peers = Scripted::default()
+    let peers = MockPeers::default()
         .members(A, CLUSTER, &three())
         .of_etcd()
         .version(A, "3.7.0");
@@ -232,16 +235,18 @@ fn a_cluster_of_etcd_is_not_joined() {
         )
     );
     assert_eq!(
-        find_place(&joining(), &nowhere, &peers, Duration::ZERO).unwrap().member,
+        find_own_member(&joining(), &nowhere, &peers, Duration::ZERO)
+            .unwrap()
+            .member,
         MemberId(3)
     );
 }
 
 #[test]
-fn what_others_tell_does_not_flood_the_log() {
+fn long_responses_do_not_flood_the_log() {
     let long = format!("http://10.0.0.1:2380/{}", "é".repeat(1 << 20));
-    let peers = Scripted::default().members(A, CLUSTER, &[member(1, &[&long], false)]);
+    let peers = MockPeers::default().members(A, CLUSTER, &[member(1, &[&long], false)]);
     let refused = refusal(&peers);
-    assert!(refused.len() < 2 * TOLD_BYTES_MAX, "{}", refused.len());
+    assert!(refused.len() < 2 * MESSAGE_BYTES_MAX, "{}", refused.len());
     assert!(refused.contains("…: member count is unequal"));
 }

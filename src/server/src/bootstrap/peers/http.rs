@@ -10,7 +10,7 @@ use quorate_client::http::{Client, Error};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::{Answers, CLUSTER_ID, Failure, Peers, QUORATE_VERSION, Reply};
+use super::{CLUSTER_ID, Failure, Peers, QUORATE_VERSION, Reply, Responses};
 use crate::peer::dial::Dialer;
 use quorate_types::Url;
 
@@ -28,28 +28,28 @@ impl HttpPeers {
 }
 
 impl Peers for HttpPeers {
-    fn get(&self, urls: &[Url], path: &'static str, patience: Duration) -> Answers {
+    fn get(&self, urls: &[Url], path: &'static str, timeout: Duration) -> Responses {
         let (tx, rx) = channel();
         let mut tasks = JoinSet::new();
         for url in urls.iter().cloned() {
             let (dialer, tx) = (self.dialer.clone(), tx.clone());
-            let ask = async move {
-                let answer = get(dialer, &url, path, patience).await;
-                let _ = tx.send((url, answer)); // fails if the caller has dropped the iterator
+            let request = async move {
+                let response = get(dialer, &url, path, timeout).await;
+                let _ = tx.send((url, response)); // fails if the caller has dropped the iterator
             };
-            tasks.spawn_on(ask, &self.runtime);
+            tasks.spawn_on(request, &self.runtime);
         }
-        Box::new(Asked { rx, _tasks: tasks })
+        Box::new(PendingRequests { rx, _tasks: tasks })
     }
 }
 
 /// Pending requests. Dropping this cancels them.
-struct Asked {
+struct PendingRequests {
     rx: Receiver<(Url, Result<Reply, Failure>)>,
     _tasks: JoinSet<()>,
 }
 
-impl Iterator for Asked {
+impl Iterator for PendingRequests {
     type Item = (Url, Result<Reply, Failure>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -57,11 +57,11 @@ impl Iterator for Asked {
     }
 }
 
-async fn get(dialer: Dialer, url: &Url, path: &'static str, patience: Duration) -> Result<Reply, Failure> {
+async fn get(dialer: Dialer, url: &Url, path: &'static str, timeout: Duration) -> Result<Reply, Failure> {
     let mut request = Request::new(Bytes::new());
     *request.uri_mut() = http::Uri::from_static(path);
-    let client = Client::new(dialer.with_timeout(patience));
-    let response = client.send(url, request, patience).await.map_err(|error| match error {
+    let client = Client::new(dialer.with_timeout(timeout));
+    let response = client.send(url, request, timeout).await.map_err(|error| match error {
         Error::TimedOut(timeout) => Failure::TimedOut(timeout),
         error => Failure::Http(error),
     })?;

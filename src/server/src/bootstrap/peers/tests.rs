@@ -17,24 +17,24 @@ fn a_list_of_members_is_read_of_etcd_writes_it() {
         r#"{"id":8,"peerURLs":null}]"#,
         "\n"
     );
-    let told = membership(&reply("cdf818194e3a8c32", body)).unwrap();
-    assert_eq!(told.cluster, ClusterId(0xcdf8_1819_4e3a_8c32));
-    let ids: Vec<_> = told
+    let parsed = membership(&reply("cdf818194e3a8c32", body)).unwrap();
+    assert_eq!(parsed.cluster, ClusterId(0xcdf8_1819_4e3a_8c32));
+    let ids: Vec<_> = parsed
         .members
         .iter()
         .map(|member| MemberId(member.id).to_string())
         .collect();
     assert_eq!(ids, ["7", "8", "8e9e05c52164694d"], "by id");
-    assert_eq!(told.members[0].client_ur_ls, ["http://10.0.0.2:2379"]);
+    assert_eq!(parsed.members[0].client_ur_ls, ["http://10.0.0.2:2379"]);
     assert_eq!(
-        (told.members[1].name.as_str(), told.members[1].peer_ur_ls.len()),
+        (parsed.members[1].name.as_str(), parsed.members[1].peer_ur_ls.len()),
         ("", 0)
     );
-    assert!(told.members[2].is_learner && !told.members[0].is_learner);
+    assert!(parsed.members[2].is_learner && !parsed.members[0].is_learner);
 }
 
 #[test]
-fn an_answer_that_is_none_is_not_believed() {
+fn malformed_responses_are_refused() {
     let one = r#"[{"id":7,"peerURLs":["http://10.0.0.2:2380"]}]"#;
     for (cluster, body, reason) in [
         ("1", "", "the body is not a valid /members response: EOF while parsing"),
@@ -60,7 +60,7 @@ fn an_answer_that_is_none_is_not_believed() {
         ("xyz", one, "the response has no cluster id"),
         ("11111111111111111", one, "the response has no cluster id"),
     ] {
-        let refused = membership(&reply(cluster, body)).unwrap_err().whole();
+        let refused = membership(&reply(cluster, body)).unwrap_err().with_causes();
         assert!(refused.starts_with(reason), "{cluster:?} {body}: {refused}");
     }
     let bare = Reply {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::*;
-use crate::bootstrap::scripted::config;
+use crate::bootstrap::mock_peers::config;
 
 const NAME: &str = "_etcd-server._tcp.example.com";
 const TLS_NAME: &str = "_etcd-server-ssl._tcp.example.com";
@@ -26,7 +26,7 @@ fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok(vec![IpAddr::from([10, 0, 0, 10 + number])])
 }
 
-fn ask(records: &[(&str, &[&str])], args: &[&str]) -> Result<String, Error> {
+fn discover(records: &[(&str, &[&str])], args: &[&str]) -> Result<String, Error> {
     let records: BTreeMap<_, Vec<_>> = records
         .iter()
         .map(|(name, hosts)| (*name, hosts.iter().map(|host| target(host)).collect()))
@@ -53,18 +53,18 @@ const OWN: &str = "--initial-advertise-peer-urls=http://m1.example.com:2380";
 fn records_become_the_list_of_founders() {
     let hosts = ["m2.example.com", "m0.example.com", "m1.example.com"];
     let list = "0=http://m0.example.com:2380,m1=http://m1.example.com:2380,1=http://m2.example.com:2380";
-    assert_eq!(ask(&[(NAME, &hosts)], &[OWN]).unwrap(), list);
+    assert_eq!(discover(&[(NAME, &hosts)], &[OWN]).unwrap(), list);
     // A member is recognised by its address, too.
     let by_address = "--initial-advertise-peer-urls=http://10.0.0.11:2380";
-    assert_eq!(ask(&[(NAME, &hosts)], &[by_address]).unwrap(), list);
+    assert_eq!(discover(&[(NAME, &hosts)], &[by_address]).unwrap(), list);
     let secure = ["--initial-advertise-peer-urls=https://m1.example.com:2380"];
     assert_eq!(
-        ask(&[(TLS_NAME, &hosts)], &secure).unwrap(),
+        discover(&[(TLS_NAME, &hosts)], &secure).unwrap(),
         list.replace("http:", "https:")
     );
     let suffixed = "_etcd-server-kv._tcp.example.com";
     assert_eq!(
-        ask(&[(suffixed, &hosts)], &[OWN, "--discovery-srv-name=kv"]).unwrap(),
+        discover(&[(suffixed, &hosts)], &[OWN, "--discovery-srv-name=kv"]).unwrap(),
         list
     );
 }
@@ -99,21 +99,21 @@ fn the_error_says_which_record_is_wrong() {
             &["_etcd-server._tcp.example.com names http://gone:2380: lookup gone: no such host"],
         ),
     ] {
-        let text = ask(records, &[OWN]).unwrap_err().to_string();
+        let text = discover(records, &[OWN]).unwrap_err().to_string();
         for reason in reasons {
             assert!(text.contains(reason), "{reason}\nis not in\n{text}");
         }
     }
-    let text = ask(&[], &["--initial-advertise-peer-urls=http://elsewhere:2380"]).unwrap_err();
+    let text = discover(&[], &["--initial-advertise-peer-urls=http://elsewhere:2380"]).unwrap_err();
     assert_eq!(text.to_string(), "lookup elsewhere: no such host");
 }
 
 #[test]
-fn names_are_asked_for_until_dns_knows_this_member() {
-    let asked = std::cell::Cell::new(0);
+fn queries_are_repeated_until_dns_lists_this_member() {
+    let requests = std::cell::Cell::new(0);
     let lookup = |name: &str| {
-        asked.set(asked.get() + 1);
-        match name == NAME && asked.get() > 2 {
+        requests.set(requests.get() + 1);
+        match name == NAME && requests.get() > 2 {
             true => Ok(vec![target("m1.example.com")]),
             false => Err("no such host".to_owned()),
         }
@@ -125,13 +125,13 @@ fn names_are_asked_for_until_dns_knows_this_member() {
     };
     let found = initial_cluster(&config, &srv, &lookup, &resolve, Duration::from_secs(60));
     assert_eq!(found.unwrap(), "m1=http://m1.example.com:2380");
-    assert_eq!(asked.get(), 4);
+    assert_eq!(requests.get(), 4);
 }
 
 #[test]
 fn records_of_both_schemes_name_each_member_once() {
     let long = |text: &str| text.replace('#', ".example.com:");
-    for (https, http, own, wanted) in [
+    for (https, http, own, expected) in [
         ("m0#1 m1#1", "m0#1 m1#1", "http://m1#1", "0=http://m0#1,m1=http://m1#1"),
         (
             "m0#1 m1#1",
@@ -163,15 +163,15 @@ fn records_of_both_schemes_name_each_member_once() {
         let [https, http] = [&https, &http].map(|targets| targets.split(' ').collect::<Vec<_>>());
         let own = format!("--initial-advertise-peer-urls={}", long(own));
         assert_eq!(
-            ask(&[(TLS_NAME, &https), (NAME, &http)], &[&own]).unwrap(),
-            long(wanted)
+            discover(&[(TLS_NAME, &https), (NAME, &http)], &[&own]).unwrap(),
+            long(expected)
         );
     }
 }
 
 #[test]
 fn no_other_member_gets_the_name_of_this_one() {
-    let found = ask(&[(NAME, &["m0.example.com", "m1.example.com"])], &[OWN, "--name=0"]);
+    let found = discover(&[(NAME, &["m0.example.com", "m1.example.com"])], &[OWN, "--name=0"]);
     assert_eq!(
         found.unwrap(),
         "1=http://m0.example.com:2380,0=http://m1.example.com:2380"
@@ -180,7 +180,7 @@ fn no_other_member_gets_the_name_of_this_one() {
 
 #[test]
 fn a_stale_record_does_not_delay_a_member_that_joins() {
-    let found = ask(
+    let found = discover(
         &[(NAME, &["gone", "m1.example.com"])],
         &[OWN, "--initial-cluster-state=existing"],
     );

@@ -43,7 +43,7 @@ fn a_lone_member_founds_its_cluster() {
 }
 
 #[test]
-fn settings_that_contradict_each_other_are_refused_in_etcds_words() {
+fn contradicting_settings_are_refused_with_etcds_texts() {
     let advertise = "--initial-advertise-peer-urls=http://127.0.0.1:29380";
     for (args, reason) in [
         (
@@ -172,7 +172,7 @@ fn another_token_makes_another_cluster() {
 }
 
 #[test]
-fn who_joins_must_be_listed_once_and_is_not_asked_what_it_advertises() {
+fn a_joining_member_must_be_listed_once_whatever_it_advertises() {
     let with = |args: &[&str]| join(&config(args).founding());
     let joining = with(&["--name=c", THREE]).unwrap();
     assert_eq!(joining.other_urls().len(), 2);

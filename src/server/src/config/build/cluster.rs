@@ -1,10 +1,11 @@
 //! Builds the bootstrap settings from the `--initial-cluster…` and `--discovery…` flags.
 
-use quorate_types::{ClusterId, Url};
+use quorate_types::ClusterId;
 
-use super::{DEFAULT_NAME, duration, path};
+use super::{DEFAULT_NAME, duration, given_list, path};
+use crate::config::flags::{TABLE, find};
 use crate::config::settings::Settings;
-use crate::config::{ClusterState, Config, Discovery, Exit, Hidden, KeyDiscovery, Srv};
+use crate::config::{ClusterState, Config, Discovery, Exit, KeyDiscovery, Redacted, Srv};
 
 /// With a name of its own and no `--initial-cluster`, a member founds a cluster alone.
 pub(super) fn initial_cluster(settings: &Settings) -> String {
@@ -90,17 +91,17 @@ fn key_discovery(settings: &Settings, endpoints: Vec<String>) -> KeyDiscovery {
         _ => (user, password),
     };
     KeyDiscovery {
-        token: Hidden(settings.text("discovery-token")),
+        token: Redacted(settings.text("discovery-token")),
         endpoints,
         dial_timeout: duration(settings, "discovery-dial-timeout").unwrap_or_default(),
         request_timeout: duration(settings, "discovery-request-timeout").unwrap_or_default(),
         insecure: settings.bool("discovery-insecure-transport"),
-        trusts_anyone: settings.bool("discovery-insecure-skip-tls-verify"),
+        skip_tls_verify: settings.bool("discovery-insecure-skip-tls-verify"),
         cert: path(settings, "discovery-cert"),
         key: path(settings, "discovery-key"),
         ca: path(settings, "discovery-cacert"),
-        user: Hidden(user),
-        password: Hidden(password),
+        user: Redacted(user),
+        password: Redacted(password),
     }
 }
 
@@ -128,8 +129,8 @@ pub(super) fn expected_cluster(settings: &Settings) -> Result<Option<ClusterId>,
     }
 }
 
-/// With `--initial-cluster-state=auto`, founders must be a fixed list, and members must reach each other before they have
-/// data.
+/// With `--initial-cluster-state=auto`, founders must be a fixed list, and members must reach each other before they
+/// have data.
 pub(super) fn check_auto(config: &Config) -> Result<(), Exit> {
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
     let in_dns = matches!(config.discovery, Discovery::Srv(_));

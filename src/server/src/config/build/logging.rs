@@ -1,10 +1,12 @@
 //! Builds the options of logging from `--log-level`, `--log-outputs` and related flags.
 
-use quorate_runtime::telemetry::{self, Format, Level, Output, Record, Rotation};
+use std::path::PathBuf;
 
-use crate::config::Exit;
-use crate::config::settings::{Origin, Settings};
-use crate::config::table::{TABLE, find};
+use quorate_runtime::telemetry::{self, Format, Level, Output, Rotation};
+
+use crate::config::flags::find;
+use crate::config::settings::{SettingSource, Settings};
+use crate::config::{Exit, validate};
 
 pub(super) fn log_options(settings: &Settings) -> Result<telemetry::Options, Exit> {
     match settings.text("logger").as_str() {
@@ -73,9 +75,9 @@ fn rotation(outputs: &[String], json: &str) -> Result<Rotation, String> {
 /// The exit code is 2 for flags, variables and files, as in etcd.
 fn bad_log_level(settings: &Settings, level: &str) -> Exit {
     let owner = match find("log-level").and_then(|index| settings.origin(index)) {
-        Some(Origin::Environment) => "ETCD_LOG_LEVEL",
-        Some(Origin::File) => "log-level in the configuration file",
-        Some(Origin::CommandLine) | None => "flag -log-level",
+        Some(SettingSource::Environment) => "ETCD_LOG_LEVEL",
+        Some(SettingSource::File) => "log-level in the configuration file",
+        Some(SettingSource::CommandLine) | None => "flag -log-level",
     };
     Exit::usage(&format!(
         "invalid value {level:?} for {owner}: unrecognized level: {level:?}, use debug, info, warn, error, dpanic, panic or fatal"

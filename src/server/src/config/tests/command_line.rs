@@ -1,6 +1,6 @@
 //! Go's flag syntax, `--help`, `--version`, and the errors of an invalid command line.
 
-use super::super::table::{Support, TABLE};
+use super::super::flags::{Support, TABLE};
 use super::*;
 
 #[test]
@@ -60,7 +60,7 @@ fn flags_follow_gos_syntax() {
 }
 
 #[test]
-fn bad_values_end_with_the_usage() {
+fn bad_values_exit_with_the_usage() {
     let scheme = "URL scheme must be http, https, unix, or unixs";
     for (flag, value, reason) in [
         ("heartbeat-interval", "abc", "parse error".to_owned()),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::config::table::{Section, TABLE};
+use crate::config::flags::{Section, TABLE};
 use crate::config::usage;
 
 const MARK: &str =
@@ -42,13 +42,13 @@ fn the_page_lists_every_flag() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (head, _) = page.split_once(MARK).expect("the page has the mark");
-    let wanted = format!("{head}{MARK}{}", tables());
+    let expected = format!("{head}{MARK}{}", tables());
     if std::env::var_os("QUORATE_WRITE_DOCS").is_some() {
-        std::fs::write(&path, &wanted).unwrap();
+        std::fs::write(&path, &expected).unwrap();
         return;
     }
     assert!(
-        page == wanted,
+        page == expected,
         "docs/configuration.md is out of date: see the comment above its first table"
     );
 }

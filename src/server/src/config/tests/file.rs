@@ -123,13 +123,13 @@ discovery-config: {client: {secure: {nope: 1}}}
 ";
     let Loaded { notices, .. } = from_file(text).unwrap();
     let keys: Vec<_> = notices.iter().filter_map(|notice| notice.get("keys")).collect();
-    let wanted = [
+    let expected = [
         "proxy",
         "client-crl-file",
         "client-transport-security.crl-file",
         "discovery-config.client.secure.nope",
     ];
-    assert_eq!(keys, [&Json::from(wanted.to_vec())]);
+    assert_eq!(keys, [&Json::from(expected.to_vec())]);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Settings that are valid one by one and still refused.
 
-use super::super::table::{Support, TABLE};
+use super::super::flags::{Support, TABLE};
 use super::*;
 use crate::config::value::Kind;
 
 #[test]
-fn what_changes_nothing_here_is_said_once() {
+fn a_flag_without_effect_logs_one_warning() {
     let warnings = |args: &[&str], env: &[(&str, &str)], name: &str| {
         let Loaded { notices, .. } = load_with(args, env).unwrap();
         let about = |notice: &&Record| notice.level == Level::Warn && notice.get("flag") == Some(&Json::from(name));
@@ -21,11 +21,15 @@ fn what_changes_nothing_here_is_said_once() {
             _ => "7".to_owned(),
         };
         let by_default = usize::from(flag.kind != Kind::Bool);
-        for (value, said) in [(other.as_str(), 1), (flag.default, by_default)] {
+        for (value, expected) in [(other.as_str(), 1), (flag.default, by_default)] {
             let arg = format!("--{}={value}", flag.name);
-            assert_eq!(warnings(&[&arg], &[], flag.name), said, "{arg}");
-            let said = if value.is_empty() { 0 } else { said };
-            assert_eq!(warnings(&[], &[(&flag.env_name(), value)], flag.name), said, "{arg}");
+            assert_eq!(warnings(&[&arg], &[], flag.name), expected, "{arg}");
+            let expected = if value.is_empty() { 0 } else { expected };
+            assert_eq!(
+                warnings(&[], &[(&flag.env_name(), value)], flag.name),
+                expected,
+                "{arg}"
+            );
         }
         assert_eq!(warnings(&[], &[], flag.name), 0);
         count += 1;
@@ -38,7 +42,7 @@ fn exit_error(args: &[&str]) -> String {
 }
 
 #[test]
-fn validation_speaks_etcds_words() {
+fn validation_errors_have_etcds_texts() {
     let listen = "--listen-client-urls=http://127.0.0.1:2379";
     for (args, reason) in [
         (vec!["--logger=capnslog"], "--logger=capnslog is removed in v3.5"),
@@ -206,7 +210,7 @@ fn validation_speaks_etcds_words() {
 
 /// These errors are reported after those of the listeners, as in etcd.
 #[test]
-fn a_retention_that_is_none_is_refused() {
+fn an_invalid_retention_is_refused() {
     let exit = refused(&["--auto-compaction-retention=-1"]);
     let reason = r#"error parsing CompactionRetention: time: missing unit in duration "-1""#;
     assert_refused(&exit, "discovery failed", reason);
@@ -327,7 +331,7 @@ fn peers_tls_is_checked_as_a_whole() {
 }
 
 #[test]
-fn what_has_no_effect_on_peers_tls_is_said() {
+fn peer_tls_flags_without_effect_log_a_warning() {
     let about = |args: &[&str], text: &str| {
         let Loaded { notices, .. } = load_with(args, &[]).unwrap();
         notices.iter().filter(|notice| notice.msg.contains(text)).count()
@@ -357,7 +361,7 @@ fn what_has_no_effect_on_peers_tls_is_said() {
 
 /// The reason for an exit is logged at every log level.
 #[test]
-fn the_reason_is_said_at_every_level() {
+fn the_exit_reason_is_logged_at_every_level() {
     for level in ["info", "error", "fatal"] {
         let temp = tempfile::tempdir().unwrap();
         let log = temp.path().join("log");
@@ -377,7 +381,7 @@ fn the_reason_is_said_at_every_level() {
 fn the_table_is_consistent() {
     for (index, flag) in TABLE.iter().enumerate() {
         assert_eq!(
-            crate::config::table::find(flag.name),
+            crate::config::flags::find(flag.name),
             Some(index),
             "{} twice",
             flag.name
@@ -405,7 +409,7 @@ fn plaintext_that_others_can_reach_is_refused_if_tls_is_required() {
         ("--listen-metrics-urls", "http://10.0.0.1:1"),
     ] {
         let text = refusal(&[&format!("{flag}={url}"), "--advertise-client-urls=http://127.0.0.1:1"]).unwrap();
-        let wanted = format!("--require-tls: {flag} has {url}, which others than this machine can reach without TLS");
-        assert!(text.starts_with(&wanted), "{text}");
+        let expected = format!("--require-tls: {flag} has {url}, which others than this machine can reach without TLS");
+        assert!(text.starts_with(&expected), "{text}");
     }
 }

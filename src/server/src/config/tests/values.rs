@@ -1,13 +1,13 @@
 //! How settings become values of the `Config`.
 
-use super::super::table::{Support, TABLE};
+use super::super::flags::{Support, TABLE};
 use super::*;
 
 #[test]
 fn defaults_are_etcds() {
     let Loaded { config, notices } = load_with(&[], &[]).unwrap();
     let url = |text: &str| vec![Url::parse(text).unwrap()];
-    let wanted = Config {
+    let expected = Config {
         name: "default".into(),
         data_dir: "default.etcd".into(),
         wal_dir: None,
@@ -72,7 +72,7 @@ fn defaults_are_etcds() {
         metrics: MetricsLevel::Basic,
         log: telemetry::Options::default(),
     };
-    assert_eq!(config, wanted);
+    assert_eq!(config, expected);
     assert_eq!(notices[0].msg, "'data-dir' was empty; using default");
     assert_eq!(notices[0].get("data-dir"), Some(&Json::from("default.etcd")));
     assert!(messages(&notices)[1].starts_with("it isn't recommended to use default name"));
@@ -144,7 +144,7 @@ fn every_supported_flag_takes_effect() {
         ("--client-cert-allowed-hostname=a,b", |c| {
             c.client_tls.allowed_hostnames == ["a", "b"] && c.client_tls.allowed_cns.is_empty()
         }),
-        ("--auto-tls", |c| c.client_tls.is_self_made() && !c.peer_tls.auto_tls),
+        ("--auto-tls", |c| c.client_tls.is_self_signed() && !c.peer_tls.auto_tls),
         ("--peer-client-cert-file=c", |c| {
             c.peer_tls.client_cert_file == Some("c".into()) && c.peer_tls.is_empty()
         }),
@@ -161,7 +161,7 @@ fn every_supported_flag_takes_effect() {
         ("--peer-cert-allowed-hostname=a", |c| {
             c.peer_tls.allowed_hostnames == ["a"]
         }),
-        ("--peer-auto-tls", |c| c.peer_tls.is_self_made()),
+        ("--peer-auto-tls", |c| c.peer_tls.is_self_signed()),
         ("--peer-skip-client-san-verification", |c| {
             c.peer_tls.skip_client_san_verification
         }),
@@ -309,14 +309,14 @@ fn every_supported_flag_takes_effect() {
         "--discovery-user=u",
         "--discovery-password=p:w",
     ];
-    let hidden = |text: &str| Hidden(text.to_owned());
-    let wanted = KeyDiscovery {
+    let hidden = |text: &str| Redacted(text.to_owned());
+    let expected = KeyDiscovery {
         token: hidden("t"),
         endpoints: vec!["a:1".to_owned(), "b:2".to_owned()],
         dial_timeout: Duration::from_secs(3),
         request_timeout: Duration::from_secs(4),
         insecure: false,
-        trusts_anyone: true,
+        skip_tls_verify: true,
         cert: Some("c".into()),
         key: Some("k".into()),
         ca: Some("a".into()),
@@ -325,7 +325,7 @@ fn every_supported_flag_takes_effect() {
     };
     let found = config(&keys);
     assert!(!format!("{found:?}").contains("p:w"));
-    assert_eq!(found.discovery, Discovery::Keys(Box::new(wanted)));
+    assert_eq!(found.discovery, Discovery::Keys(Box::new(expected)));
     let fallback = ["--discovery-fallback=proxy"];
     assert!(load_with(&fallback, &[]).is_err(), "etcd's v2 proxy is gone");
     let pair = ["--peer-cert-file=c", "--peer-key-file=k"];

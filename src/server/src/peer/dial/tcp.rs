@@ -1,4 +1,4 @@
-//! Connects to the first address of a host that answers, as Go's dialler does (RFC 8305).
+//! Connects to the first address of a host that responds, as Go's dialler does (RFC 8305).
 //!
 //! ```text
 //! the family that the resolver names first   a1 ────────────► a2 ─────► a3      each gets its share of the time left
@@ -25,14 +25,14 @@ const SHARE_MIN: Duration = Duration::from_millis(500);
 
 /// The source of a host's addresses.
 #[derive(Clone, Debug, Default)]
-pub enum Names {
+pub enum Resolver {
     #[default]
     System,
     /// A fixed table, for tests.
     Table(Arc<HashMap<String, Vec<SocketAddr>>>),
 }
 
-impl Names {
+impl Resolver {
     async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = match self {
             Self::System => tokio::net::lookup_host((host, port)).await?.collect(),
@@ -47,7 +47,7 @@ impl Names {
 
 /// Connects to a host before `deadline`. `from`: the address of this member that the host sees, where it can.
 pub(super) async fn connect(
-    names: &Names,
+    names: &Resolver,
     host: &str,
     port: u16,
     from: Option<IpAddr>,
@@ -83,10 +83,10 @@ async fn race(addresses: Vec<SocketAddr>, from: Option<IpAddr>, deadline: Instan
         .into_iter()
         .partition(|address| Some(address.is_ipv4()) == family);
     if other.is_empty() {
-        return in_turn(&first, from, deadline).await;
+        return connect_sequentially(&first, from, deadline).await;
     }
-    let mut first = pin!(in_turn(&first, from, deadline));
-    let mut other = pin!(in_turn(&other, from, deadline));
+    let mut first = pin!(connect_sequentially(&first, from, deadline));
+    let mut other = pin!(connect_sequentially(&other, from, deadline));
     let failed = tokio::select! {
         biased;
         connected = &mut first => Some(connected),
@@ -110,7 +110,11 @@ async fn race(addresses: Vec<SocketAddr>, from: Option<IpAddr>, deadline: Instan
     other.await.map_err(|_| failed)
 }
 
-async fn in_turn(addresses: &[SocketAddr], from: Option<IpAddr>, deadline: Instant) -> io::Result<TcpStream> {
+async fn connect_sequentially(
+    addresses: &[SocketAddr],
+    from: Option<IpAddr>,
+    deadline: Instant,
+) -> io::Result<TcpStream> {
     let mut failed = None;
     for (tried, address) in addresses.iter().enumerate() {
         let now = Instant::now();
@@ -135,7 +139,7 @@ mod tests {
     use socket2::{Domain, SockAddr, Socket, Type};
     use std::net::TcpListener;
 
-    /// A loopback address that does not answer, because the queue of its listener is full.
+    /// A loopback address that does not respond, because the queue of its listener is full.
     struct Silent {
         address: SocketAddr,
         _listener: Socket,
@@ -166,10 +170,10 @@ mod tests {
         TcpListener::bind(on).unwrap().local_addr().unwrap()
     }
 
-    async fn connect_to(addresses: &[SocketAddr], patience: Duration) -> io::Result<SocketAddr> {
+    async fn connect_to(addresses: &[SocketAddr], timeout: Duration) -> io::Result<SocketAddr> {
         let table = HashMap::from([("peer".to_owned(), addresses.to_vec())]);
-        let names = Names::Table(Arc::new(table));
-        let stream = connect(&names, "peer", 1, None, Instant::now() + patience).await?;
+        let names = Resolver::Table(Arc::new(table));
+        let stream = connect(&names, "peer", 1, None, Instant::now() + timeout).await?;
         stream.peer_addr()
     }
 
@@ -181,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_other_family_gets_its_turn_while_the_first_is_silent() {
+    async fn the_other_family_is_tried_while_the_first_hangs() {
         if !has_ipv6() {
             return quorate_kit::tools::skip("this machine has no IPv6");
         }
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_address_says_why_none_answers() {
+    async fn the_error_is_that_of_the_first_address() {
         let other = if has_ipv6() { "[::1]:0" } else { "127.0.0.2:0" };
         let refused = [refusing("127.0.0.1:0"), refusing(other)];
         let error = connect_to(&refused, LONG).await.unwrap_err();

@@ -1,7 +1,7 @@
-//! Decides whether a peer's refusal ends this member. The peer may belong to another history with the same ids, so its
-//! word alone never ends a member that is part of a majority.
+//! Decides whether a peer's refusal stops this member. The peer may belong to another history with the same ids, so its
+//! refusal alone never stops a member that is part of a majority.
 
-/// What this member knows when a peer refuses it.
+/// The state of this member when a peer refuses it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Facts {
     /// This member has served or was restored, so it has data to lose.
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn one_peer_does_not_end_a_member_of_a_majority() {
+    fn one_peer_does_not_stop_a_member_of_a_majority() {
         for shares in [None, Some(false), Some(true)] {
             let facts =
                 with(|facts| (facts.has_other_leader, facts.persists, facts.shares_history) = (true, true, shares));
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_cluster_does_not_end_a_restored_member() {
+    fn the_old_cluster_does_not_stop_a_restored_member() {
         for shares in [None, Some(false)] {
             let facts =
                 with(|facts| (facts.is_restored, facts.is_outvoted, facts.shares_history) = (true, true, shares));

@@ -3,9 +3,9 @@
 
 use quorate_types::proto::quorate::peer::Witnessed;
 
-/// What this member remembers of itself.
+/// The progress that this member finds in its own data.
 #[derive(Clone, Copy, Debug)]
-pub struct Remembered {
+pub struct LocalState {
     pub incarnation: u64,
     pub previous_boot: u64,
     pub boot: u64,
@@ -14,7 +14,7 @@ pub struct Remembered {
 }
 
 /// The evidence of a rollback, if there is any. All of `witnessed` is committed, so one witness is enough.
-pub fn evidence(own: Remembered, witnessed: Witnessed) -> Option<String> {
+pub fn evidence(own: LocalState, witnessed: Witnessed) -> Option<String> {
     let Witnessed {
         incarnation,
         boot,
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_member_is_rolled_back_if_it_lacks_something_that_it_did() {
-        let own = Remembered {
+        let own = LocalState {
             incarnation: 7,
             previous_boot: 10,
             boot: 20,

@@ -1,7 +1,7 @@
 //! Properties of the parser of JSON Web Tokens. An input is a header, a line break, and the claims.
 //!
-//! The check signs the input itself, because otherwise no mutation would get past the signature. It also tries the input
-//! as a whole token, as a user name and as a key file.
+//! The check signs the input itself, because otherwise no mutation would get past the signature. It also tries the
+//! input as a whole token, as a user name and as a key file.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -106,14 +106,14 @@ fn keys(secret: &[u8]) -> Keys {
 }
 
 fn sign(input: &[u8], secret: &[u8]) -> String {
-    let said = split(input).map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
-    let signature = keys(secret).sign(said.as_bytes()).expect("a secret signs");
-    format!("{said}.{}", URL_SAFE_NO_PAD.encode(signature))
+    let payload = split(input).map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = keys(secret).sign(payload.as_bytes()).expect("a secret signs");
+    format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
 fn verify(token: &str) -> Option<Session> {
-    let (said, signature) = token.rsplit_once('.')?;
-    TOKENS.verify(said, signature)
+    let (payload, signature) = token.rsplit_once('.')?;
+    TOKENS.verify(payload, signature)
 }
 
 #[cfg(test)]

@@ -64,11 +64,11 @@ fn pem(tag: &str, der: &[u8]) -> String {
     pem::encode(&pem::Pem::new(tag, der))
 }
 
-struct Place {
+struct KeyDirectory {
     dir: TempDir,
 }
 
-impl Place {
+impl KeyDirectory {
     fn new() -> Self {
         Self {
             dir: tempfile::tempdir().unwrap(),
@@ -92,20 +92,20 @@ fn settings(method: SignMethod) -> Jwt {
 }
 
 fn accepts(tokens: &WebTokens, token: &str) -> bool {
-    let (said, signature) = token.rsplit_once('.').unwrap();
-    tokens.verify(said, signature).is_some()
+    let (payload, signature) = token.rsplit_once('.').unwrap();
+    tokens.verify(payload, signature).is_some()
 }
 
 /// A token with these parts, signed with a key of `tokens`.
 fn signed(tokens: &WebTokens, header: &Value, claims: &Value) -> String {
     let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
-    let said = format!("{}.{}", part(header), part(claims));
-    let signature = tokens.keys.load().sign(said.as_bytes()).unwrap();
-    format!("{said}.{}", URL_SAFE_NO_PAD.encode(signature))
+    let payload = format!("{}.{}", part(header), part(claims));
+    let signature = tokens.keys.load().sign(payload.as_bytes()).unwrap();
+    format!("{payload}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
-fn with_secret(place: &Place, secret: &str) -> WebTokens {
-    let private = place.file("secret", secret);
+fn with_secret(directory: &KeyDirectory, secret: &str) -> WebTokens {
+    let private = directory.file("secret", secret);
     WebTokens::open(&Jwt {
         private,
         ..settings(SignMethod::Hs256)
@@ -115,7 +115,7 @@ fn with_secret(place: &Place, secret: &str) -> WebTokens {
 
 #[test]
 fn every_method_signs_and_verifies() {
-    let place = Place::new();
+    let directory = KeyDirectory::new();
     let rsa = pair(SignMethod::Rs256);
     for method in [
         SignMethod::Rs256,
@@ -132,8 +132,8 @@ fn every_method_signs_and_verifies() {
         let is_rsa = method.name().starts_with(['R', 'P']);
         let own = if is_rsa { None } else { Some(pair(method)) };
         let Pair { private, public } = own.as_ref().unwrap_or(&rsa);
-        let private = place.file("private", &pem("PRIVATE KEY", private));
-        let public = place.file("public", &pem("PUBLIC KEY", public));
+        let private = directory.file("private", &pem("PRIVATE KEY", private));
+        let public = directory.file("public", &pem("PUBLIC KEY", public));
         let signs = WebTokens::open(&Jwt {
             private,
             ..settings(method)
@@ -156,8 +156,8 @@ fn every_method_signs_and_verifies() {
 
 #[test]
 fn a_token_cannot_choose_its_method() {
-    let place = Place::new();
-    let tokens = with_secret(&place, "a secret");
+    let directory = KeyDirectory::new();
+    let tokens = with_secret(&directory, "a secret");
     let claims = json!({ "username": "root", "revision": 1, "exp": unix_secs() + 60 });
     assert!(accepts(&tokens, &signed(&tokens, &json!({ "alg": "HS256" }), &claims)));
     for header in [
@@ -175,9 +175,9 @@ fn a_token_cannot_choose_its_method() {
 
     // A public key as the secret of another method.
     let public = pem("PUBLIC KEY", &pair(SignMethod::Rs256).public);
-    let forger = with_secret(&place, &public);
+    let forger = with_secret(&directory, &public);
     let victim = WebTokens::open(&Jwt {
-        public: place.file("public", &public),
+        public: directory.file("public", &public),
         ..settings(SignMethod::Rs256)
     })
     .unwrap();
@@ -192,7 +192,7 @@ fn a_token_cannot_choose_its_method() {
 /// etcd crashed on a token without user or revision (etcd#15676).
 #[test]
 fn jwt_with_missing_claims_is_invalid_token() {
-    let tokens = with_secret(&Place::new(), "a secret");
+    let tokens = with_secret(&KeyDirectory::new(), "a secret");
     let now = unix_secs();
     let accepts = |claims: Value| accepts(&tokens, &signed(&tokens, &json!({ "alg": "HS256" }), &claims));
     assert!(accepts(json!({ "username": "a", "revision": 1 })));
@@ -220,7 +220,7 @@ fn jwt_with_missing_claims_is_invalid_token() {
 /// A key set as an identity provider publishes it, first with one key and then with two.
 #[test]
 fn keys_are_chosen_by_id_and_read_again() {
-    let place = Place::new();
+    let directory = KeyDirectory::new();
     let method = SignMethod::Es256;
     let (old, new) = (pair(method), pair(method));
     let web_key = |id: &str, pair: &Pair| {
@@ -233,7 +233,7 @@ fn keys_are_chosen_by_id_and_read_again() {
     };
     let foreign = json!({ "kty": "RSA", "kid": "r", "n": "AQAB", "e": "AQAB" });
     let set = |keys: Vec<Value>| json!({ "keys": keys }).to_string();
-    let public = place.file("keys.json", &set(vec![foreign.clone(), web_key("old", &old)]));
+    let public = directory.file("keys.json", &set(vec![foreign.clone(), web_key("old", &old)]));
     let member = WebTokens::open(&Jwt {
         public: public.clone(),
         ..settings(method)
@@ -241,7 +241,7 @@ fn keys_are_chosen_by_id_and_read_again() {
     .unwrap();
     let issuer = |pair: &Pair| {
         WebTokens::open(&Jwt {
-            private: place.file("private", &pem("PRIVATE KEY", &pair.private)),
+            private: directory.file("private", &pem("PRIVATE KEY", &pair.private)),
             ..settings(method)
         })
         .unwrap()
@@ -253,18 +253,18 @@ fn keys_are_chosen_by_id_and_read_again() {
     assert!(!accepts(&member, &token(&new, "new")));
     assert!(!member.refresh(), "nothing has changed");
 
-    place.file("keys.json", &set(vec![web_key("old", &old), web_key("new", &new)]));
+    directory.file("keys.json", &set(vec![web_key("old", &old), web_key("new", &new)]));
     assert!(member.refresh());
     assert!(accepts(&member, &token(&new, "new")) && accepts(&member, &token(&old, "old")));
-    place.file("keys.json", "{ half a fi");
+    directory.file("keys.json", "{ half a fi");
     assert!(!member.refresh());
     assert!(accepts(&member, &token(&new, "new")), "the last good keys stay");
 
     // A member that signs with a key of the set names it.
-    place.file("keys.json", &set(vec![web_key("old", &old), web_key("new", &new)]));
+    directory.file("keys.json", &set(vec![web_key("old", &old), web_key("new", &new)]));
     let signs = WebTokens::open(&Jwt {
         public,
-        private: place.file("private", &pem("PRIVATE KEY", &new.private)),
+        private: directory.file("private", &pem("PRIVATE KEY", &new.private)),
         ..settings(method)
     })
     .unwrap();
@@ -276,7 +276,7 @@ fn keys_are_chosen_by_id_and_read_again() {
 
 #[test]
 fn unusable_keys_are_named() {
-    let place = Place::new();
+    let directory = KeyDirectory::new();
     let error = |jwt: Jwt| match WebTokens::open(&jwt) {
         Ok(_) => panic!("{jwt:?} was accepted"),
         Err(error) => format!("{error:#}"),
@@ -284,14 +284,14 @@ fn unusable_keys_are_named() {
     let rsa = settings(SignMethod::Rs256);
     assert_eq!(error(rsa.clone()), "auth: missing key data");
     assert_eq!(error(settings(SignMethod::Hs512)), "auth: missing key data");
-    let gone = Jwt {
+    let missing = Jwt {
         public: Some("/nowhere".into()),
         ..rsa.clone()
     };
-    assert!(error(gone).starts_with("auth: invalid auth options: read /nowhere: "));
+    assert!(error(missing).starts_with("auth: invalid auth options: read /nowhere: "));
     let (one, other) = (pair(SignMethod::Es256), pair(SignMethod::Es256));
-    let public = place.file("public", &pem("PUBLIC KEY", &one.public));
-    let private = place.file("private", &pem("PRIVATE KEY", &other.private));
+    let public = directory.file("public", &pem("PUBLIC KEY", &one.public));
+    let private = directory.file("private", &pem("PRIVATE KEY", &other.private));
     let both = Jwt {
         public,
         private,

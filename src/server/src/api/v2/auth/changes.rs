@@ -1,4 +1,4 @@
-//! What a request changes about users and roles. The rules and texts are etcd 3.4's.
+//! Changes of v2 users and roles. The rules and texts are etcd 3.4's.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::access::v2::records::{GUEST, Patterns, Permissions, ROOT, Role, User}
 /// Status and message of a refused change.
 pub type Refusal = (u16, String);
 
-/// The records of a change, and what the answer shows.
+/// The records of a change, and what the response shows.
 pub type Changed<T> = Result<(Vec<V2UsersRecord>, T), Refusal>;
 
 #[derive(Default, Deserialize)]
@@ -75,7 +75,7 @@ impl UserChange {
                     roles: self.roles.clone(),
                 };
                 if name == ROOT {
-                    user.be_root();
+                    user.grant_root_role();
                 }
                 user
             }
@@ -194,7 +194,7 @@ pub fn delete_role(users: &V2Users, name: &str) -> Changed<()> {
     }
 }
 
-/// Callers without a user keep all their rights until the role `guest` is changed.
+/// Callers without a user keep all their permissions until the role `guest` is changed.
 pub fn enable(users: &V2Users) -> Changed<()> {
     if users.is_enabled() {
         return refuse(409, "already enabled");
@@ -227,7 +227,7 @@ mod tests {
     struct World(Auth);
 
     impl World {
-        /// Stores a change. Returns what the answer shows.
+        /// Stores a change. Returns what the response shows.
         fn store<T>(&mut self, changed: Changed<T>) -> Result<T, Refusal> {
             let (records, shown) = changed?;
             let version = self.0.v2.version();

@@ -1,4 +1,4 @@
-//! What holds for forms, whatever the input. Seeded tests and a fuzz target call [`check`].
+//! Properties of forms, whatever the input. Seeded tests and a fuzz target call [`check`].
 
 use url::form_urlencoded::{byte_serialize, parse};
 

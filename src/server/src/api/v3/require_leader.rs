@@ -1,0 +1,40 @@
+//! Ends streams whose clients prefer an error to waiting without a leader.
+
+use crate::member::Member;
+use quorate_types::{Error, Status};
+use std::time::Duration;
+
+/// The leader counts as lost when it is missing for this many election timeouts in a row.
+const LEADER_LOST_ELECTIONS: u32 = 3;
+
+/// Waits until the leader is lost, and returns the error for the client.
+pub async fn lost(member: &Member) -> Status {
+    missing(|| member.node.leader().is_none(), member.limits.election_timeout).await;
+    Error::NoLeader.into()
+}
+
+async fn missing(is_missing: impl Fn() -> bool, election: Duration) {
+    let mut rounds = 0;
+    while rounds < LEADER_LOST_ELECTIONS {
+        tokio::time::sleep(election).await;
+        rounds = if is_missing() { rounds + 1 } else { 0 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn a_leader_is_lost_after_three_looks_in_a_row() {
+        let looks = Cell::new(0);
+        // Missing twice, present once, and then missing for ever.
+        let poll = || {
+            looks.set(looks.get() + 1);
+            looks.get() != 3
+        };
+        missing(poll, Duration::from_millis(1)).await;
+        assert_eq!(looks.get(), 6);
+    }
+}

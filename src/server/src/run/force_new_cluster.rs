@@ -1,0 +1,194 @@
+//! `--force-new-cluster`: one surviving member continues alone, because the majority of the others is lost permanently.
+//!
+//! ```text
+//! normal start ─► a quorum or a better survivor responds ─► the flag has no effect
+//!      └─ none does ─► sync a new lineage and `forcing` ─► restart ─► sole voter ─► remove the others ─► clear `forcing`
+//! ```
+//!
+//! The member first starts as usual, so that members that all have the flag find their quorum. Once `forcing` is in the
+//! identity file, each start continues the steps, with or without the flag. The other members are of another lineage
+//! from then on. They keep their data, because they may have writes that the survivor lacks.
+
+use super::events::StopReason;
+use crate::member::Member;
+use crate::peer::handshake::Contact;
+use anyhow::{Context, bail};
+use quorate_datadir::DataDir;
+use quorate_raft::log_store::make_alone;
+use quorate_store::command::Command;
+use quorate_store::{Applied, Store};
+use quorate_types::MemberId;
+use quorate_types::proto::quorate::{MemberPromote, MemberRemove};
+use quorate_wal::{LogPos, Wal};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::warn;
+
+/// How long the other members have to respond, in election timeouts.
+const WAIT_ELECTIONS: u32 = 5;
+/// The same if the flag has stayed since it last took effect. It was probably forgotten then, and all members are
+/// restarting.
+const WAIT_ELECTIONS_AGAIN: u32 = 12;
+/// Connections take their time, however short the election timeout is.
+const WAIT_MIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Decides whether the flag takes effect. `None`: the member continues with its start.
+pub(super) async fn begin(member: &Member) -> anyhow::Result<Option<StopReason>> {
+    let Member {
+        handshake, data_dir, ..
+    } = member;
+    let is_rolled_back = DataDir::is_rolled_back(data_dir);
+    let objection = wait_for_objection(member).await;
+    if let Some(reason) = objection {
+        handshake.may_force.store(false, Ordering::Relaxed);
+        warn!(
+            reason,
+            "--force-new-cluster has no effect and is refused; remove the flag"
+        );
+        return Ok(is_rolled_back.then_some(StopReason::RolledBack));
+    }
+    // After an early crash the store is empty, and only the log has the data.
+    let has_data = handshake.lineage.get().is_some()
+        || member.store.member(member.id).is_some()
+        || member.store.cluster_id().is_none() && handshake.last_entry().index > 1;
+    if !has_data {
+        bail!("--force-new-cluster needs the data of a member that has served, and this one has none");
+    }
+    for (id, _) in handshake
+        .contacts()
+        .iter()
+        .filter(|(_, peer)| peer.refusal.is_none() && last_of(peer) > own_last(member))
+    {
+        warn!(peer = %MemberId(*id), "another survivor has a longer log; it keeps its data, and the new cluster lacks its last writes");
+    }
+    if is_rolled_back {
+        DataDir::make_boot_again(data_dir)?;
+    }
+    handshake.lineage.fork(others(member), true)?;
+    Ok(Some(StopReason::Restart))
+}
+
+/// Returns why this member must not continue alone; `None` if nothing speaks against it.
+async fn wait_for_objection(member: &Member) -> Option<String> {
+    let has_stayed = DataDir::is_forced(&member.data_dir);
+    if others(member).is_empty() {
+        let is_needless = has_stayed && !DataDir::is_rolled_back(&member.data_dir) && member.node.leader().is_some();
+        return is_needless.then(|| "this member is the only one already".to_owned());
+    }
+    let elections = if has_stayed {
+        WAIT_ELECTIONS_AGAIN
+    } else {
+        WAIT_ELECTIONS
+    };
+    let mut left = (member.limits.election_timeout * elections).max(WAIT_MIN);
+    warn!(timeout = ?left, "--force-new-cluster: waiting whether a quorum responds");
+    loop {
+        let is_one_opening = member.handshake.contacts().values().any(|peer| peer.state.opening);
+        let objection = objection(member);
+        if objection.is_some() || left.is_zero() && !is_one_opening {
+            return objection;
+        }
+        // Polls are counted, because a process that was paused has had no chance to receive its peers' responses.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        left = left.saturating_sub(POLL_INTERVAL);
+    }
+}
+
+fn objection(member: &Member) -> Option<String> {
+    let own = member.id.0;
+    let mut peers = member.handshake.contacts();
+    if let Some((id, _)) = peers.iter().find(|(_, peer)| peer.state.serving) {
+        return Some(format!(
+            "a cluster with a quorum serves at the peer URL of member {}",
+            MemberId(*id)
+        ));
+    }
+    peers.retain(|_, peer| peer.refusal.is_none());
+    let follows = member.node.leader().is_some_and(|leader| leader != own);
+    if follows || !peers.is_empty() && member.node.is_quorum(|id| id == own || peers.contains_key(&id)) {
+        return Some("a quorum responds".to_owned());
+    }
+    let is_better =
+        |(id, peer): &(u64, Contact)| peer.state.may_force && (last_of(peer), *id) > (own_last(member), own);
+    let (better, _) = peers.into_iter().find(is_better)?;
+    Some(format!(
+        "member {} has the flag too, and its log is at least as long",
+        MemberId(better)
+    ))
+}
+
+/// Term and index of the last entry, which order logs as in an election.
+fn last_of(peer: &Contact) -> (u64, u64) {
+    peer.state.last.map_or((0, 0), |last| (last.term, last.index))
+}
+
+fn own_last(member: &Member) -> (u64, u64) {
+    let last = member.handshake.last_entry();
+    (last.term, last.index)
+}
+
+fn others(member: &Member) -> Vec<u64> {
+    let members = match member.store.cluster_id() {
+        Some(_) => member.store.members(),
+        None => member.first_command.members.clone(),
+    };
+    members
+        .iter()
+        .map(|other| other.id)
+        .filter(|id| *id != member.id.0)
+        .collect()
+}
+
+/// Appends a membership with only this member. Called before raft starts. Blocks.
+pub(super) fn become_sole_voter(wal: &Wal, store: &Store, member: MemberId) -> anyhow::Result<()> {
+    let Applied { term, index } = store.durable().last;
+    let last = make_alone(wal, member.0, LogPos { term, index }).context("change the membership in the log")?;
+    warn!(
+        "member-id" = %member,
+        "last-index" = last.index,
+        "committed-index" = wal.committed().map_or(0, |committed| committed.index),
+        "forcing a new cluster with this member alone: writes after the last index, which only the other members have, are \
+         lost; those after the committed index were perhaps never acknowledged, and are kept"
+    );
+    Ok(())
+}
+
+/// Removes the other members. Called when this member leads, before it serves peers or clients.
+pub(super) async fn finish(member: &Arc<Member>) -> anyhow::Result<()> {
+    // The end of the log may have added members.
+    member.handshake.lineage.fork(others(member), true)?;
+    let own = member.id.0;
+    if member.is_learner() {
+        let promote = MemberPromote { id: own, strict: false };
+        apply(member, Command::MemberPromote(promote)).await?;
+    }
+    for other in member.store.members().into_iter().filter(|other| other.id != own) {
+        let remove = MemberRemove {
+            id: other.id,
+            strict: false,
+        };
+        apply(member, Command::MemberRemove(remove)).await?;
+        warn!(
+            "member-id" = format_args!("{:x}", other.id),
+            name = other.name,
+            "removed a lost member"
+        );
+    }
+    DataDir::set_forced(&member.data_dir, true)?;
+    DataDir::set_rolled_back(&member.data_dir, false)?;
+    Ok(member.handshake.lineage.end_forcing()?)
+}
+
+async fn apply(member: &Arc<Member>, command: Command) -> anyhow::Result<()> {
+    let outcome = member
+        .propose_own(&command)
+        .await
+        .map_err(|error| anyhow::anyhow!(error.message));
+    let outcome = outcome.context("force a new cluster")?;
+    outcome
+        .result
+        .map(drop)
+        .map_err(|error| anyhow::anyhow!("{}", error.text()))
+}

@@ -1,0 +1,143 @@
+//! Publishes this member to the cluster: founders write the replicated member table, and each member adds its name and
+//! client URLs to its row. Clients are served only afterwards, so no client is served before the cluster has a quorum.
+
+use super::events::StopReason;
+use crate::api::ops::state::State;
+use crate::bootstrap::startup_status::{DiskLoss, Stage, StartupStatus};
+use crate::config::{ClusterState, Config};
+use crate::member::Member;
+use anyhow::Context;
+use quorate_store::command::Command;
+use quorate_types::proto::quorate::MemberPublish;
+use quorate_types::{Code, Error, Lineage, MemberId, Status};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tracing::{info, warn};
+
+/// Pause before the next attempt. Commands time out until there is a leader, and are retried without limit.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const REFUSED_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Waits without limit until the cluster has a leader.
+pub(super) async fn publish(
+    member: &Arc<Member>,
+    config: &Config,
+    state: &State,
+) -> anyhow::Result<ControlFlow<StopReason>> {
+    let starting = || StartupStatus::starting(member.cluster, member.id);
+    // The local store shows the cluster's state only after a read barrier.
+    while let Err(error) = member.linearize().await {
+        if !is_retryable(&error) {
+            return Err(anyhow::anyhow!(error.message)).context("wait for a leader");
+        }
+        warn!(error = %error.message, "no leader is reachable yet; waiting");
+        state.publish_startup_status(StartupStatus {
+            reasons: vec![format!("no leader is reachable yet: {}", error.message)],
+            ..starting()
+        });
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    if member.handshake.finds_rollback_in_log() {
+        return Ok(ControlFlow::Break(StopReason::RolledBack));
+    }
+    state.publish_startup_status(starting());
+    if member.store.cluster_id().is_none() {
+        // Every founder proposes the same member list; the first one applied takes effect.
+        let first = Command::ClusterInit(member.first_command.clone());
+        propose_with_retry(member, &first)
+            .await
+            .context("initialize the cluster")?;
+    }
+    let client_urls: Vec<String> = config.advertise_client_urls.iter().map(|url| url.raw.clone()).collect();
+    let known = member.store.member(member.id);
+    let same = known.is_some_and(|known| known.name == config.name && known.client_ur_ls == client_urls);
+    let is_published = same && member.store.incarnation(member.id) == Some(member.incarnation);
+    // A repetition proves that this member's writes take effect, and makes its peers witnesses of this start.
+    if !is_published || member.store.members().len() > 1 {
+        let publish = MemberPublish {
+            id: member.id.0,
+            name: config.name.clone(),
+            client_urls,
+            incarnation: member.incarnation,
+        };
+        match publish_self(member, Command::MemberPublish(publish), config, state).await {
+            // A member must start on a full disk, so that clients can delete keys.
+            Err(error) if is_published && error.code == Code::ResourceExhausted => {}
+            published => published.context("publish name and client URLs")?,
+        }
+    }
+    settle_lineage(member);
+    info!("member-id" = %member.id, "cluster-id" = %member.cluster, name = config.name, "published local member to cluster");
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Records the lineage. A member that has none takes that of its leader, or of a peer that serves. Other peers may have
+/// been left behind by a forced start.
+fn settle_lineage(member: &Member) {
+    let of_peers = member.handshake.contacts().into_iter().find_map(|(id, peer)| {
+        let is_current =
+            member.node.leader() == Some(id) || peer.state.serving && member.store.member(MemberId(id)).is_some();
+        (is_current && peer.refusal.is_none() && peer.state.lineage != 0).then_some(peer.state.lineage)
+    });
+    if let Err(error) = member.handshake.lineage.settle(of_peers.map(Lineage)) {
+        warn!(%error, "could not record the lineage; the next start tries again");
+    }
+}
+
+/// With `--initial-cluster-state=auto`, a member that the cluster refuses waits until it has been removed. Then its
+/// peers refuse its connections, and it restarts without data.
+async fn publish_self(member: &Arc<Member>, publish: Command, config: &Config, state: &State) -> Result<(), Status> {
+    loop {
+        let queried_at = Instant::now();
+        let refused = match propose_with_retry(member, &publish).await {
+            Err(refused) if config.initial_cluster_state == ClusterState::Auto && is_refusal(&refused) => refused,
+            ended => return ended,
+        };
+        warn!(
+            error = %refused.message,
+            "the cluster refuses this member; waiting until it is removed and added again"
+        );
+        // The refusal is the outcome of a committed command, so a quorum has confirmed it.
+        let lost = DiskLoss {
+            cluster: member.cluster,
+            member: member.id,
+            queried_at,
+        };
+        state.publish_startup_status(StartupStatus {
+            stage: Stage::Waiting,
+            lost: (refused.message == Error::MemberOtherData.text()).then_some(lost),
+            reasons: vec![refused.message.to_string()],
+            ..StartupStatus::starting(member.cluster, member.id)
+        });
+        tokio::time::sleep(REFUSED_RETRY_INTERVAL).await;
+    }
+}
+
+fn is_refusal(error: &Status) -> bool {
+    [Error::MemberOtherData, Error::MemberNotFound]
+        .iter()
+        .any(|refusal| error.message == refusal.text())
+}
+
+/// Retries a command whose outcome is unknown. This is safe because both commands may be applied twice.
+async fn propose_with_retry(member: &Arc<Member>, command: &Command) -> Result<(), Status> {
+    loop {
+        match member.propose_own(command).await {
+            Ok(outcome) => {
+                outcome.result?;
+                return Ok(());
+            }
+            Err(error) if is_retryable(&error) => {
+                warn!(error = %error.message, "the cluster has no quorum yet; waiting");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Whether a retry may succeed. It can't when this member is stopping.
+fn is_retryable(error: &Status) -> bool {
+    matches!(error.code, Code::Unavailable | Code::DeadlineExceeded) && error.message != Error::Stopped.text()
+}

@@ -1,0 +1,125 @@
+//! Re-executes the process with the same arguments.
+//!
+//! It replaces itself, so that its old threads can't touch the files of the new one. It keeps its id. If it exited
+//! instead, Kubernetes would restart it with a growing backoff.
+
+use super::exit_by_signal;
+use crate::config::Config;
+use nix::sys::signal::{SigSet, Signal};
+use quorate_datadir::DataDir;
+use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
+use std::convert::Infallible;
+use std::ffi::{CString, OsStr, OsString};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tracing::{error, info, warn};
+
+/// The variable that describes the corruption to the re-executed process. Without it, a start checks the data itself.
+const CORRUPTION_VARIABLE: &str = "QUORATE_DAMAGED_DATA";
+
+/// The corruption that the previous start found, if that caused the re-execution.
+pub(super) fn corruption() -> Option<String> {
+    std::env::var(CORRUPTION_VARIABLE).ok()
+}
+
+/// The last signal that requested a shutdown. The process must not restart after it, and nothing else remembers one
+/// that arrives during the shutdown.
+#[derive(Clone, Default)]
+pub(super) struct StopSignal(Arc<AtomicUsize>);
+
+impl StopSignal {
+    pub fn watch(&self, signals: &[i32]) -> io::Result<()> {
+        for signal in signals {
+            let value = usize::try_from(*signal).unwrap_or_default();
+            signal_hook::flag::register_usize(*signal, self.0.clone(), value)?;
+        }
+        // The start before this one may have left them blocked, see `replace`.
+        stop_signals().thread_unblock()?;
+        Ok(())
+    }
+
+    fn signal(&self) -> Option<i32> {
+        let signal = i32::try_from(self.0.load(Ordering::SeqCst)).ok()?;
+        (signal != 0).then_some(signal)
+    }
+}
+
+/// Lets a removed member continue as one without data, for `--initial-cluster-state=auto`. Returns only if this process
+/// can't be replaced, or has been signalled to exit. Then its next start does the same.
+pub(super) fn without_data(config: &Config, telemetry: &Telemetry, stop_signal: &StopSignal) -> ExitCode {
+    if let Err(error) = DataDir::mark_removed(&config.data_dir, None) {
+        warn!(%error, "this member has been removed from the cluster, and can't start again by itself; stopping");
+        telemetry.flush(LOG_FLUSH_TIMEOUT);
+        return ExitCode::SUCCESS;
+    }
+    warn!("this member has been removed from the cluster; it moves its data aside and starts again without any");
+    replace(None, telemetry, stop_signal).unwrap_or(ExitCode::SUCCESS)
+}
+
+/// Lets a member whose data are corrupt continue without opening them. Returns only if this process can't be replaced,
+/// or has been signalled to exit.
+pub(super) fn with_corrupt_data(telemetry: &Telemetry, stop_signal: &StopSignal, cause: &str) -> ExitCode {
+    error!(
+        error = cause,
+        "this member's data are damaged; it keeps them, and starts again without opening them"
+    );
+    replace(Some(cause), telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
+}
+
+/// Restarts with what the data directory holds now. Returns only if this process can't be replaced, or has been
+/// signalled to exit.
+pub(super) fn as_before(telemetry: &Telemetry, stop_signal: &StopSignal) -> ExitCode {
+    replace(None, telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
+}
+
+/// The signals that terminate the process.
+fn stop_signals() -> SigSet {
+    [Signal::SIGTERM, Signal::SIGINT].into_iter().collect()
+}
+
+/// Returns the exit code if the process was signalled to exit, and `None` if it can't be replaced.
+fn replace(corruption: Option<&str>, telemetry: &Telemetry, stop_signal: &StopSignal) -> Option<ExitCode> {
+    telemetry.flush(LOG_FLUSH_TIMEOUT);
+    // From here on, these signals wait until the new program has its handlers. A container's first process has no
+    // default action, so the kernel would drop them.
+    let _ = stop_signals().thread_block();
+    if let Some(signal) = stop_signal.signal() {
+        let _ = stop_signals().thread_unblock();
+        info!(signal, "stopped");
+        telemetry.flush(LOG_FLUSH_TIMEOUT);
+        return Some(exit_by_signal(signal));
+    }
+    let Err(error) = execute(corruption);
+    let _ = stop_signals().thread_unblock();
+    warn!(%error, "this member can't start again by itself; stopping");
+    telemetry.flush(LOG_FLUSH_TIMEOUT);
+    None
+}
+
+/// Runs this program in place of this process, with the same arguments. [`std::process::Command`] would unblock all
+/// signals.
+fn execute(corruption: Option<&str>) -> io::Result<Infallible> {
+    // An upgrade may have replaced the file. The link still leads to the program that is running.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let program = program.unwrap_or_else(|| PathBuf::from("/proc/self/exe"));
+    let args: Vec<CString> = std::env::args_os().map(|arg| text(&arg)).collect::<Result<_, _>>()?;
+    let corruption = corruption.map(|corruption| (OsString::from(CORRUPTION_VARIABLE), OsString::from(corruption)));
+    let kept = std::env::vars_os().filter(|(name, _)| name != CORRUPTION_VARIABLE);
+    let pairs = kept.chain(corruption).map(|(mut pair, value)| {
+        pair.push("=");
+        pair.push(value);
+        text(&pair)
+    });
+    let variables: Vec<CString> = pairs.collect::<Result<_, _>>()?;
+    Ok(nix::unistd::execve(&text(program.as_os_str())?, &args, &variables)?)
+}
+
+/// Without bytes of zero, which arguments can't have.
+fn text(text: &OsStr) -> io::Result<CString> {
+    let bytes: Vec<u8> = text.as_bytes().iter().copied().filter(|byte| *byte != 0).collect();
+    Ok(CString::new(bytes)?)
+}
