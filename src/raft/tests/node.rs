@@ -170,44 +170,43 @@ fn leases_end_by_the_leaders_clock_and_take_their_keys() {
 /// Refused revocations are proposed again at the next scan, and not in a busy loop.
 #[test]
 fn refused_revocations_wait_for_the_next_scan() {
+    /// The queue takes one command, and each of the 16 batches in flight has one.
+    const CAPACITY: usize = 17;
     let disks = Disks::default();
-    let node = disks.start();
-    let begun = Instant::now();
-    runtime().block_on(async {
-        // The TTL is longer than it takes to fill the queue. A revocation that still found room would wait there and
-        // not be refused.
-        let grant = wire::LeaseGrant { id: 1, ttl_secs: 3 };
-        node.propose(&Command::LeaseGrant(grant)).await.unwrap();
-        // No batch gets through. The test keeps the receivers, because batches without a caller are dropped.
+    let mut options = kit::options();
+    options.queued_bytes = 1;
+    let node = disks.try_start(options).unwrap();
+    // The test keeps the receivers, because batches without a caller are dropped.
+    let mut callers = Vec::new();
+    // A revocation that still finds room is not refused. So if the lease expires before the queue is full, the test
+    // begins again with a longer TTL.
+    for ttl_secs in [2, 8, 32] {
+        let expires_at = Instant::now() + Duration::from_secs(ttl_secs as u64);
+        let grant = Command::LeaseGrant(wire::LeaseGrant { id: 1, ttl_secs });
+        runtime().block_on(node.propose(&grant)).unwrap();
         disks.log.hold_syncs(true);
-        let mut callers = Vec::new();
-        let mut refused = 0;
-        while refused < 5 {
-            match node.proposer().propose(&put("k", vec![0; 1 << 20], 0)) {
-                Ok(caller) => {
-                    callers.push(caller);
-                    refused = 0;
-                }
-                Err(_) => refused += 1,
-            }
-            if refused > 0 {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+        while callers.len() < CAPACITY && Instant::now() < expires_at {
+            callers.extend(node.proposer().propose(&put("k", "v", 0)));
+            std::thread::sleep(Duration::from_millis(10));
         }
-        let failed = node.proposer().failed();
-        while node.proposer().failed() < failed + 2 {
-            assert!(begun.elapsed() < Duration::from_secs(60), "never tried");
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        let is_full = Instant::now() < expires_at;
+        if is_full {
+            let (begun, before) = (Instant::now(), node.proposer().failed());
+            kit::until("two revocations are refused", || node.proposer().failed() >= before + 2);
+            let refused = node.proposer().failed() - before;
+            let scans = 2 + begun.elapsed().as_millis() as u64 / 500;
+            assert!(refused <= scans, "{refused} attempts in {scans} scans");
         }
-        let scans = 2 + begun.elapsed().as_millis() as u64 / 500;
-        assert!(node.proposer().failed() <= failed + scans, "tried without a pause");
         disks.log.hold_syncs(false);
-        while !node.store().leases().is_empty() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "never expired");
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        for caller in callers.drain(..) {
+            let _ = runtime().block_on(caller);
         }
-    });
-    node.stop(Duration::from_secs(1));
+        kit::until("the lease is revoked", || node.store().leases().is_empty());
+        if is_full {
+            return node.stop(Duration::from_secs(1));
+        }
+    }
+    panic!("the queue never filled");
 }
 
 /// A crash between the install of a snapshot and the reset of the log leaves a log that ends before the store does. The

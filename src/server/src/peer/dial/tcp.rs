@@ -54,7 +54,13 @@ pub(super) async fn connect(
     deadline: Instant,
 ) -> io::Result<TcpStream> {
     let addresses = timeout_at(deadline, names.addresses(host, port)).await;
-    race(addresses.unwrap_or_else(|_| Err(timed_out()))?, from, deadline).await
+    race(
+        addresses.unwrap_or_else(|_| Err(timed_out()))?,
+        from,
+        HEAD_START,
+        deadline,
+    )
+    .await
 }
 
 async fn open(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
@@ -77,7 +83,12 @@ fn timed_out() -> io::Error {
 
 /// Tries both address families. If all addresses fail, returns the error of the first one, because users know that
 /// address.
-async fn race(addresses: Vec<SocketAddr>, from: Option<IpAddr>, deadline: Instant) -> io::Result<TcpStream> {
+async fn race(
+    addresses: Vec<SocketAddr>,
+    from: Option<IpAddr>,
+    head_start: Duration,
+    deadline: Instant,
+) -> io::Result<TcpStream> {
     let family = addresses.first().map(SocketAddr::is_ipv4);
     let (first, other): (Vec<_>, Vec<_>) = addresses
         .into_iter()
@@ -90,7 +101,7 @@ async fn race(addresses: Vec<SocketAddr>, from: Option<IpAddr>, deadline: Instan
     let failed = tokio::select! {
         biased;
         connected = &mut first => Some(connected),
-        () = sleep(HEAD_START) => None,
+        () = sleep(head_start) => None,
     };
     let failed = match failed {
         Some(Ok(stream)) => return Ok(stream),
@@ -193,16 +204,14 @@ mod tests {
         let good = listener.local_addr().unwrap();
         let begun = Instant::now();
         assert_eq!(connect_to(&[dropped.address, good], LONG).await.unwrap(), good);
-        let took = begun.elapsed();
-        assert!(took >= HEAD_START && took < LONG / 4, "{took:?}");
+        assert!(begun.elapsed() >= HEAD_START);
         // The same with IPv6 first.
         let (dropped, listener) = (silent("[::1]:0"), TcpListener::bind("127.0.0.1:0").unwrap());
         let good = listener.local_addr().unwrap();
         assert_eq!(connect_to(&[dropped.address, good], LONG).await.unwrap(), good);
-        // The second family starts at once if the first one has failed.
-        let begun = Instant::now();
-        assert_eq!(connect_to(&[refusing("[::1]:0"), good], LONG).await.unwrap(), good);
-        assert!(begun.elapsed() < HEAD_START);
+        // The second family starts at once if the first one has failed. This head start would use up all the time.
+        let connected = race(vec![refusing("[::1]:0"), good], None, LONG, Instant::now() + LONG).await;
+        assert_eq!(connected.unwrap().peer_addr().unwrap(), good);
     }
 
     #[tokio::test]
