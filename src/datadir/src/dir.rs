@@ -15,116 +15,31 @@
 //!
 //! The inspection comes first and writes nothing, so a directory of another owner or program is refused unchanged.
 
-mod aside;
+mod atomic_file;
 mod boot;
-mod durable;
+mod error;
 mod identity;
 mod lock;
-mod private;
+mod permissions;
 mod promise;
+mod removed_member;
 
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::ClusterId;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use private::Dir;
+use permissions::Dir;
 
-pub(crate) use aside::MARK as REMOVED;
 pub use boot::Boot;
+pub use error::Error;
 pub use identity::{History, Origin, Record};
 pub use promise::{Promise, Promised};
+pub(crate) use removed_member::MARK as REMOVED;
 
-/// Why a data directory can't be used. Each text says what the operator can do.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("{doing} {}: {source}", path.display())]
-    Io {
-        doing: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
-    #[error(
-        "{} belongs to user {owner}, and this process runs as user {user}: start it as the owner or change the owner",
-        path.display()
-    )]
-    Owner { path: PathBuf, owner: u32, user: u32 },
-    #[error(
-        "{} holds data of etcd, which Quorate does not read in place: make a new directory from it with `quoratectl \
-         import`, or give an empty --data-dir and --wal-dir",
-        path.display()
-    )]
-    Foreign { path: PathBuf },
-    #[error(
-        "{0} holds data of Quorate, and {1} a log of etcd, which may have writes of its own. To go on with Quorate's \
-         data, move {0}/snap and the files {1}/*-*.wal elsewhere",
-        member.display(),
-        wal.display()
-    )]
-    SharedWithEtcd { member: PathBuf, wal: PathBuf },
-    #[error(
-        "{} has format {found}, and this version reads formats up to {known}: start the newer version that wrote it",
-        path.display()
-    )]
-    Newer { path: PathBuf, found: u32, known: u32 },
-    #[error("a repair of the log in {} was interrupted: run `quoratectl repair` again", path.display())]
-    UnfinishedRepair { path: PathBuf },
-    #[error("{} can't be read: {reason}", path.display())]
-    Damaged { path: PathBuf, reason: String },
-    #[error(
-        "{} is missing, but there is data beside it: without this file the identity of the member is unknown. Restore \
-         the file, or remove the member, wipe the directory and add it again. For a sole member, run `quoratectl repair`",
-        path.display()
-    )]
-    IdentityLost { path: PathBuf },
-    #[error("the log of member {member} is not in {}: did an earlier start use another --wal-dir?", path.display())]
-    LogMissing { member: MemberId, path: PathBuf },
-    #[error(
-        "{} was rolled back to an older copy, so the member has lost votes and writes that the others count on: remove \
-         the member, empty the directory and add it again. If no other member is left, start it with \
-         --force-new-cluster",
-        path.display()
-    )]
-    RolledBack { path: PathBuf },
-    #[error(
-        "{} is a restore or an import that has not finished: wait for it or repeat it. To start without its data, \
-         remove that folder",
-        path.display()
-    )]
-    RestoreUnfinished { path: PathBuf },
-}
-
-impl Error {
-    /// True if files are damaged or missing for certain. A wrong `--wal-dir` looks much the same, so a missing file counts
-    /// only if others show that it was there.
-    pub fn is_damage(&self) -> bool {
-        match self {
-            Self::Damaged { .. } | Self::RolledBack { .. } => true,
-            Self::IdentityLost { path } => {
-                let has_log = || {
-                    entries(&path.with_file_name("wal")).is_ok_and(|names| names.iter().any(|name| is_log_file(name)))
-                };
-                path.with_file_name("store.redb").exists() || has_log()
-            }
-            Self::LogMissing { path, .. } => path.join(lock::WAL).exists(),
-            Self::Io { .. }
-            | Self::Owner { .. }
-            | Self::Foreign { .. }
-            | Self::SharedWithEtcd { .. }
-            | Self::RestoreUnfinished { .. }
-            | Self::UnfinishedRepair { .. }
-            | Self::Newer { .. } => false,
-        }
-    }
-
-    fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Io {
-            doing,
-            path: path.to_path_buf(),
-            source,
-        }
-    }
-}
+/// The lock file in the log's directory. Its name differs from the data directory's lock, because `--wal-dir` may name
+/// the data directory itself.
+const WAL_LOCK: &str = "wal.lock";
 
 /// The folder in the data directory in which a restore or an import makes the new member.
 pub(crate) const RESTORING: &str = "restoring";
@@ -172,14 +87,14 @@ impl Places {
 
     /// Refuses directories of another owner and data of etcd. Reads only.
     pub fn check(&self) -> Result<(), Error> {
-        private::check_place(&self.root)?;
+        permissions::check_place(&self.root)?;
         // `fixtures` holds the certificates that the member generates for itself.
         for made in [&self.member, &self.root.join("fixtures")] {
-            private::check_owner(made)?;
+            permissions::check_owner(made)?;
         }
         match self.wal_kind() {
-            Dir::Place => private::check_place(&self.wal)?,
-            Dir::Made => private::check_owner(&self.wal)?,
+            Dir::Place => permissions::check_place(&self.wal)?,
+            Dir::Made => permissions::check_owner(&self.wal)?,
         }
         self.refuse_etcd()
     }
@@ -192,7 +107,7 @@ impl Places {
     fn set_marker(&self, name: &str, exists: bool) -> Result<(), Error> {
         let path = self.member.join(name);
         match (path.exists(), exists) {
-            (false, true) => durable::replace(&path, b"").map_err(Error::io("write", &path)),
+            (false, true) => atomic_file::replace(&path, b"").map_err(Error::io("write", &path)),
             (true, false) => std::fs::remove_file(&path)
                 .and_then(|()| File::open(&self.member)?.sync_all())
                 .map_err(Error::io("remove", &path)),
@@ -280,7 +195,7 @@ impl Places {
     }
 
     pub fn is_log_in_use(&self) -> bool {
-        lock::is_held(&self.wal.join(lock::WAL))
+        lock::is_held(&self.wal.join(WAL_LOCK))
     }
 }
 
@@ -313,10 +228,13 @@ impl DataDir {
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let places = Places::new(root, wal_dir);
         places.check()?;
-        private::make_dir(root, Dir::Place, places.holds_data()?, |name| {
-            matches!(name, "lock" | "member" | "fixtures" | aside::KEPT | aside::NEXT)
+        permissions::make_dir(root, Dir::Place, places.holds_data()?, |name| {
+            matches!(
+                name,
+                "lock" | "member" | "fixtures" | removed_member::KEPT | removed_member::NEXT
+            )
         })?;
-        private::warn_of_parent(root);
+        permissions::warn_of_parent(root);
         let lock = lock::take(&root.join("lock"), "data directory")?;
         // The process that held the lock may have written the other files, so check them again.
         places.check()?;
@@ -327,19 +245,19 @@ impl DataDir {
                 .iter()
                 .any(|file| name.starts_with(file))
         };
-        private::make_dir(&places.member, Dir::Made, holds_data, |name| {
+        permissions::make_dir(&places.member, Dir::Made, holds_data, |name| {
             name == "wal" || of_member(name)
         })?;
-        private::make_dir(&places.wal, places.wal_kind(), false, |name| {
-            is_log_file(name) || name == lock::WAL
+        permissions::make_dir(&places.wal, places.wal_kind(), false, |name| {
+            is_log_file(name) || name == WAL_LOCK
         })?;
-        let wal_lock = lock::take(&places.wal.join(lock::WAL), "wal directory")?;
+        let wal_lock = lock::take(&places.wal.join(WAL_LOCK), "wal directory")?;
         for (dir, ours) in [
             (&places.member, &of_member as &dyn Fn(&str) -> bool),
             (&places.wal, &is_log_file),
         ] {
             for name in entries(dir)?.iter().filter(|name| ours(name)) {
-                private::tighten_file(&dir.join(name))?;
+                permissions::tighten_file(&dir.join(name))?;
             }
         }
         Ok(Self {
@@ -351,13 +269,13 @@ impl DataDir {
     /// Notes durably that the cluster has removed this member. The next start moves its data aside. `by` names the
     /// cluster, if this member's identity can't be read.
     pub fn mark_removed(root: &Path, by: Option<ClusterId>) -> Result<(), Error> {
-        aside::mark(&Places::new(root, None), by)
+        removed_member::mark(&Places::new(root, None), by)
     }
 
     /// If the cluster has removed this member, moves its data aside. From then on the directory holds a member without
     /// data, which belongs to that cluster. Waits while another process holds the lock.
     pub fn set_removed_aside(root: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
-        aside::finish(&Places::new(root, wal_dir))
+        removed_member::finish(&Places::new(root, wal_dir))
     }
 
     /// What this member has promised to other founders; `None` if nothing yet.

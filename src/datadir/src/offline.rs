@@ -2,14 +2,14 @@
 //!
 //! * [`examine()`] makes the checks of a start and changes nothing: it opens the store on an [`Overlay`], which keeps
 //!   writes in memory;
-//! * `sole` proves that a member is the only one of its cluster. Only such a member gets a new log or identity;
+//! * `sole_member` proves that a member is the only one of its cluster. Only such a member gets a new log or identity;
 //! * [`Repair`] changes only what a [`Fault`] names, and keeps every file that it replaces;
 //! * `new_log` replaces the log in steps that survive an interruption.
 
 mod examine;
 mod new_log;
 mod repair;
-mod sole;
+mod sole_member;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

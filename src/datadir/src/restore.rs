@@ -12,15 +12,15 @@
 //! had received it from a leader. The last step is a rename, so a failure leaves no half-made data directory.
 //!
 //! * [`database`] — reads etcd's database file, which is also its snapshot;
-//! * [`member`] — reads a stopped etcd member; [`keys`] — its v2 store;
-//! * [`own`] — reads a stopped member of Quorate;
+//! * [`etcd_member`] — reads a stopped etcd member; [`v2_store`] — its v2 store;
+//! * [`quorate_member`] — reads a stopped member of Quorate;
 //! * [`inherit`] — the name and peer URLs that an imported member keeps.
 
 mod database;
+mod etcd_member;
 mod inherit;
-mod keys;
-mod member;
-mod own;
+mod quorate_member;
+mod v2_store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use quorate_etcdfile::snapshot;
-use quorate_raft::state_machine::founding_membership;
+use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
 use quorate_store::{Applier, HashKv, Store};
@@ -44,7 +44,7 @@ use crate::scratch::Scratch;
 use crate::{DataDir, History, Origin, Record, export};
 
 use self::database::Database;
-use self::member::Rest;
+use self::etcd_member::Rest;
 
 /// The position of raft's first entry, which names the founders.
 const FIRST: Applied = Applied { index: 1, term: 0 };
@@ -140,7 +140,7 @@ fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
     let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input;
-    for folder in [data_dir.join(RESTORING), own::scratch_path(&data_dir)] {
+    for folder in [data_dir.join(RESTORING), quorate_member::scratch_path(&data_dir)] {
         if let (Ok(source), Ok(folder)) = (source.canonicalize(), folder.canonicalize())
             && source.starts_with(&folder)
         {
@@ -299,7 +299,7 @@ impl Source {
                 })
             }
             Input::Member { data_dir, wal_dir } if DataDir::is_initialized(data_dir) => {
-                own::open(data_dir, wal_dir.as_deref(), place)
+                quorate_member::open(data_dir, wal_dir.as_deref(), place)
             }
             Input::Member { data_dir, wal_dir } => {
                 let (database, rest) = Rest::open(data_dir, wal_dir.as_deref())?;

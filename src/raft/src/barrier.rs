@@ -13,11 +13,12 @@
 
 mod quorum;
 
-use crate::alone::SoleVoter;
+use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, Led};
+use crate::log_store::Voted;
 use crate::peer::{Answer, Lane, Network, Request};
 use crate::runtime::watch;
-use crate::types::RaftHandle;
+use crate::sole_voter::SoleVoter;
 use parking_lot::Mutex;
 #[cfg(feature = "planted")]
 use quorate_store::planted::{self, Bug};
@@ -28,8 +29,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
-use quorum::Quorum;
-pub use quorum::Voted;
+use quorum::{Quorum, ReadIndexResult};
 
 /// Timeout of one question to the leader; then it is asked again. A follower gets its answer after up to three round
 /// trips. A broken link or a change of the leader ends the question at once.
@@ -319,13 +319,6 @@ struct Round {
     reads: usize,
     took: Duration,
     ended: Instant,
-}
-
-enum ReadIndexResult {
-    Position(u64),
-    /// No leader is known, or the leader could not make sure that it still leads.
-    Nothing,
-    Ended,
 }
 
 impl RaftLinks {

@@ -7,12 +7,11 @@
 //! newer batch 3 · level u8 · term u64 · time i64 · origin u64 · boot u64 · sequence u64 · commands
 //! ```
 //! A newer batch has commands that members of the first release can't apply (see [`crate::levels`]). They refuse it
-//! before it gets into their log. Term and time are the leader's stamp (see [`crate::time`]); both are 0 before.
+//! before it gets into their log. Term and time are the leader's stamp (see [`crate::v2_clock`]); both are 0 before.
 //!
 //! A batch is built in place behind its head. So the bytes that the commands were encoded into are also the bytes in
 //! the log and on the way to the peers.
 
-use crate::types::Membership;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::{EmptyNode, EntryPayload};
 pub use quorate_store::Origin;
@@ -33,6 +32,7 @@ const STAMPED: usize = 1 + 2 * 8;
 /// A batch's buffer may have this much unused room.
 const SPARE_BYTES_MAX: usize = 4 << 10;
 
+pub type Membership = openraft::Membership<u64, EmptyNode>;
 pub type Payload = EntryPayload<Batch, u64, EmptyNode>;
 
 /// Encoded commands with their origin. Cheap to clone.

@@ -2,41 +2,42 @@
 //! the server uses.
 //!
 //! ```text
-//!  propose ─► batcher ─► openraft ─► log store ─► wal (one fdatasync a batch)
+//!  propose ─► batches ─► openraft ─► log store ─► wal (one fdatasync a batch)
 //!                            │                      │ flushed
 //!                            ▼                      ▼
-//!     answers ◄─ flights ◄─ state machine ◄─── committed
+//!   outcomes ◄─ proposer ◄─ state machine ◄─── committed
 //! ```
 //!
-//! * [`types`] — the type parameters: batches as entries, member ids as node ids, one leader per term;
-//! * [`batch`] — the entry payload, encoded once for log and peers;
-//! * [`log_store`], [`state_machine`] — openraft's two storage traits;
-//! * [`proposer`] — gathers commands into batches; commands that arrive while a batch is written join the next one;
-//! * `flights` — batches that were proposed and not answered yet, with the callers that wait for them;
-//! * `space` — which commands are accepted on a full disk;
-//! * `ballots` — how long votes take, so that a member does not start another election while
-//!   answers of the last are on their way;
-//! * [`barrier`] — the log position that a linearizable read must wait for;
-//! * [`lessor`] — the deadlines of leases, kept by the leader;
-//! * `time` — the clock of the v2 keys, kept by the leader;
-//! * [`runtime`] — what tasks run on: tokio, or a simulation in tests;
-//! * [`observer`] — reports applied commands, for metrics;
+//! The modules form layers. Each imports only modules that are listed below it.
+//!
+//! * [`node`] — starts and stops all parts, runs the background tasks, and handles peers' requests;
+//! * [`offline`] — applies the log of a stopped member without raft;
+//! * [`barrier`] — ReadIndex: the log position that a linearizable read must wait for;
+//! * `handle` — the handle to openraft's core;
+//! * [`state_machine`] — applies entries; [`observer`] — reports them, for metrics;
+//! * [`proposer`] — batches commands, sends them to the leader, and delivers their outcomes;
 //! * [`peer`] — messages between members;
-//! * [`leadership`] — the leader, as this member knows it;
+//! * [`log_store`] — openraft's log; [`snapshot`] — its snapshots;
+//! * [`types`] — the type parameters: batches as entries, member ids as node ids, one leader per term;
+//! * `v2_clock` — the clock of the v2 keys; [`lessor`] — the deadlines of leases. The leader keeps both;
+//! * [`batch`] — the entry payload, encoded once for log and peers;
+//! * `levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
+//! * `election_timings` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
 //! * [`founding`] — whether a member without data founds a cluster, joins one, or waits;
-//! * [`node`] — starts all parts in order, and stops them;
-//! * [`offline`] — applies the log of a stopped member without raft.
+//! * [`leadership`] — the leader, as this member knows it;
+//! * [`runtime`] — tokio, or a simulation in tests.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod alone;
-mod ballots;
 pub mod barrier;
 pub mod batch;
-mod flights;
+mod election_timings;
 pub mod founding;
+mod handle;
 pub mod leadership;
 pub mod lessor;
+mod levels;
+mod log_space;
 pub mod log_store;
 pub mod node;
 pub mod observer;
@@ -44,10 +45,11 @@ pub mod offline;
 pub mod peer;
 pub mod proposer;
 pub mod runtime;
-mod space;
+pub mod snapshot;
+pub mod sole_voter;
 pub mod state_machine;
-mod time;
 pub mod types;
+mod v2_clock;
 
 pub use node::{LeaseError, Node, Options, RaftStatus, StartError};
 pub use observer::Observer;

@@ -1,13 +1,15 @@
 //! openraft's log storage on [`quorate_wal`]. Votes, the committed index and entries share one sequence of files. A
 //! batch of appends costs one fdatasync.
 
-mod alone;
+mod byte_marks;
 mod flushed;
+mod pending_syncs;
+mod recovery;
+mod voted_term;
 
-use crate::alone::SoleVoter;
-use crate::ballots::ElectionTimings;
-use crate::barrier::Voted;
 use crate::batch;
+use crate::election_timings::ElectionTimings;
+use crate::sole_voter::SoleVoter;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, stream};
@@ -19,18 +21,20 @@ use parking_lot::Mutex;
 #[cfg(feature = "planted")]
 use quorate_store::planted::{self, Bug};
 use quorate_wal::{LogPos, Wal};
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-pub use alone::{begin_after, make_alone};
+use byte_marks::Marks;
 pub use flushed::Flushed;
+use pending_syncs::Syncs;
+pub use recovery::{begin_after, make_alone};
+pub use voted_term::Voted;
 
 /// Entries are read in pieces of about this many bytes, both for apply after a restart and for slow followers, so that
 /// memory does not grow with the length of the log.
@@ -49,82 +53,6 @@ pub struct LogStore {
     read_bytes: usize,
     ballots: Arc<ElectionTimings>,
     voted: Voted,
-}
-
-/// Marks a position about every [`MARK_BYTES`] of the log, as far as this process has appended it.
-#[derive(Default)]
-struct Marks {
-    /// Position, and payload bytes appended before it; both increase.
-    marks: VecDeque<(u64, u64)>,
-}
-
-/// Bytes between two marks.
-const MARK_BYTES: u64 = 1 << 20;
-
-/// Maximum number of marks.
-const MARKS_MAX: usize = 4096;
-
-impl Marks {
-    fn note(&mut self, first: u64, before: u64) {
-        // Drop the marks of truncated entries, which an earlier leader had appended here.
-        while self.marks.back().is_some_and(|(position, _)| *position >= first) {
-            self.marks.pop_back();
-        }
-        if self.marks.back().is_none_or(|(_, bytes)| before >= bytes + MARK_BYTES) {
-            self.marks.push_back((first, before));
-        }
-        if self.marks.len() > MARKS_MAX {
-            self.marks.pop_front();
-        }
-    }
-
-    fn behind(&self, bytes: u64) -> u64 {
-        let next = self.marks.partition_point(|(_, before)| *before <= bytes);
-        next.checked_sub(1).map_or(0, |at| self.marks[at].0)
-    }
-}
-
-/// Appends in flight, and the time since which none has completed.
-struct Syncs {
-    under_way: AtomicUsize,
-    start: Instant,
-    /// Milliseconds after `start`: when the last append completed, or the first one in flight began.
-    moved: AtomicU64,
-}
-
-impl Default for Syncs {
-    fn default() -> Self {
-        Self {
-            under_way: AtomicUsize::new(0),
-            start: Instant::now(),
-            moved: AtomicU64::new(0),
-        }
-    }
-}
-
-impl Syncs {
-    fn now(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn begin(&self) {
-        // The time without appends must not count as a hanging disk.
-        if self.under_way.fetch_add(1, Ordering::AcqRel) == 0 {
-            self.moved.store(self.now(), Ordering::Release);
-        }
-    }
-
-    fn end(&self) {
-        self.moved.store(self.now(), Ordering::Release);
-        self.under_way.fetch_sub(1, Ordering::AcqRel);
-    }
-
-    fn stuck_for(&self) -> Duration {
-        if self.under_way.load(Ordering::Acquire) == 0 {
-            return Duration::ZERO;
-        }
-        Duration::from_millis(self.now().saturating_sub(self.moved.load(Ordering::Acquire)))
-    }
 }
 
 impl LogStore {
@@ -525,107 +453,4 @@ fn decode_vote(mut raw: Bytes) -> io::Result<Vote> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use futures_util::StreamExt;
-    use quorate_wal::RealDisk;
-    use std::sync::mpsc;
-    use tempfile::TempDir;
-
-    /// A log of the entries 0 to 9, as openraft counts them.
-    fn store() -> (TempDir, LogStore) {
-        let dir = tempfile::tempdir().unwrap();
-        let options = quorate_wal::Options {
-            segment_bytes: 64 << 10,
-            ..quorate_wal::Options::new(dir.path())
-        };
-        let (wal, _) = Wal::open(options, Arc::new(RealDisk)).unwrap();
-        let store = LogStore::new(wal);
-        append(&store, 0..10, 1);
-        (dir, store)
-    }
-
-    fn append(store: &LogStore, range: Range<u64>, bytes: usize) {
-        let entries = range.map(|index| quorate_wal::Entry {
-            pos: to_pos(log_id(1, index)),
-            payload: match bytes {
-                1 => batch::encode(&EntryPayload::Blank),
-                _ => vec![1; bytes].into(), // begins as a batch does
-            },
-        });
-        finish(|done| store.wal.append(entries.collect(), done));
-    }
-
-    fn finish(call: impl FnOnce(quorate_wal::Done)) {
-        let (tell, told) = mpsc::channel();
-        call(Box::new(move |outcome| tell.send(outcome).unwrap()));
-        told.recv().unwrap().unwrap();
-    }
-
-    async fn read(store: &LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> (Vec<u64>, bool) {
-        let found: Vec<_> = store.clone().entries_stream(range).await.collect().await;
-        let whole = found.iter().all(Result::is_ok);
-        (found.into_iter().flatten().map(|entry| entry.index()).collect(), whole)
-    }
-
-    fn indexes(range: Range<u64>, whole: bool) -> (Vec<u64>, bool) {
-        (range.collect(), whole)
-    }
-
-    #[test]
-    fn bytes_behind_a_position_are_known_to_the_mark() {
-        let mut marks = Marks::default();
-        for position in 1..=100 {
-            marks.note(position, (position - 1) * (MARK_BYTES / 2));
-        }
-        assert_eq!(marks.behind(0), 1);
-        assert_eq!(marks.behind(MARK_BYTES * 10), 21);
-        assert_eq!(marks.behind(MARK_BYTES * 10 + 1), 21);
-        assert_eq!(marks.behind(u64::MAX), 99);
-        marks.note(50, MARK_BYTES * 60);
-        assert_eq!(marks.behind(u64::MAX), 50, "truncated entries are forgotten");
-        assert_eq!(Marks::default().behind(5), 0);
-    }
-
-    /// Entries that are to be applied must not be skipped because they were purged.
-    #[tokio::test]
-    async fn a_stream_that_starts_below_the_log_is_an_error() {
-        let (_dir, mut store) = store();
-        finish(|done| store.wal.purge(to_pos(log_id(1, 3)), done));
-        assert_eq!(read(&store, 3..7).await, indexes(0..0, false));
-        assert_eq!(read(&store, 0..2).await, indexes(0..0, false));
-        assert_eq!(read(&store, 4..7).await, indexes(4..7, true));
-        assert_eq!(read(&store, ..7).await, indexes(4..7, true));
-        assert_eq!(read(&store, ..).await, indexes(4..10, true));
-        assert_eq!(read(&store, 8..).await, indexes(8..10, true));
-        assert_eq!(read(&store, 5..5).await, indexes(0..0, true));
-        assert!(store.limited_get_log_entries(2, 8).await.is_err());
-        assert_eq!(store.limited_get_log_entries(4, 8).await.unwrap().len(), 4);
-        assert_eq!(store.limited_get_log_entries(4, 4).await.unwrap().len(), 0);
-        // For this call, openraft accepts missing entries.
-        assert_eq!(store.try_get_log_entries(2..20).await.unwrap().len(), 6);
-    }
-
-    /// Committed entries must not be missing at the end of a stream either.
-    #[tokio::test]
-    async fn a_stream_that_ends_below_what_is_committed_is_an_error() {
-        let (_dir, store) = store();
-        assert_eq!(read(&store, 8..20).await, indexes(8..10, true), "not appended yet");
-        store.wal.save_committed(to_pos(log_id(1, 12)));
-        assert_eq!(read(&store, 8..13).await, indexes(8..10, false));
-        assert_eq!(read(&store, 8..10).await, indexes(8..10, true));
-    }
-
-    #[tokio::test]
-    async fn entries_that_go_while_they_are_streamed_are_an_error() {
-        let (_dir, store) = store();
-        append(&store, 10..13, READ_BYTES / 2);
-        let mut reader = store.clone();
-        let mut stream = Box::pin(reader.entries_stream(0..13).await);
-        assert_eq!(stream.next().await.unwrap().unwrap().index(), 0);
-        finish(|done| store.wal.purge(to_pos(log_id(1, 12)), done));
-        let rest: Vec<_> = stream.collect().await;
-        assert!(rest.last().unwrap().is_err());
-        assert!(rest.len() < 13);
-    }
-}
+mod tests;

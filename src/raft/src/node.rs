@@ -2,59 +2,63 @@
 //!
 //! All of it runs on a tokio runtime of its own, so that client requests can't delay heartbeats.
 //!
-//! * [`start`] — opens the parts in order and recovers;
-//! * [`observe`] — tracks the leader, and notices when consensus has ended;
-//! * [`campaign`] — decides when this member stands for election;
-//! * [`membership`] — makes raft's voters follow the members table;
-//! * [`progress`] — how far other members' logs are;
-//! * [`follow`] — handles the leader's appends and heartbeats; [`quorum`] — logs when and why no write can commit;
-//! * [`levels`] — which commands the members can apply;
-//! * [`leave`] — lets voters stop one after another;
-//! * [`transfer`] — transfers leadership; [`disk`] does so when the leader's disk hangs, [`reach`] when most voters
-//!   can't connect to the leader;
-//! * [`hash`] — hashes of members' data, for comparison; [`copy`] — a copy of the leader's data for a member that differs;
-//! * [`leases`] — renewal and remaining time of leases; [`lead`] — confirms that this member still leads;
-//! * [`expiry`] revokes expired leases, [`checkpoints`] saves the remaining time of long ones, [`purge`] purges the
-//!   log;
-//! * [`stop`] — stops the node within a time limit.
+//! * [`start`] — opens the parts and recovers; [`stop`] — stops the node within a time limit;
+//! * [`stop_order`] — lets voters stop one after another;
+//! * [`service`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
+//! * [`election`] — the election timeout;
+//! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
+//! * [`leader_transfer`] — transfers leadership; [`disk_stall`] does so when the leader's disk hangs,
+//!   [`unreachable_leader`] when most voters can't connect to the leader;
+//! * [`quorum_warnings`] — logs when and why no write can commit;
+//! * [`membership`] — makes raft's voters follow the members table; [`progress`] — how far other members' logs are;
+//! * [`level_raise`] — raises the cluster's feature level;
+//! * [`hash`] — hashes of members' data; [`resync`] — a copy of the leader's data for a quarantined member;
+//! * [`leases`] — renewal and remaining time of leases; [`leadership_check`] — confirms that this member still leads;
+//! * [`lease_expiry`] — revokes expired leases; [`lease_checkpoints`] — saves the remaining time of long ones;
+//! * [`v2_ticks`] — advances the clock of the v2 keys;
+//! * [`purge`] — purges the log.
 
-mod campaign;
-mod checkpoints;
-pub mod copy;
-mod disk;
-mod expiry;
-mod follow;
+mod append_entries;
+mod disk_stall;
+mod election;
 mod hash;
-mod lead;
+mod leader_tracking;
+mod leader_transfer;
+mod leadership_check;
+mod lease_checkpoints;
+mod lease_expiry;
 mod leases;
-mod leave;
-pub(crate) mod levels;
+mod level_raise;
 mod membership;
-mod observe;
 mod progress;
 mod purge;
-mod quorum;
-mod reach;
+mod quorum_warnings;
+pub mod resync;
+pub mod service;
 mod start;
 mod stop;
-mod transfer;
+mod stop_order;
+mod unreachable_leader;
+mod v2_ticks;
 
-use crate::alone::SoleVoter;
-use crate::ballots::ElectionTimings;
-use crate::barrier::{Barrier, Voted};
+use self::service::Service;
+use crate::barrier::Barrier;
+use crate::election_timings::ElectionTimings;
+use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, Led};
 use crate::lessor::{Clock, Lessor};
-use crate::log_store::Flushed;
+use crate::levels::Levels;
+use crate::log_store::{Flushed, Voted};
 use crate::observer::Observer;
 use crate::peer::Network;
 use crate::peer::clocks::Clocks;
-use crate::peer::holds::Holds;
-use crate::peer::seen::Seen;
-use crate::peer::service::Service;
+use crate::peer::incarnations::Seen;
+use crate::peer::purge_holds::Holds;
 use crate::proposer::{ProposeError, Proposer};
 use crate::runtime::watch;
-use crate::time::Time;
-use crate::types::{RaftHandle, position};
+use crate::sole_voter::SoleVoter;
+use crate::types::position;
+use crate::v2_clock::Time;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_store::Store;
@@ -69,11 +73,9 @@ use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use levels::Levels;
-
+pub use leader_transfer::TransferError;
 pub use leases::LeaseError;
 pub use start::{StartError, Threads};
-pub use transfer::TransferError;
 
 /// How this member identifies itself to its peers.
 #[derive(Clone, Debug, Default)]
@@ -159,9 +161,9 @@ pub(crate) struct Parts {
     /// The log entries that a purge must leave.
     pub holds: Holds,
     /// This member waits for a copy of the leader's data.
-    pub wanted: copy::Wanted,
+    pub wanted: resync::Wanted,
     /// The voters that have to stop.
-    pub leaves: leave::Leaves,
+    pub leaves: stop_order::Leaves,
     /// This member's data may differ from the cluster's.
     pub in_doubt: AtomicBool,
     /// The last message from a leader.

@@ -9,7 +9,7 @@ use quorate_store::{Applied, Applier, Store};
 use quorate_wal::{Entry, LogPos, Wal};
 
 use crate::batch;
-use crate::state_machine::{decode_stored, encode_stored};
+use crate::snapshot::{decode_stored, encode_stored};
 use crate::types::{StoredMembership, log_id};
 
 /// Log bytes that are read at a time.

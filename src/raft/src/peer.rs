@@ -1,4 +1,4 @@
-//! Messages between members, and both ends of the exchange.
+//! Messages between members, and their sending side. [`node::service`](crate::node::service) receives them.
 //!
 //! ```text
 //!   openraft ── network ──► Request ──┐                        ┌──► service ──► openraft, proposer, barrier, lessor
@@ -9,24 +9,22 @@
 //! * [`Network`] — the transport: sends requests to peers and returns their answers;
 //! * [`message`] — converts openraft's types to messages and back;
 //! * [`network`] — sends openraft's requests;
-//! * [`service`] — handles peers' requests;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
-//! * [`seen`] — the data directories of members that have not published theirs yet;
-//! * [`holds`] — keeps log entries for snapshots in transfer; `lag` — stops keeping them for followers that fall too
+//! * [`incarnations`] — the data directories of members that have not published theirs yet;
+//! * [`purge_holds`] — keeps log entries for snapshots in transfer; `slow_followers` — stops keeping them for followers that fall too
 //!   far behind.
 //!
 //! Invariants: the lengths, counts, positions and terms in a peer's message are never trusted. A request without an
 //! answer may have been executed.
 
 pub mod clocks;
-pub mod holds;
-mod lag;
+pub mod incarnations;
 pub mod message;
 pub mod network;
-pub mod seen;
-pub mod service;
+pub mod purge_holds;
+mod slow_followers;
 
-use crate::state_machine::SnapshotData;
+use crate::snapshot::SnapshotData;
 use crate::types::Vote;
 use openraft::alias::SnapshotOf;
 use quorate_types::proto::quorate::peer as pb;
@@ -36,10 +34,10 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub use lag::Purge;
 pub use pb::answer::Body as Answer;
 pub use pb::refused::Reason;
 pub use pb::request::Body as Request;
+pub use slow_followers::Purge;
 
 /// The version of the peer protocol. A peer with another version is refused.
 pub const PROTOCOL: u32 = 1;

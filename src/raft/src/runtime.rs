@@ -5,7 +5,7 @@
 //! its tasks at once, and its random numbers come from its seed. A task without a process runs as if the feature were
 //! off.
 
-mod patient;
+mod extended_timeouts;
 #[cfg(feature = "testing")]
 mod process;
 #[cfg(feature = "testing")]
@@ -13,7 +13,7 @@ mod simulated;
 #[cfg(feature = "testing")]
 pub mod watch;
 
-pub use patient::Runtime;
+pub use extended_timeouts::Runtime;
 #[cfg(feature = "testing")]
 pub use process::Process;
 #[cfg(feature = "testing")]

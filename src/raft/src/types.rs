@@ -1,12 +1,12 @@
 //! openraft's type parameters, chosen once.
 
 use crate::batch::Batch;
-use openraft::error::Fatal;
 use openraft::raft::responder::Responder;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
-use openraft::{EmptyNode, OptionalSend, Raft, RaftState, RaftTypeConfig};
+use openraft::{EmptyNode, OptionalSend, RaftTypeConfig};
 use std::fmt;
-use tokio::sync::oneshot;
+
+pub use crate::batch::Membership;
 
 /// openraft's type parameters for this project.
 ///
@@ -43,20 +43,7 @@ impl RaftTypeConfig for TypeConfig {
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub type Membership = openraft::Membership<u64, EmptyNode>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-pub type RaftHandle = Raft<TypeConfig, crate::state_machine::StateMachine>;
-
-/// Reads something from openraft's state, between two of its messages. openraft has a method for this, but that one logs
-/// an error whenever its caller has stopped waiting, as happens when a client gives up a read.
-pub async fn read_state<T: Send + 'static>(
-    raft: &RaftHandle,
-    read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
-) -> Result<T, Fatal<TypeConfig>> {
-    let (tell, told) = oneshot::channel();
-    raft.external_request(|state| drop(tell.send(read(state)))).await?;
-    told.await.map_err(|_| Fatal::Stopped)
-}
 
 /// A log id from its two parts.
 pub fn log_id(term: u64, index: u64) -> LogId {

@@ -4,7 +4,7 @@
 
 mod kit;
 
-use kit::wires::{ELECTION, Trio};
+use kit::cluster::{ELECTION, Trio};
 use kit::{Disks, options, put, runtime, until, value};
 use quorate_raft::lessor::CHECKPOINT_PERIOD;
 use quorate_raft::{Node, Options};

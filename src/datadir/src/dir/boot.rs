@@ -16,7 +16,7 @@
 //! A start overwrites the older record. If that write is torn, the two halves of the record differ, and the previous
 //! record is intact, because it is in another sector.
 
-use super::{Error, durable};
+use super::{Error, atomic_file};
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -48,7 +48,7 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !expected => {
             let mut content = vec![0; FILE];
             put(&mut content, 1);
-            durable::replace(path, &content).map_err(Error::io("write", path))?;
+            atomic_file::replace(path, &content).map_err(Error::io("write", path))?;
             return Ok(Boot { number: 1, previous: 0 });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged("it is missing")),
@@ -81,7 +81,7 @@ pub(super) fn make_again(path: &Path) -> Result<(), Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut content = vec![0; FILE];
     put(&mut content, u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
-    durable::replace(path, &content).map_err(Error::io("write", path))
+    atomic_file::replace(path, &content).map_err(Error::io("write", path))
 }
 
 fn newest(content: &[u8]) -> Option<u64> {

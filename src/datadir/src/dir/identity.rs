@@ -1,6 +1,6 @@
 //! `identity.json`: the member's ids, and how it came into its cluster.
 
-use super::{Error, durable};
+use super::{Error, atomic_file};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, Lineage, MemberId};
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ impl From<&Member> for MemberFile {
 }
 
 pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
-    let Some(raw) = durable::read(path)? else {
+    let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
     let damaged = |reason: String| Error::Damaged {
@@ -236,6 +236,6 @@ pub(super) fn write(path: &Path, record: &Record) -> Result<(), Error> {
         forcing: history.forcing,
     };
     let text = serde_json::to_vec_pretty(&file).map_err(io::Error::from);
-    text.and_then(|text| durable::replace(path, &text))
+    text.and_then(|text| atomic_file::replace(path, &text))
         .map_err(Error::io("write", path))
 }

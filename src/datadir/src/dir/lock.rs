@@ -1,15 +1,11 @@
 //! File locks. The kernel releases them when the process ends, even after a crash.
 
-use super::{Error, private};
+use super::{Error, permissions};
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 use tracing::{info, warn};
-
-/// The lock file in the log's directory. Its name differs from the data directory's lock, because `--wal-dir` may name
-/// the data directory itself.
-pub(super) const WAL: &str = "wal.lock";
 
 /// How often a process that waits for a lock logs that.
 const NOTICE: Duration = Duration::from_secs(10);
@@ -21,7 +17,7 @@ pub(super) fn take(path: &Path, what: &'static str) -> Result<File, Error> {
     let flags = OFlags::CREATE | OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let file = rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR);
     let file = File::from(file.map_err(|error| Error::io("open lock file", path)(error.into()))?);
-    private::tighten_file(path)?;
+    permissions::tighten_file(path)?;
     let mut waited = Duration::ZERO;
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {

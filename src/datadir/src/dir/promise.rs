@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_types::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::{Error, durable};
+use super::{Error, atomic_file};
 
 const FORMAT: u32 = 1;
 
@@ -42,7 +42,7 @@ struct PromiseFile {
 }
 
 pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
-    let Some(raw) = durable::read(path)? else {
+    let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
     let damaged = |reason: String| Error::Damaged {
@@ -78,6 +78,6 @@ pub(super) fn write(path: &Path, promise: &Promise) -> Result<(), Error> {
         belongs_to: belongs_to.map(|cluster| cluster.to_string()),
     };
     let text = serde_json::to_vec_pretty(&file).map_err(io::Error::from);
-    text.and_then(|text| durable::replace(path, &text))
+    text.and_then(|text| atomic_file::replace(path, &text))
         .map_err(Error::io("write", path))
 }

@@ -102,10 +102,10 @@ fn data_dir_modes_are_checked_at_start() {
 fn a_foreign_owner_is_refused() {
     let temp = tempfile::tempdir().unwrap();
     let owner = fs::metadata(temp.path()).unwrap().uid();
-    let refused = private::check_owner_for(owner + 1, temp.path()).unwrap_err();
+    let refused = permissions::check_owner_for(owner + 1, temp.path()).unwrap_err();
     assert!(matches!(refused, Error::Owner { owner: found, user, .. } if found == owner && user == owner + 1));
-    private::check_owner_for(owner, temp.path()).unwrap();
-    private::check_owner_for(owner + 1, &temp.path().join("nothing")).unwrap();
+    permissions::check_owner_for(owner, temp.path()).unwrap();
+    permissions::check_owner_for(owner + 1, &temp.path().join("nothing")).unwrap();
 }
 
 /// Volumes of containers belong to root. A process may use one that it can write to. A volume of another user is
@@ -114,7 +114,7 @@ fn a_foreign_owner_is_refused() {
 fn a_place_may_belong_to_root() {
     let temp = tempfile::tempdir().unwrap();
     let owner = fs::metadata(temp.path()).unwrap().uid();
-    let refused = |user, may_write: bool| private::check_place_for(user, temp.path(), || may_write).is_err();
+    let refused = |user, may_write: bool| permissions::check_place_for(user, temp.path(), || may_write).is_err();
     assert!(!refused(owner, false) && !refused(0, false));
     assert!(refused(owner + 1, false));
     assert_eq!(refused(owner + 1, true), owner != 0);

@@ -6,7 +6,7 @@ use quorate_store::{Applier, Store};
 use quorate_wal::RealDisk;
 use quorate_wal::check::{self, Report};
 
-use super::sole::{self, Sole, Unproven};
+use super::sole_member::{self, Sole, Unproven};
 use super::{Examined, Fault, Mend, Place, open_over, own_files};
 use crate::dir::{DOUBTED, Places, REMOVED, UNCHECKED};
 use crate::open::{check_gap, check_store, check_store_exists, required_entry};
@@ -44,7 +44,7 @@ pub(super) fn examine_places(places: &Places) -> anyhow::Result<Examined> {
     match identity {
         Ok(record) => found.check_data(places, &record, opened.as_ref().map(|_| store).map_err(Clone::clone))?,
         Err(what) => {
-            let sole = sole::prove(places, store, None)?;
+            let sole = sole_member::prove(places, store, None)?;
             found.identity_fault(what, sole);
             if let Err(what) = opened {
                 found.fault(what, FROM_ELSEWHERE, None);
@@ -174,7 +174,7 @@ impl Examined {
                 "{} names another member than store and log do",
                 places.identity.display()
             );
-            self.identity_fault(what, sole::prove(places, Some(store), None)?);
+            self.identity_fault(what, sole_member::prove(places, Some(store), None)?);
             return Ok(());
         }
         let store = store.and_then(|store| {
@@ -200,7 +200,7 @@ impl Examined {
             }
         }
         if let Err(what) = log {
-            self.log_fault(what, sole::prove(places, usable, Some(record))?);
+            self.log_fault(what, sole_member::prove(places, usable, Some(record))?);
         }
         Ok(())
     }

@@ -13,9 +13,9 @@
 //! In a cluster of five the leader asks two followers, and so on. If their answers don't suffice, openraft asks all
 //! voters.
 
-use super::ReadIndexResult;
+use crate::handle::{RaftHandle, read_state};
 use crate::peer::{Answer, Lane, Network, Request};
-use crate::types::{RaftHandle, TypeConfig, position, read_state};
+use crate::types::{TypeConfig, position};
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{Fatal, RaftError};
 use openraft::{ReadPolicy, ServerState};
@@ -24,25 +24,16 @@ use quorate_store::planted::{self, Bug};
 use quorate_types::proto::quorate::peer::ReadIndex;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// If a follower has not answered after this time, it may be slow, and all voters are asked.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// The newest term in which this member has voted, or is about to.
-#[derive(Clone, Debug, Default)]
-pub struct Voted(Arc<AtomicU64>);
-
-impl Voted {
-    /// Call this *before* another member can learn of the vote.
-    pub fn votes_in(&self, term: u64) {
-        self.0.fetch_max(term, Ordering::SeqCst);
-    }
-
-    pub fn term(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
-    }
+pub(super) enum ReadIndexResult {
+    Position(u64),
+    /// No leader is known, or the leader could not make sure that it still leads.
+    Nothing,
+    Ended,
 }
 
 /// The position of the last committed entry, if this member leads `term` and is a quorum together with `others`. Their

@@ -1,5 +1,5 @@
+mod leader_changes;
 mod model;
-mod promise;
 
 use super::*;
 use std::sync::Arc;
@@ -347,11 +347,14 @@ fn revoked_leases_leave_no_notes_behind() {
 fn clock_faults_never_expire_early() {
     let sources = [
         ("lessor.rs", include_str!("../lessor.rs")),
-        ("node/lead.rs", include_str!("../node/lead.rs")),
+        ("node/leadership_check.rs", include_str!("../node/leadership_check.rs")),
         ("node/leases.rs", include_str!("../node/leases.rs")),
-        ("node/expiry.rs", include_str!("../node/expiry.rs")),
-        ("node/checkpoints.rs", include_str!("../node/checkpoints.rs")),
-        ("node/observe.rs", include_str!("../node/observe.rs")),
+        ("node/lease_expiry.rs", include_str!("../node/lease_expiry.rs")),
+        (
+            "node/lease_checkpoints.rs",
+            include_str!("../node/lease_checkpoints.rs"),
+        ),
+        ("node/leader_tracking.rs", include_str!("../node/leader_tracking.rs")),
     ];
     for (file, text) in sources {
         for clock in ["SystemTime", "UNIX_EPOCH", "chrono"] {

@@ -5,7 +5,7 @@
 use super::Parts;
 use crate::log_store::LogStore;
 use crate::peer::Purge;
-use crate::peer::holds::Holds;
+use crate::peer::purge_holds::Holds;
 use crate::types::position;
 use openraft::error::Fatal;
 use std::sync::Arc;

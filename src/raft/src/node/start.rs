@@ -1,22 +1,23 @@
 //! Starts a node: opens its parts in order, and recovers from the log and the store.
 
-use super::levels::Levels;
-use super::observe::{ended, observe};
+use super::leader_tracking::{ended, observe};
 use super::{
-    Identity, Node, Options, Parts, View, campaign, checkpoints, disk, expiry, membership, purge, quorum, reach,
+    Identity, Node, Options, Parts, View, disk_stall, election, lease_checkpoints, lease_expiry, membership, purge,
+    quorum_warnings, unreachable_leader, v2_ticks,
 };
 use crate::barrier::{self, Barrier};
 use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
+use crate::levels::Levels;
+use crate::log_space::LogSpace;
 use crate::log_store::{self, LogStore};
 use crate::peer::NoPeers;
-use crate::peer::holds::Holds;
+use crate::peer::incarnations::Seen;
 use crate::peer::network::Peers;
-use crate::peer::seen::Seen;
+use crate::peer::purge_holds::Holds;
 use crate::proposer::{self, Proposer, ProposerId};
 use crate::runtime::{self, watch};
-use crate::space::LogSpace;
 use crate::state_machine::{Listeners, StateMachine};
-use crate::time::{self, Time};
+use crate::v2_clock::Time;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -247,17 +248,24 @@ impl Node {
             )),
         ];
         let is_new = !parts.raft.is_initialized().await.map_err(StartError::raft)?;
-        tasks.push(runtime::spawn(campaign::run(parts.clone(), is_new)));
+        tasks.push(runtime::spawn(election::run(parts.clone(), is_new)));
         // The campaign task must run already, because a single voter waits here until it leads.
         parts.found_or_recover(is_new, founders).await?;
-        tasks.push(runtime::spawn(expiry::run(parts.clone())));
-        tasks.push(runtime::spawn(time::run(parts.clone())));
-        tasks.push(runtime::spawn(checkpoints::run(parts.clone(), checkpoint_period)));
+        tasks.push(runtime::spawn(lease_expiry::run(parts.clone())));
+        tasks.push(runtime::spawn(v2_ticks::run(parts.clone())));
+        tasks.push(runtime::spawn(lease_checkpoints::run(parts.clone(), checkpoint_period)));
         tasks.push(runtime::spawn(membership::run(parts.clone())));
         tasks.push(runtime::spawn(parts.clone().watch_removal()));
-        tasks.push(runtime::spawn(disk::run(parts.clone(), log.clone(), options.heartbeat)));
-        tasks.push(runtime::spawn(reach::run(parts.clone())));
-        tasks.push(runtime::spawn(quorum::run(parts.clone(), lease(options.election))));
+        tasks.push(runtime::spawn(disk_stall::run(
+            parts.clone(),
+            log.clone(),
+            options.heartbeat,
+        )));
+        tasks.push(runtime::spawn(unreachable_leader::run(parts.clone())));
+        tasks.push(runtime::spawn(quorum_warnings::run(
+            parts.clone(),
+            lease(options.election),
+        )));
         let schedule = purge::Schedule {
             every: options.purge_interval,
             entries: options.snapshot_count,
@@ -285,7 +293,7 @@ impl Parts {
             return Ok(());
         }
         // Leadership is not restored from the last run. Every entry found in the log is proven to be committed only
-        // when this member has won a vote in a new term (see `campaign`) and applied the blank entry of that term.
+        // when this member has won a vote in a new term (see `election`) and applied the blank entry of that term.
         let mut leading = self.leading.subscribe();
         tokio::select! {
             biased;
@@ -307,7 +315,7 @@ impl Parts {
 /// The leader's lease. For this long after a message of the leader, no member votes for another candidate. A leader
 /// that has had no answer from a quorum for this long takes no more writes. A heartbeat is sent only when the previous
 /// one is answered, so two round trips and a heartbeat interval must fit in. The lease is shorter than an election
-/// timeout, so that the others may already vote for the first follower that campaigns (see `campaign`).
+/// timeout, so that the others may already vote for the first follower that campaigns (see `election`).
 fn lease(election: Duration) -> Duration {
     election * 15 / 16
 }

@@ -1,13 +1,13 @@
 //! Sends openraft's requests to peers: openraft's network traits, implemented on [`Network`].
 
-use super::holds::Holds;
-use super::lag::{Position, unless_lagging};
 use super::message::{self, Malformed};
+use super::purge_holds::Holds;
+use super::slow_followers::{Position, unless_lagging};
 use super::{Answer, Lane, Network, PeerError, Reason, Reply, Request};
-use crate::ballots::ElectionTimings;
+use crate::election_timings::ElectionTimings;
+use crate::levels::Levels;
 use crate::log_store::LogStore;
-use crate::node::levels::Levels;
-use crate::state_machine::SnapshotData;
+use crate::snapshot::SnapshotData;
 use crate::types::{TypeConfig, Vote, position};
 use futures_util::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;

@@ -1,7 +1,7 @@
 //! The queue of commands that wait to be sent, and the limit on batches in flight.
 
+use super::in_flight::Waiter;
 use crate::batch::Batch;
-use crate::flights::Waiter;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_store::command::{self, Command, FIRST_LEVEL, Principal, level_of};

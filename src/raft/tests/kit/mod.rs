@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
-pub mod wires;
+pub mod cluster;
 
 use bytes::Bytes;
 use quorate_raft::{Node, Options, StartError};

@@ -4,15 +4,15 @@
 //! and old answers, and an operator adds members and replaces those that lost their disks. There must never be two
 //! clusters: all members apply the same events, and each term has one leader.
 //!
-//! The hosts run the real decision ([`look`]) and, once they are in a cluster, the real node. What the server does in
+//! The hosts run the real decision ([`bootstrap`]) and, once they are in a cluster, the real node. What the server does in
 //! between, with files and HTTP, is played here.
 
-mod look;
+mod bootstrap;
 
-use crate::dice::Dice;
 use crate::machine::{Crash, ELECTION, Ending, Machine, Surroundings, peer_urls};
 use crate::net::Net;
-use crate::tap::Tap;
+use crate::random::Dice;
+use crate::recorder::Tap;
 use crate::trace::Trace;
 use crate::world::with_panics;
 use crate::{number, seeds};

@@ -1,14 +1,14 @@
 //! A member of the simulation: its disks, and its process from each start to the next crash.
 
-use crate::dice::Dice;
 use crate::net::{Links, Net};
-use crate::tap::Tap;
+use crate::random::Dice;
+use crate::recorder::Tap;
 use crate::trace::Trace;
 use parking_lot::Mutex;
 use quorate_raft::lessor::Clock;
 use quorate_raft::node::Identity;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::seen::Seen;
+use quorate_raft::peer::incarnations::Seen;
 use quorate_raft::peer::{Network, PROTOCOL, Reason};
 use quorate_raft::runtime::{Process, watch as cell};
 use quorate_raft::{Node, Options};

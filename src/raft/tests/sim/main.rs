@@ -10,7 +10,7 @@
 //!                   then all faults end: all members must reach the same state, and the records are checked
 //! ```
 //!
-//! Further tests: [`planted`] plants bugs that the simulation must find. [`handover`] measures a change of the leader
+//! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the leader
 //! and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
 //! although links and disks are slow. [`auto`] checks that members which are all started with one command line never found
 //! two clusters.
@@ -22,22 +22,22 @@
 
 mod auto;
 mod clients;
-mod dice;
 mod faults;
-mod handover;
-mod keys;
-mod late;
+mod late_writes;
+mod leader_transfer;
 mod leases;
 mod machine;
+mod multi_key;
 mod net;
 mod operator;
 mod plan;
 mod planted;
+mod random;
 mod reads;
-mod several;
+mod recorder;
 mod slow;
-mod tap;
 mod trace;
+mod v2_keys;
 mod watchers;
 mod world;
 

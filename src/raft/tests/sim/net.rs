@@ -17,12 +17,12 @@ mod pipe;
 mod serve;
 mod snapshot;
 
-use crate::dice::Dice;
+use crate::random::Dice;
 use crate::trace::Trace;
 use lane::{Entrance, Lane};
 use parking_lot::Mutex;
+use quorate_raft::node::service::Service;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::service::Service;
 use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
 use quorate_raft::runtime::{Process, watch};
 use quorate_raft::types::Vote;

@@ -1,7 +1,7 @@
 //! The parameters of a simulation, drawn from its seed: how many members and clients it has, and which faults. Each run
 //! has only some kinds of faults, so that none hides the effects of the others.
 
-use crate::dice::Dice;
+use crate::random::Dice;
 
 #[derive(Debug)]
 pub struct Plan {

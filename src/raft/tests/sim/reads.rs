@@ -1,7 +1,7 @@
 //! Measures what a linearizable read costs without faults.
 
 use crate::clients::Asked;
-use crate::handover::{calm, settled};
+use crate::leader_transfer::{calm, settled};
 use crate::machine::ELECTION;
 use crate::world::{World, in_world};
 use quorate_raft::Node;

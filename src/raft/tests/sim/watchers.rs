@@ -3,7 +3,7 @@
 
 use crate::clients::{Asked, kv};
 use crate::machine::Life;
-use crate::tap::KEYS;
+use crate::recorder::KEYS;
 use crate::world::World;
 use parking_lot::Mutex;
 use prost::Message;

@@ -1,15 +1,15 @@
 //! One simulation: its members, clients and faults, and the checks at the end.
 
 use crate::clients::{Asked, Client};
-use crate::dice::Dice;
-use crate::late::Calls;
+use crate::late_writes::Calls;
 use crate::leases::{Lease, SLACK};
 use crate::machine::{Crash, ELECTION, Ending, Life, Machine, Pace, QUICK, Surroundings};
 use crate::net::Net;
 use crate::plan::Plan;
-use crate::tap::Tap;
+use crate::random::Dice;
+use crate::recorder::Tap;
 use crate::trace::Trace;
-use crate::{faults, keys, leases, operator, several, watchers};
+use crate::{faults, leases, multi_key, operator, v2_keys, watchers};
 use parking_lot::Mutex;
 use quorate_kit::check::{self, History, Watcher};
 use quorate_raft::Node;
@@ -37,7 +37,7 @@ pub struct World {
     pub history: Mutex<History>,
     pub calls: Calls,
     pub seen: Mutex<Vec<Seen>>,
-    pub several: Mutex<Vec<several::Done>>,
+    pub several: Mutex<Vec<multi_key::Done>>,
     pub watchers: Mutex<Vec<Watcher>>,
     pub leases: Mutex<Vec<Lease>>,
     /// Members whose removal was requested and not refused.
@@ -204,13 +204,13 @@ impl World {
             users.push(tokio::spawn(Client::new(number, self.clone()).run()));
         }
         for number in 0..self.plan.several {
-            users.push(tokio::spawn(several::run(self.clone(), number)));
+            users.push(tokio::spawn(multi_key::run(self.clone(), number)));
         }
         for number in 0..self.plan.leases {
             users.push(tokio::spawn(leases::run(self.clone(), number + 1)));
         }
         for number in 0..self.plan.v2 {
-            users.push(tokio::spawn(keys::run(self.clone(), number)));
+            users.push(tokio::spawn(v2_keys::run(self.clone(), number)));
         }
         let mut watching: Vec<JoinHandle<()>> = Vec::new();
         for number in 0..self.plan.watchers {
@@ -572,7 +572,7 @@ impl World {
         let several = self.several.lock();
         self.around
             .tap
-            .with_all(|applied| several::judge(&several, applied.iter()))?;
+            .with_all(|applied| multi_key::judge(&several, applied.iter()))?;
         self.around.tap.keys.judge()?;
         self.calls.judge(&self.around.tap, self.around.life)?;
         never_back(&mut self.seen.lock())

@@ -14,7 +14,7 @@ use super::{Comparison, compare, others};
 use crate::member::Member;
 use parking_lot::Mutex;
 use quorate_datadir::DataDir;
-use quorate_raft::node::copy::Copied;
+use quorate_raft::node::resync::Copied;
 use quorate_store::Received;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::handshake::Handshake;
 use super::offers::Offers;
 use super::snapshot_slot::SnapshotSlot;
 use crate::metrics::peers::Peers;
-use quorate_raft::peer::service::Service;
+use quorate_raft::node::service::Service;
 use quorate_raft::peer::{Answer, Reason};
 use quorate_types::proto::quorate::peer as pb;
 use std::sync::atomic::{AtomicBool, Ordering};

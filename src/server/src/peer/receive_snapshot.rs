@@ -9,7 +9,6 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use quorate_raft::peer::Reason;
-use quorate_raft::peer::service::IncomingSnapshot;
 use quorate_runtime::bulk;
 use quorate_store::Incoming;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body};

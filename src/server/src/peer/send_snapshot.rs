@@ -7,7 +7,7 @@ use super::protocol::{self, SNAPSHOT_PATH};
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use quorate_raft::peer::{PeerError, Snapshot, message};
-use quorate_raft::state_machine::SnapshotData;
+use quorate_raft::snapshot::SnapshotData;
 use quorate_raft::types::Vote;
 use quorate_runtime::bulk;
 use quorate_runtime::tls::Alpn;

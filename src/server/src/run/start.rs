@@ -25,7 +25,7 @@ use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
 use quorate_raft::node::Threads;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::seen::Seen;
+use quorate_raft::peer::incarnations::Seen;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory::Plan;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};

@@ -3,9 +3,9 @@
 use super::pipe::{Receiver, Sender, pipe};
 use super::{Net, PEER_TIMEOUT};
 use bytes::Bytes;
-use quorate_raft::peer::service::Service;
+use quorate_raft::node::service::Service;
 use quorate_raft::peer::{PeerError, Reason, Snapshot, message};
-use quorate_raft::state_machine::SnapshotData;
+use quorate_raft::snapshot::SnapshotData;
 use quorate_raft::types::Vote;
 use quorate_types::proto::quorate::peer::{self as pb, Hello};
 use std::sync::Arc;

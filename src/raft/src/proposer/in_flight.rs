@@ -3,9 +3,9 @@
 //! A batch is answered once: when this member applies it, or with an error that its fate is unknown. Until then it is
 //! sent to each new leader. So it may be in the log twice; the state machine applies it once.
 
+use super::error::ProposeError;
 use crate::batch::{Batch, Origin};
 use crate::leadership::Leadership;
-use crate::proposer::ProposeError;
 use quorate_store::command::Outcome;
 #[cfg(feature = "planted")]
 use quorate_store::planted::{self, Bug};

@@ -1,11 +1,11 @@
 //! Handles peers' requests.
 
-use super::message::{self, Malformed};
-use super::{Answer, PROTOCOL, Reason, Request};
+use super::resync::{Copied, Expected};
+use super::{LeaseError, Parts};
 use crate::lessor::TimeToLive;
-use crate::node::copy::{Copied, Expected};
-use crate::node::{LeaseError, Parts};
-use crate::state_machine::received_snapshot;
+use crate::peer::message::{self, Malformed};
+use crate::peer::{Answer, PROTOCOL, Reason, Request};
+use crate::snapshot::received_snapshot;
 use crate::types::{Entry, TypeConfig, Vote, position};
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;

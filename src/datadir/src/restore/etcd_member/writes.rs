@@ -9,7 +9,7 @@ use quorate_types::proto::etcdserverpb::request_op::Request as Op;
 use quorate_types::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_types::proto::quorate::{LeaseCheckpoint, LeaseGrant, LeaseRemainder, LeaseRevoke};
 
-use super::gate::{Gate, Verdict};
+use super::apply_checks::{Gate, Verdict};
 
 /// etcd's shortest lease with its default election timeout.
 const TTL_SECS_MIN: i64 = 2;

@@ -5,10 +5,10 @@
 //! copy, so its next start opens the copy and applies them. It keeps its log and its vote, and it votes meanwhile.
 
 use super::{Node, Parts};
-use crate::peer::holds::Hold;
+use crate::peer::purge_holds::Hold;
 use crate::peer::{Answer, Lane, PeerError, Request};
 use crate::runtime;
-use crate::state_machine::fresh_snapshot;
+use crate::snapshot::fresh_snapshot;
 use crate::types::{LogId, position};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;

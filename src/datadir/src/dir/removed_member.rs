@@ -17,7 +17,7 @@ use std::path::Path;
 use quorate_types::{ClusterId, MemberId};
 use tracing::warn;
 
-use super::{Error, Places, Promise, Record, durable, entries, identity, is_log_file, lock, promise};
+use super::{Error, Places, Promise, Record, atomic_file, entries, identity, is_log_file, lock, promise};
 
 /// The directories of the old data and of the new, empty member.
 pub(super) const KEPT: &str = "member.removed";
@@ -28,7 +28,7 @@ pub(crate) const MARK: &str = "removed";
 pub(super) fn mark(places: &Places, by: Option<ClusterId>) -> Result<(), Error> {
     let path = places.member.join(MARK);
     let by = by.map(|cluster| cluster.to_string()).unwrap_or_default();
-    durable::replace(&path, by.as_bytes()).map_err(Error::io("write", &path))
+    atomic_file::replace(&path, by.as_bytes()).map_err(Error::io("write", &path))
 }
 
 /// The cluster that has removed this member. A member that did not know it could found another one.

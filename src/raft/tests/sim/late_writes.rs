@@ -1,6 +1,6 @@
 //! Checks that a write whose client has given up does not take effect much later, when it would undo newer writes.
 
-use crate::tap::{KEYS, Tap, left_by};
+use crate::recorder::{KEYS, Tap, left_by};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_kit::check::{Outcome, Request};

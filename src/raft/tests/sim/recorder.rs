@@ -1,8 +1,8 @@
 //! Records what members apply. All members must apply the same events at each revision, and clients' answers are
 //! checked against this record.
 
-use crate::keys::KeyLog;
 use crate::trace::Trace;
+use crate::v2_keys::KeyLog;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_kit::check::{self, Change, Keys, Kv, Previous, Truth, Violation};

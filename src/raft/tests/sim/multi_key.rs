@@ -3,7 +3,7 @@
 
 use crate::clients::{Asked, kv};
 use crate::machine::ELECTION;
-use crate::tap::{Applied, left_by};
+use crate::recorder::{Applied, left_by};
 use crate::world::World;
 use bytes::Bytes;
 use quorate_kit::check::{Kv, Time};

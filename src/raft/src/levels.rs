@@ -2,20 +2,17 @@
 //!
 //! A member says its level with every hello; one that says none has level 1. A command of a higher level may be
 //! proposed only after all members have reported that level and the command `LevelRaise` has recorded it. The first use
-//! of a feature does that ([`Node::reach_level`]), so a cluster that does not use it can go back to the older version.
+//! of a feature does that (`Node::reach_level`), so a cluster that does not use it can go back to the older version.
 //! From then on, older members are refused.
 //!
 //! A member can be replaced by an older one while the raise is being proposed. That does no harm, because batches with
 //! such commands have a form of their own in the log (see [`crate::batch`]). An older member refuses them before they
 //! get into its log.
 
-use super::{Node, Parts};
-use crate::proposer::ProposeError;
 use parking_lot::Mutex;
 use quorate_store::Store;
-use quorate_store::command::{Command, FIRST_LEVEL};
+use quorate_store::command::FIRST_LEVEL;
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::LevelRaise;
 use std::collections::BTreeMap;
 
 pub(crate) struct Levels {
@@ -69,39 +66,17 @@ impl Levels {
             .is_some_and(|reported| *reported >= level)
     }
 
-    /// Whether all members have reported this level.
-    fn all_have(&self, level: u32, own: u64) -> bool {
-        let mut others = self.store.members().into_iter().filter(|member| member.id != own);
-        self.own >= level && others.all(|member| self.has_reported(member.id, level))
-    }
-}
-
-impl Node {
-    /// Whether commands of this feature level may be proposed, now or after [`Node::reach_level`].
-    pub fn can_reach_level(&self, level: u32) -> bool {
-        let Parts { store, levels, .. } = &*self.parts;
-        store.level() >= level || levels.all_have(level, self.parts.identity.member)
-    }
-
-    /// Whether a present member has reported a lower level. A member that has not reported yet does not count.
     pub fn has_member_below(&self, level: u32) -> bool {
-        let members = self.parts.store.members();
-        let reported = self.parts.levels.reported.lock();
+        let members = self.store.members();
+        let reported = self.reported.lock();
         members
             .iter()
             .any(|member| reported.get(&member.id).is_some_and(|theirs| *theirs < level))
     }
 
-    /// Raises the cluster's feature level if necessary. Returns false if a member can't apply such commands, or has not
-    /// reported yet that it can. The caller sets the time limit.
-    pub async fn reach_level(&self, level: u32) -> Result<bool, ProposeError> {
-        if self.parts.store.level() >= level {
-            return Ok(true);
-        }
-        if !self.can_reach_level(level) {
-            return Ok(false);
-        }
-        self.propose(&Command::LevelRaise(LevelRaise { level })).await?;
-        Ok(self.parts.store.level() >= level)
+    /// Whether all members have reported this level.
+    pub fn all_have(&self, level: u32, own: u64) -> bool {
+        let mut others = self.store.members().into_iter().filter(|member| member.id != own);
+        self.own >= level && others.all(|member| self.has_reported(member.id, level))
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps log entries for snapshots in transfer. A peer that has installed a snapshot continues with the entries after
 //! it. If those were purged meanwhile, it would need the next snapshot, and so on for ever.
 
-use super::lag::Purge;
+use super::slow_followers::Purge;
 use crate::runtime::watch;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

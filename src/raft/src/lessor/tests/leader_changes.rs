@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const MEMBERS: usize = 3;
 const ELECTION_MS: u64 = 1000;
-/// A deposed leader may answer renewals for this long after the next election, see `node/lead.rs`.
+/// A deposed leader may answer renewals for this long after the next election, see `node/leadership_check.rs`.
 const LATE_MS: u64 = ELECTION_MS / 2;
 const PERIOD_MS: u64 = 4000;
 /// Longest time between two checks of the deadlines by the leader.

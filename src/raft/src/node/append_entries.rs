@@ -1,8 +1,9 @@
 //! Handles the leader's appends and heartbeats.
 
 use super::Parts;
+use crate::handle::read_state;
 use crate::log_store::contains;
-use crate::types::{LogId, TypeConfig, position, read_state};
+use crate::types::{LogId, TypeConfig, position};
 use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::pin::pin;

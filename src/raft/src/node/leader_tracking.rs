@@ -5,10 +5,11 @@
 //! quorum.
 
 use super::{Heard, Parts};
+use crate::handle::RaftHandle;
 use crate::leadership::Leadership;
 use crate::lessor::Known;
 use crate::proposer::ProposeError;
-use crate::types::{RaftHandle, TypeConfig, position};
+use crate::types::{TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::error::Fatal;
 #[cfg(feature = "planted")]

@@ -10,14 +10,12 @@
 
 use crate::batch::{Batch, Stamp};
 use crate::lessor::Clock;
-use crate::node::Parts;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the clock moves on without a write; etcd's period.
-const TICK: Duration = Duration::from_millis(500);
+pub const TICK: Duration = Duration::from_millis(500);
 
 pub struct Time {
     clock: Arc<dyn Clock>,
@@ -79,20 +77,6 @@ impl Time {
             term: leads.term,
             time: leads.time.saturating_add(passed),
         }))
-    }
-}
-
-/// Moves the clock on while this member leads and a key has a TTL.
-pub(crate) async fn run(parts: Arc<Parts>) {
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        if parts.leads() && parts.store.v2(|keys| keys.has_ends()) {
-            // Returns when the tick is applied or lost, so at most one is in the log without a quorum.
-            let proposer = parts.proposer.clone();
-            proposer.accept(parts.raft.clone(), Batch::tick(), false, None).await;
-        }
     }
 }
 

@@ -7,11 +7,11 @@
 //! ```
 //!
 //! * [`files`] — which files count;
-//! * [`gate`] — etcd's checks of permissions and alarms;
+//! * [`apply_checks`] — etcd's checks of permissions and alarms;
 //! * [`users`], [`writes`] — the effects of the requests that pass them.
 
+mod apply_checks;
 mod files;
-mod gate;
 mod users;
 mod writes;
 
@@ -27,11 +27,11 @@ use quorate_store::{Applier, Store};
 use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::AlarmType;
 
+use self::apply_checks::Gate;
 use self::files::Files;
-use self::gate::Gate;
 use self::writes::Writer;
 use super::database::Database;
-use super::keys::Keys;
+use super::v2_store::Keys;
 
 /// What the database of the member does not have.
 pub struct Rest {

@@ -3,7 +3,7 @@
 use super::{Disks, options, runtime, until};
 use futures_util::FutureExt;
 use quorate_raft::node::Identity;
-use quorate_raft::peer::service::Service;
+use quorate_raft::node::service::Service;
 use quorate_raft::peer::{Answer, BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_raft::{Node, Options};

@@ -117,7 +117,7 @@ impl Lag {
 
 #[cfg(test)]
 mod tests {
-    use super::super::holds::Holds;
+    use super::super::purge_holds::Holds;
     use super::*;
     use futures_util::FutureExt;
 

@@ -1,0 +1,87 @@
+use super::*;
+use futures_util::StreamExt;
+use quorate_wal::RealDisk;
+use std::sync::mpsc;
+use tempfile::TempDir;
+
+/// A log of the entries 0 to 9, as openraft counts them.
+fn store() -> (TempDir, LogStore) {
+    let dir = tempfile::tempdir().unwrap();
+    let options = quorate_wal::Options {
+        segment_bytes: 64 << 10,
+        ..quorate_wal::Options::new(dir.path())
+    };
+    let (wal, _) = Wal::open(options, Arc::new(RealDisk)).unwrap();
+    let store = LogStore::new(wal);
+    append(&store, 0..10, 1);
+    (dir, store)
+}
+
+fn append(store: &LogStore, range: Range<u64>, bytes: usize) {
+    let entries = range.map(|index| quorate_wal::Entry {
+        pos: to_pos(log_id(1, index)),
+        payload: match bytes {
+            1 => batch::encode(&EntryPayload::Blank),
+            _ => vec![1; bytes].into(), // begins as a batch does
+        },
+    });
+    finish(|done| store.wal.append(entries.collect(), done));
+}
+
+fn finish(call: impl FnOnce(quorate_wal::Done)) {
+    let (tell, told) = mpsc::channel();
+    call(Box::new(move |outcome| tell.send(outcome).unwrap()));
+    told.recv().unwrap().unwrap();
+}
+
+async fn read(store: &LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> (Vec<u64>, bool) {
+    let found: Vec<_> = store.clone().entries_stream(range).await.collect().await;
+    let whole = found.iter().all(Result::is_ok);
+    (found.into_iter().flatten().map(|entry| entry.index()).collect(), whole)
+}
+
+fn indexes(range: Range<u64>, whole: bool) -> (Vec<u64>, bool) {
+    (range.collect(), whole)
+}
+
+/// Entries that are to be applied must not be skipped because they were purged.
+#[tokio::test]
+async fn a_stream_that_starts_below_the_log_is_an_error() {
+    let (_dir, mut store) = store();
+    finish(|done| store.wal.purge(to_pos(log_id(1, 3)), done));
+    assert_eq!(read(&store, 3..7).await, indexes(0..0, false));
+    assert_eq!(read(&store, 0..2).await, indexes(0..0, false));
+    assert_eq!(read(&store, 4..7).await, indexes(4..7, true));
+    assert_eq!(read(&store, ..7).await, indexes(4..7, true));
+    assert_eq!(read(&store, ..).await, indexes(4..10, true));
+    assert_eq!(read(&store, 8..).await, indexes(8..10, true));
+    assert_eq!(read(&store, 5..5).await, indexes(0..0, true));
+    assert!(store.limited_get_log_entries(2, 8).await.is_err());
+    assert_eq!(store.limited_get_log_entries(4, 8).await.unwrap().len(), 4);
+    assert_eq!(store.limited_get_log_entries(4, 4).await.unwrap().len(), 0);
+    // For this call, openraft accepts missing entries.
+    assert_eq!(store.try_get_log_entries(2..20).await.unwrap().len(), 6);
+}
+
+/// Committed entries must not be missing at the end of a stream either.
+#[tokio::test]
+async fn a_stream_that_ends_below_what_is_committed_is_an_error() {
+    let (_dir, store) = store();
+    assert_eq!(read(&store, 8..20).await, indexes(8..10, true), "not appended yet");
+    store.wal.save_committed(to_pos(log_id(1, 12)));
+    assert_eq!(read(&store, 8..13).await, indexes(8..10, false));
+    assert_eq!(read(&store, 8..10).await, indexes(8..10, true));
+}
+
+#[tokio::test]
+async fn entries_that_go_while_they_are_streamed_are_an_error() {
+    let (_dir, store) = store();
+    append(&store, 10..13, READ_BYTES / 2);
+    let mut reader = store.clone();
+    let mut stream = Box::pin(reader.entries_stream(0..13).await);
+    assert_eq!(stream.next().await.unwrap().unwrap().index(), 0);
+    finish(|done| store.wal.purge(to_pos(log_id(1, 12)), done));
+    let rest: Vec<_> = stream.collect().await;
+    assert!(rest.last().unwrap().is_err());
+    assert!(rest.len() < 13);
+}

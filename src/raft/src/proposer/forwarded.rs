@@ -1,0 +1,63 @@
+//! Appends the batches that other members forward to this leader.
+
+use super::Proposer;
+use crate::batch::Batch;
+use crate::types::{FnResponder, TypeConfig};
+use openraft::Raft;
+use openraft::error::ClientWriteError;
+use openraft::raft::ClientWriteResult;
+use openraft::storage::RaftStateMachine;
+#[cfg(feature = "planted")]
+use quorate_store::planted::{self, Bug};
+use quorate_types::proto::quorate::peer::{Moment, forward_answer::Fate};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+
+impl Proposer {
+    /// Hands another member's batch to consensus if this member leads. Returns when the batch is applied here or lost.
+    pub(crate) async fn accept(
+        self: Arc<Self>,
+        raft: Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
+        batch: Batch,
+        grows_store: bool,
+        since: Option<Moment>,
+    ) -> Fate {
+        let bytes = batch.len();
+        if self.stopped.load(Ordering::Acquire) || self.held.load(Ordering::Acquire) {
+            return Fate::NotLeader;
+        }
+        if !self.finds_room(bytes, grows_store, 0).await {
+            return Fate::NoSpace;
+        }
+        // Checked last, so that every delay counts, on the way and here.
+        #[cfg(feature = "planted")]
+        let since = since.filter(|_| !planted::is(Bug::OldBatchTaken));
+        match since.map(|since| self.clocks.age(since)) {
+            Some(Some(age)) if age > self.clocks.life() => return Fate::TooOld,
+            // Dated by the clock of an earlier process of this member. The sender repeats it with a date of the present
+            // one.
+            Some(None) => return Fate::NotLeader,
+            _ => {}
+        }
+        let Some(batch) = self.time.stamp(batch) else {
+            return Fate::NotLeader;
+        };
+        self.forwarded.fetch_add(bytes, Ordering::AcqRel);
+        let (tell, told) = oneshot::channel();
+        let proposer = self.clone();
+        let respond = FnResponder(Box::new(move |result: ClientWriteResult<TypeConfig>| {
+            proposer.forwarded.fetch_sub(bytes, Ordering::AcqRel);
+            let _ = tell.send(match result {
+                Ok(_) => Fate::Applied,
+                // This version of openraft returns `ForwardToLeader` only if it has appended nothing.
+                Err(ClientWriteError::ForwardToLeader(_)) => Fate::NotLeader,
+                Err(_) => Fate::Unknown,
+            });
+        }));
+        match raft.client_write_ff(batch, Some(respond)).await {
+            Ok(()) => told.await.unwrap_or(Fate::Unknown),
+            Err(_) => Fate::Unknown,
+        }
+    }
+}
