@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use quorate_datadir::offline::{self, Fault, Place};
+use quorate_datadir::offline::{self, Fault, Location};
 use quorate_datadir::restore;
 use serde_json::json;
 
@@ -25,8 +25,8 @@ struct Where {
 }
 
 impl Where {
-    fn place(&self) -> Place {
-        Place {
+    fn location(&self) -> Location {
+        Location {
             data_dir: self.data_dir.clone(),
             wal_dir: self.wal_dir.clone(),
         }
@@ -92,7 +92,7 @@ pub struct Migrate {
 
 impl Check {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let found = offline::examine(&self.place.place())?;
+        let found = offline::examine(&self.place.location())?;
         for (name, value) in &found.facts {
             output.line(format_args!("{name}: {value}"));
         }
@@ -101,8 +101,8 @@ impl Check {
             return Ok(());
         }
         tell(&found.faults, output);
-        let mendable = found.faults.iter().any(|fault| fault.mend.is_some());
-        let hint = if mendable {
+        let repairable = found.faults.iter().any(|fault| fault.fix.is_some());
+        let hint = if repairable {
             ": `quoratectl repair --dry-run` says what can be done"
         } else {
             ""
@@ -112,8 +112,8 @@ impl Check {
 }
 
 fn tell(faults: &[Fault], output: &mut Output) {
-    for Fault { what, remedy, mend } in faults {
-        let loses = mend.as_ref().is_some_and(offline::Mend::loses_writes);
+    for Fault { what, remedy, fix } in faults {
+        let loses = fix.as_ref().is_some_and(offline::Fix::loses_writes);
         let loss = if loses {
             " (loses writes: needs --accept-loss)"
         } else {
@@ -125,12 +125,12 @@ fn tell(faults: &[Fault], output: &mut Output) {
 
 impl Repair {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let place = self.place.place();
-        let repair = (!self.dry_run).then(|| offline::Repair::begin(&place)).transpose()?;
+        let location = self.place.location();
+        let repair = (!self.dry_run).then(|| offline::Repair::begin(&location)).transpose()?;
         for _ in 0..ROUNDS {
             let found = match &repair {
                 Some(repair) => repair.examine()?,
-                None => offline::examine(&place)?,
+                None => offline::examine(&location)?,
             };
             if found.faults.is_empty() {
                 output.line("all data can be read, and fit together");
@@ -139,11 +139,11 @@ impl Repair {
             tell(&found.faults, output);
             let Some(repair) = &repair else { return Ok(()) };
             let possible = found.faults.iter().find_map(|fault| {
-                let mend = fault.mend.as_ref()?;
-                (self.accept_loss || !mend.loses_writes()).then_some(mend)
+                let fix = fault.fix.as_ref()?;
+                (self.accept_loss || !fix.loses_writes()).then_some(fix)
             });
             match possible {
-                Some(mend) => output.line(format_args!("done: {}", repair.apply(mend)?)),
+                Some(fix) => output.line(format_args!("done: {}", repair.apply(fix)?)),
                 None => bail!("{} still has faults", self.place.data_dir.display()),
             }
         }
@@ -161,7 +161,7 @@ impl Defrag {
             let (shown, why) = (data_dir.display(), crate::go_text(&error));
             bail!("Failed to defragment etcd data[{shown}] (stat {shown}: {why})");
         }
-        let (before, after) = offline::defragment(&self.place.place())?;
+        let (before, after) = offline::defragment(&self.place.location())?;
         output.line(format_args!(
             "{}: {} before, {} now",
             data_dir.display(),
@@ -177,7 +177,7 @@ impl HashKv {
     pub fn run(self, format: Format, output: &mut Output) -> Result<()> {
         let found = match self.file.is_dir() {
             true => offline::hash(
-                &Place {
+                &Location {
                     data_dir: self.file,
                     wal_dir: None,
                 },
@@ -218,7 +218,7 @@ impl Migrate {
             bail!("cannot create migration plan: version \"{target}.0\" is not supported");
         }
         // Finds a directory that is none, or of etcd.
-        offline::examine(&self.place.place())?;
+        offline::examine(&self.place.location())?;
         output.line("storage version up-to-date: members of all versions use the same files");
         output.logged.push("storage version up-to-date");
         Ok(())

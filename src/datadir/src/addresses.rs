@@ -9,7 +9,7 @@ use quorate_types::go::quoted_list;
 
 /// How long a name that doesn't resolve is retried, because DNS may start later than this member.
 pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
-const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
+const RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the addresses of a host name.
 pub type Resolve<'a> = &'a dyn Fn(&str) -> io::Result<Vec<IpAddr>>;
@@ -17,6 +17,17 @@ pub type Resolve<'a> = &'a dyn Fn(&str) -> io::Result<Vec<IpAddr>>;
 /// Resolves a name with the system's resolver. Blocks.
 pub fn system_resolve(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
+}
+
+/// The reason why two lists of URLs are not known to be equal. The texts are etcd's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Difference {
+    #[error("len({ours}) != len({theirs})")]
+    Length { ours: String, theirs: String },
+    #[error("resolved urls: {ours:?} != {theirs:?}")]
+    Address { ours: String, theirs: String },
+    #[error("lookup {host}: {reason}")]
+    Unresolved { host: String, reason: String },
 }
 
 /// Resolves host names. A name that doesn't resolve is retried until `deadline`. Blocks.
@@ -27,33 +38,32 @@ pub struct Addresses<'a> {
 }
 
 impl<'a> Addresses<'a> {
-    pub fn new(resolve: Resolve<'a>, patience: Duration) -> Self {
+    pub fn new(resolve: Resolve<'a>, timeout: Duration) -> Self {
         Self {
             resolve,
-            deadline: Instant::now() + patience,
+            deadline: Instant::now() + timeout,
         }
     }
 
     /// Compares two sorted lists. If their texts are equal, nothing is resolved. `Err` describes the first difference.
-    pub fn same(&self, ours: &[Url], theirs: &[Url]) -> Result<(), String> {
+    pub fn same(&self, ours: &[Url], theirs: &[Url]) -> Result<(), Difference> {
         if ours.len() != theirs.len() {
-            return Err(format!(
-                "len({}) != len({})",
-                quoted_list(ours.iter().map(|url| url.raw.as_str())),
-                quoted_list(theirs.iter().map(|url| url.raw.as_str()))
-            ));
+            return Err(Difference::Length {
+                ours: quoted_list(ours.iter().map(|url| url.raw.as_str())),
+                theirs: quoted_list(theirs.iter().map(|url| url.raw.as_str())),
+            });
         }
         if ours == theirs {
             return Ok(());
         }
         let (ours, theirs) = (self.resolved_all(ours)?, self.resolved_all(theirs)?);
-        match ours.iter().zip(&theirs).find(|(our, their)| our != their) {
-            Some((our, their)) => Err(format!("resolved urls: {our:?} != {their:?}")),
+        match ours.into_iter().zip(theirs).find(|(our, their)| our != their) {
+            Some((ours, theirs)) => Err(Difference::Address { ours, theirs }),
             None => Ok(()),
         }
     }
 
-    fn resolved_all(&self, urls: &[Url]) -> Result<Vec<String>, String> {
+    fn resolved_all(&self, urls: &[Url]) -> Result<Vec<String>, Difference> {
         let resolved: Result<Vec<_>, _> = urls.iter().map(|url| self.resolved(url)).collect();
         let mut resolved = resolved?;
         resolved.sort();
@@ -61,7 +71,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// The URL with its host name replaced by an IP address in its shortest form. `localhost` stays, as in etcd.
-    fn resolved(&self, url: &Url) -> Result<String, String> {
+    fn resolved(&self, url: &Url) -> Result<String, Difference> {
         if url.scheme.is_unix() || url.host == "localhost" {
             return Ok(url.raw.clone());
         }
@@ -73,15 +83,16 @@ impl<'a> Addresses<'a> {
             let reason = match (self.resolve)(&url.host) {
                 Ok(addresses) => match addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()) {
                     Some(address) => return Ok(with(*address)),
-                    None => format!("lookup {}: no such host", url.host),
+                    None => "no such host".to_owned(),
                 },
-                Err(error) => format!("lookup {}: {error}", url.host),
+                Err(error) => error.to_string(),
             };
             let left = self.deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(reason);
+                let host = url.host.clone();
+                return Err(Difference::Unresolved { host, reason });
             }
-            std::thread::sleep(RESOLVE_PAUSE.min(left));
+            std::thread::sleep(RESOLVE_RETRY_INTERVAL.min(left));
         }
     }
 }
@@ -118,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn what_reads_the_same_is_not_looked_up() {
+    fn equal_urls_are_not_resolved() {
         let addresses = Addresses::new(&nowhere, Duration::ZERO);
         let named = urls(&["http://m1:2380"]);
         addresses.same(&named, &named).unwrap();
         let reason = addresses.same(&named, &urls(&["http://m2:2380"])).unwrap_err();
-        assert_eq!(reason, "lookup m1: no such host");
+        assert_eq!(reason.to_string(), "lookup m1: no such host");
     }
 
     #[test]
@@ -132,7 +143,10 @@ mod tests {
         let (short, long) = (urls(&["http://[::1]:1"]), urls(&["http://[0:0:0:0:0:0:0:1]:1"]));
         addresses.same(&short, &long).unwrap();
         let reason = addresses.same(&short, &urls(&["https://[::1]:1"])).unwrap_err();
-        assert_eq!(reason, r#"resolved urls: "http://[::1]:1" != "https://[::1]:1""#);
+        assert_eq!(
+            reason.to_string(),
+            r#"resolved urls: "http://[::1]:1" != "https://[::1]:1""#
+        );
     }
 
     #[test]

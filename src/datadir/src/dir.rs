@@ -29,19 +29,19 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use permissions::Dir;
+use permissions::DirKind;
 
 pub use boot::Boot;
 pub use error::Error;
 pub use identity::{History, Origin, Record};
-pub use promise::{Promise, Promised};
+pub use promise::{Promise, PromisedFounders};
 pub(crate) use removed_member::MARK as REMOVED;
 
 /// The lock file in the log's directory. Its name differs from the data directory's lock, because `--wal-dir` may name
 /// the data directory itself.
 const WAL_LOCK: &str = "wal.lock";
 
-/// The folder in the data directory in which a restore or an import makes the new member.
+/// The directory in the data directory in which a restore or an import creates the new member.
 pub(crate) const RESTORING: &str = "restoring";
 
 /// Exists since the cluster has shown that this directory is an older copy.
@@ -50,18 +50,18 @@ const ROLLED_BACK: &str = "rolled-back";
 /// Exists since `--force-new-cluster` has taken effect, until a start without the flag.
 const FORCED: &str = "forced";
 
-/// Exists since a read of the store has found damage, until a start has checked the whole file.
-pub(crate) const UNCHECKED: &str = "unchecked";
+/// Exists since a read of the store has found corruption, until a start has checked the whole file.
+pub(crate) const UNVERIFIED: &str = "unchecked";
 
 /// Exists while this member's data differ from the cluster's.
-pub(crate) const DOUBTED: &str = "doubted";
+pub(crate) const QUARANTINED: &str = "doubted";
 
 /// Exists in the log's directory while a repair exchanges its files.
 pub(crate) const REPAIRING: &str = "repairing";
 
 /// The paths of a member's files. The directory may not exist yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct Paths {
     pub root: PathBuf,
     pub member: PathBuf,
     pub boot: PathBuf,
@@ -71,7 +71,7 @@ pub(crate) struct Places {
     pub wal: PathBuf,
 }
 
-impl Places {
+impl Paths {
     pub fn new(root: &Path, wal_dir: Option<&Path>) -> Self {
         let member = root.join("member");
         Self {
@@ -87,14 +87,14 @@ impl Places {
 
     /// Refuses directories of another owner and data of etcd. Reads only.
     pub fn check(&self) -> Result<(), Error> {
-        permissions::check_place(&self.root)?;
+        permissions::check_configured(&self.root)?;
         // `fixtures` holds the certificates that the member generates for itself.
-        for made in [&self.member, &self.root.join("fixtures")] {
-            permissions::check_owner(made)?;
+        for created in [&self.member, &self.root.join("fixtures")] {
+            permissions::check_owner(created)?;
         }
         match self.wal_kind() {
-            Dir::Place => permissions::check_place(&self.wal)?,
-            Dir::Made => permissions::check_owner(&self.wal)?,
+            DirKind::Configured => permissions::check_configured(&self.wal)?,
+            DirKind::Created => permissions::check_owner(&self.wal)?,
         }
         self.refuse_etcd()
     }
@@ -115,11 +115,11 @@ impl Places {
         }
     }
 
-    fn wal_kind(&self) -> Dir {
+    fn wal_kind(&self) -> DirKind {
         if self.wal.starts_with(&self.member) {
-            Dir::Made
+            DirKind::Created
         } else {
-            Dir::Place
+            DirKind::Configured
         }
     }
 
@@ -218,7 +218,7 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<String>, Error> {
 /// A data directory that this process has locked. Dropping it releases the locks.
 #[derive(Debug)]
 pub struct DataDir {
-    places: Places,
+    paths: Paths,
     _locks: [File; 2],
 }
 
@@ -226,128 +226,128 @@ impl DataDir {
     /// Creates missing directories and takes the locks. Waits if another process holds them. Restricts the mode of
     /// existing files and directories that belong to a member.
     pub fn open(root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        let places = Places::new(root, wal_dir);
-        places.check()?;
-        permissions::make_dir(root, Dir::Place, places.holds_data()?, |name| {
+        let paths = Paths::new(root, wal_dir);
+        paths.check()?;
+        permissions::create_dir(root, DirKind::Configured, paths.holds_data()?, |name| {
             matches!(
                 name,
-                "lock" | "member" | "fixtures" | removed_member::KEPT | removed_member::NEXT
+                "lock" | "member" | "fixtures" | removed_member::REMOVED_DIR | removed_member::NEXT_DIR
             )
         })?;
         permissions::warn_of_parent(root);
         let lock = lock::take(&root.join("lock"), "data directory")?;
         // The process that held the lock may have written the other files, so check them again.
-        places.check()?;
-        places.record()?;
-        let holds_data = places.holds_data()?;
+        paths.check()?;
+        paths.record()?;
+        let holds_data = paths.holds_data()?;
         let of_member = |name: &str| {
             ["boot", "identity.json", "promise.json", "store.redb"]
                 .iter()
                 .any(|file| name.starts_with(file))
         };
-        permissions::make_dir(&places.member, Dir::Made, holds_data, |name| {
+        permissions::create_dir(&paths.member, DirKind::Created, holds_data, |name| {
             name == "wal" || of_member(name)
         })?;
-        permissions::make_dir(&places.wal, places.wal_kind(), false, |name| {
+        permissions::create_dir(&paths.wal, paths.wal_kind(), false, |name| {
             is_log_file(name) || name == WAL_LOCK
         })?;
-        let wal_lock = lock::take(&places.wal.join(WAL_LOCK), "wal directory")?;
+        let wal_lock = lock::take(&paths.wal.join(WAL_LOCK), "wal directory")?;
         for (dir, ours) in [
-            (&places.member, &of_member as &dyn Fn(&str) -> bool),
-            (&places.wal, &is_log_file),
+            (&paths.member, &of_member as &dyn Fn(&str) -> bool),
+            (&paths.wal, &is_log_file),
         ] {
             for name in entries(dir)?.iter().filter(|name| ours(name)) {
-                permissions::tighten_file(&dir.join(name))?;
+                permissions::restrict_file(&dir.join(name))?;
             }
         }
         Ok(Self {
-            places,
+            paths,
             _locks: [lock, wal_lock],
         })
     }
 
-    /// Notes durably that the cluster has removed this member. The next start moves its data aside. `by` names the
+    /// Records durably that the cluster has removed this member. The next start moves its data aside. `by` names the
     /// cluster, if this member's identity can't be read.
     pub fn mark_removed(root: &Path, by: Option<ClusterId>) -> Result<(), Error> {
-        removed_member::mark(&Places::new(root, None), by)
+        removed_member::mark(&Paths::new(root, None), by)
     }
 
     /// If the cluster has removed this member, moves its data aside. From then on the directory holds a member without
     /// data, which belongs to that cluster. Waits while another process holds the lock.
     pub fn set_removed_aside(root: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
-        removed_member::finish(&Places::new(root, wal_dir))
+        removed_member::finish(&Paths::new(root, wal_dir))
     }
 
-    /// What this member has promised to other founders; `None` if nothing yet.
+    /// The promise of this member to other founders; `None` if it has made none.
     pub fn promise(&self) -> Result<Option<Promise>, Error> {
-        promise::read(&self.places.promise)
+        promise::read(&self.paths.promise)
     }
 
-    /// Writes the promise durably. Only then may other members hear of it.
+    /// Writes the promise durably. Only then may other members learn of it.
     pub fn write_promise(&self, promise: &Promise) -> Result<(), Error> {
-        promise::write(&self.places.promise, promise)
+        promise::write(&self.paths.promise, promise)
     }
 
     /// Removes the promise, which has no meaning once the member has an identity.
     pub fn forget_promise(&self) {
         // If this fails, the file remains without effect.
-        let _ = std::fs::remove_file(&self.places.promise);
+        let _ = std::fs::remove_file(&self.paths.promise);
     }
 
     /// Whether each start since the last forced one has had `--force-new-cluster`.
     pub fn is_forced(root: &Path) -> bool {
-        Places::new(root, None).has_marker(FORCED)
+        Paths::new(root, None).has_marker(FORCED)
     }
 
     pub fn set_forced(root: &Path, is_forced: bool) -> Result<(), Error> {
-        Places::new(root, None).set_marker(FORCED, is_forced)
+        Paths::new(root, None).set_marker(FORCED, is_forced)
     }
 
     /// Whether this directory has turned out to be an older copy.
     pub fn is_rolled_back(root: &Path) -> bool {
-        Places::new(root, None).has_marker(ROLLED_BACK)
+        Paths::new(root, None).has_marker(ROLLED_BACK)
     }
 
     pub fn set_rolled_back(root: &Path, is_rolled_back: bool) -> Result<(), Error> {
-        Places::new(root, None).set_marker(ROLLED_BACK, is_rolled_back)
+        Paths::new(root, None).set_marker(ROLLED_BACK, is_rolled_back)
     }
 
     /// Replaces the history in the identity file durably. The caller's process holds the lock.
     pub fn write_history(root: &Path, history: History) -> Result<(), Error> {
-        let path = Places::new(root, None).identity;
+        let path = Paths::new(root, None).identity;
         match identity::read(&path)? {
             Some(record) => identity::write(&path, &Record { history, ..record }),
             None => Err(Error::IdentityLost { path }),
         }
     }
 
-    /// Notes durably that this member's data differ from the cluster's.
-    pub fn mark_doubted(root: &Path) -> Result<(), Error> {
-        Places::new(root, None).set_marker(DOUBTED, true)
+    /// Records durably that this member's data differ from the cluster's.
+    pub fn mark_quarantined(root: &Path) -> Result<(), Error> {
+        Paths::new(root, None).set_marker(QUARANTINED, true)
     }
 
-    pub fn forget_doubt(root: &Path) -> Result<(), Error> {
-        Places::new(root, None).set_marker(DOUBTED, false)
+    pub fn clear_quarantine(root: &Path) -> Result<(), Error> {
+        Paths::new(root, None).set_marker(QUARANTINED, false)
     }
 
-    /// Whether [`Self::mark_unchecked`] was called for this directory, and not [`Self::mark_checked`] since.
-    pub fn is_unchecked(root: &Path) -> bool {
-        Places::new(root, None).member.join(UNCHECKED).exists()
+    /// Whether [`Self::mark_unverified`] was called for this directory, and not [`Self::mark_verified`] since.
+    pub fn is_unverified(root: &Path) -> bool {
+        Paths::new(root, None).member.join(UNVERIFIED).exists()
     }
 
-    /// Notes durably that a read of the store has found damage. The next start checks the whole file, because it would
-    /// serve until the next such read otherwise.
-    pub fn mark_unchecked(root: &Path) -> Result<(), Error> {
-        Places::new(root, None).set_marker(UNCHECKED, true)
+    /// Records durably that a read of the store has found corruption. The next start checks the whole file, because it
+    /// would serve until the next such read otherwise.
+    pub fn mark_unverified(root: &Path) -> Result<(), Error> {
+        Paths::new(root, None).set_marker(UNVERIFIED, true)
     }
 
-    pub fn mark_checked(root: &Path) -> Result<(), Error> {
-        Places::new(root, None).set_marker(UNCHECKED, false)
+    pub fn mark_verified(root: &Path) -> Result<(), Error> {
+        Paths::new(root, None).set_marker(UNVERIFIED, false)
     }
 
-    /// The identity of a member whose other files may be damaged. `None` if it can't be read.
+    /// The identity of a member whose other files may be corrupt. `None` if it can't be read.
     pub fn identity(root: &Path) -> Option<Record> {
-        identity::read(&Places::new(root, None).identity).ok().flatten()
+        identity::read(&Paths::new(root, None).identity).ok().flatten()
     }
 
     /// Whether a process uses the directory. Reads only.
@@ -362,60 +362,60 @@ impl DataDir {
 
     /// Whether the file with the number of starts can be read. Reads only.
     pub fn has_boot(root: &Path) -> bool {
-        boot::is_readable(&Places::new(root, None).boot)
+        boot::is_readable(&Paths::new(root, None).boot)
     }
 
-    /// Makes the file with the number of starts again.
-    pub fn make_boot_again(root: &Path) -> Result<(), Error> {
-        boot::make_again(&Places::new(root, None).boot)
+    /// Recreates the file with the number of starts.
+    pub fn recreate_boot(root: &Path) -> Result<(), Error> {
+        boot::recreate(&Paths::new(root, None).boot)
     }
 
-    /// Store and log of a member, also if they are damaged.
+    /// Store and log of a member, also if they are corrupt.
     pub fn files(root: &Path, wal_dir: Option<&Path>) -> (PathBuf, PathBuf) {
-        let places = Places::new(root, wal_dir);
-        (places.store, places.wal)
+        let paths = Paths::new(root, wal_dir);
+        (paths.store, paths.wal)
     }
 
     /// Whether the directory holds a member's identity. Reads only.
     pub fn is_initialized(root: &Path) -> bool {
-        Places::new(root, None).identity.exists()
+        Paths::new(root, None).identity.exists()
     }
 
     pub fn root(&self) -> &Path {
-        &self.places.root
+        &self.paths.root
     }
 
-    pub(crate) fn places(&self) -> &Places {
-        &self.places
+    pub(crate) fn paths(&self) -> &Paths {
+        &self.paths
     }
 
     pub fn wal(&self) -> &Path {
-        &self.places.wal
+        &self.paths.wal
     }
 
     pub fn store(&self) -> PathBuf {
-        self.places.store.clone()
+        self.paths.store.clone()
     }
 
     /// The identity file that the member's first start wrote; `None` for a new member.
     pub fn record(&self) -> Result<Option<Record>, Error> {
-        self.places.record()
+        self.paths.record()
     }
 
     /// Writes the identity file durably. A new member does this before it writes any data.
     pub fn write_record(&self, record: &Record) -> Result<(), Error> {
-        self.places.write_identity(record)
+        self.paths.write_identity(record)
     }
 
     /// Counts this start durably, before the member sends anything to its peers.
     /// `again`: the file with the count must exist, because an earlier start wrote it.
     pub fn count_boot(&self, again: bool) -> Result<Boot, Error> {
-        boot::count(&self.places.boot, again)
+        boot::count(&self.paths.boot, again)
     }
 
     /// Records durably that the log exists. From then on a start without the log is refused.
-    pub fn mark_log_made(&self) -> Result<(), Error> {
-        match self.places.record()? {
+    pub fn mark_log_created(&self) -> Result<(), Error> {
+        match self.paths.record()? {
             Some(record) if !record.log_made => self.write_record(&Record {
                 log_made: true,
                 ..record

@@ -14,7 +14,7 @@ use quorate_wal::Wal;
 
 use crate::scratch::Scratch;
 
-/// The folder in `member/` that [`write_with_log`] uses.
+/// The directory in `member/` that [`write_with_log`] uses.
 pub(crate) const SCRATCH: &str = "exporting";
 
 /// Bytes that the sink gets at a time.
@@ -51,12 +51,12 @@ pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
 /// [`write()`] for a member without a quorum. Its last log entries may have been acknowledged although it never learned
 /// of their commit. So they are applied to a copy of the store in `data_dir`, and the file is written from that.
 pub fn write_with_log(store: &Store, wal: &Wal, data_dir: &Path, sink: Sink<'_>) -> anyhow::Result<()> {
-    /// All calls use one folder, so that a crash leaves one copy at most.
-    static FOLDER: Mutex<()> = Mutex::new(());
+    /// All calls use one directory, so that a crash leaves one copy at most.
+    static SCRATCH_LOCK: Mutex<()> = Mutex::new(());
     if last_entry(wal, store).index <= store.applied_index() {
         return Ok(write(store, sink)?);
     }
-    let _only = FOLDER.lock();
+    let _only = SCRATCH_LOCK.lock();
     let scratch = Scratch::new(&data_dir.join("member").join(SCRATCH))?;
     // The member's plan of memory has no share for a second set of caches.
     let mut options = quorate_store::Options {
@@ -86,7 +86,7 @@ pub(crate) fn copy_store(from: &Store, to: &Store, applier: &mut Applier) -> Res
     Ok(())
 }
 
-/// Writes the file to a disk, without the hash that follows it in an answer. Blocks.
+/// Writes the file to a disk, without the hash that follows it in a response. Blocks.
 pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
     let mut failed = None;
     write(store, &mut |part| match part {
@@ -117,7 +117,8 @@ fn versions(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> R
     })
 }
 
-/// The CRC-32C of everything that is in the file, except how far the log was applied. Returns the revision, too. Blocks.
+/// The CRC-32C of everything that is in the file, except how far the log was applied. Returns the revision, too.
+/// Blocks.
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
     store.flush()?;
     let image = store.image()?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
 
-use super::addresses::{Addresses, Resolve};
+use super::addresses::{Addresses, Difference, Resolve};
 use quorate_types::Url;
 use quorate_types::founding::{cluster_id, member_id};
 
@@ -24,7 +24,7 @@ pub enum Error {
     NotAdvertised {
         missing: String,
         advertised: String,
-        difference: String,
+        difference: Difference,
     },
     #[error("--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={expected}")]
     NotInCluster { missing: String, expected: String },
@@ -32,7 +32,7 @@ pub enum Error {
     Unresolved {
         advertised: String,
         expected: String,
-        difference: String,
+        difference: Difference,
     },
     #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
@@ -109,11 +109,11 @@ impl InitialCluster {
     }
 }
 
-/// Checks the settings of a founding member. Blocks up to `patience` while names don't resolve, so call it on a
+/// Checks the settings of a founding member. Blocks up to `timeout` while names don't resolve, so call it on a
 /// blocking thread.
-pub fn found(flags: &Flags<'_>, resolve: Resolve<'_>, patience: Duration) -> Result<InitialCluster, Error> {
+pub fn found(flags: &Flags<'_>, resolve: Resolve<'_>, timeout: Duration) -> Result<InitialCluster, Error> {
     let (listed, ours) = parse_with_us(flags)?;
-    compare_own_urls(flags, &ours, Addresses::new(resolve, patience))?;
+    compare_own_urls(flags, &ours, Addresses::new(resolve, timeout))?;
     with_ids(flags, listed)
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::dir::{DOUBTED, Places, REMOVED, RESTORING, UNCHECKED};
+use crate::dir::{Paths, QUARANTINED, REMOVED, RESTORING, UNVERIFIED};
 use crate::{Error, Record};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -20,9 +20,9 @@ pub enum Contents {
 
 /// Refuses a directory of another owner or program, and one that has lost its identity or its log. Writes nothing.
 pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, Error> {
-    let places = Places::new(root, wal_dir);
-    places.check()?;
-    Ok(match places.record()? {
+    let paths = Paths::new(root, wal_dir);
+    paths.check()?;
+    Ok(match paths.record()? {
         // A start would found an empty cluster in place of the restored one.
         None if root.join(RESTORING).exists() => {
             return Err(Error::RestoreUnfinished {
@@ -30,9 +30,9 @@ pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, Error> {
             });
         }
         None => Contents::Empty,
-        Some(record) if places.has_marker(DOUBTED) => Contents::Quarantined(record),
-        Some(record) if places.has_marker(UNCHECKED) => Contents::Unverified(record),
-        Some(record) if places.has_marker(REMOVED) => Contents::Removed(record),
+        Some(record) if paths.has_marker(QUARANTINED) => Contents::Quarantined(record),
+        Some(record) if paths.has_marker(UNVERIFIED) => Contents::Unverified(record),
+        Some(record) if paths.has_marker(REMOVED) => Contents::Removed(record),
         Some(record) => Contents::Ready(record),
     })
 }

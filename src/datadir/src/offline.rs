@@ -1,6 +1,6 @@
 //! Works on the data directory of a stopped member: checks it, repairs it, and gives free space back to the disk.
 //!
-//! * [`examine()`] makes the checks of a start and changes nothing: it opens the store on an [`Overlay`], which keeps
+//! * [`examine()`] runs the checks of a start and changes nothing: it opens the store on an [`Overlay`], which keeps
 //!   writes in memory;
 //! * `sole_member` proves that a member is the only one of its cluster. Only such a member gets a new log or identity;
 //! * [`Repair`] changes only what a [`Fault`] names, and keeps every file that it replaces;
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use quorate_store::{Applier, HashKv, Store};
 
-use crate::dir::{Places, REPAIRING, entries, is_log_file};
+use crate::dir::{Paths, REPAIRING, entries, is_log_file};
 use crate::overlay::Overlay;
 use crate::owner::Owner;
 use crate::{Contents, DataDir, Record, inspect};
@@ -27,18 +27,18 @@ pub use new_log::NewLog;
 pub use repair::Repair;
 
 /// The names of replaced files begin with this.
-const KEPT: &str = "damaged";
+const BACKUP_PREFIX: &str = "damaged";
 
 /// Where the files of a member are.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Location {
     pub data_dir: PathBuf,
     pub wal_dir: Option<PathBuf>,
 }
 
-/// What the data directory has, and what is wrong with it.
+/// The contents and the faults of a data directory.
 #[derive(Debug, Default)]
-pub struct Examined {
+pub struct Findings {
     /// Names and values.
     pub facts: Vec<(&'static str, String)>,
     pub faults: Vec<Fault>,
@@ -47,67 +47,67 @@ pub struct Examined {
 #[derive(Debug)]
 pub struct Fault {
     pub what: String,
-    /// What [`Repair::apply`] would do, or what the operator can do.
+    /// The action that [`Repair::apply`] would take, or advice for the operator.
     pub remedy: String,
-    pub mend: Option<Mend>,
+    pub fix: Option<Fix>,
 }
 
 /// A change that lets the member start again.
 #[derive(Debug)]
-pub enum Mend {
+pub enum Fix {
     /// Give the files of root to the member's user.
     Owner,
     /// Write the file with the number of starts again.
     Boot,
     /// Write the identity of a sole member again.
     Identity(Box<Record>),
-    /// Remove the marker that a read has found damage.
-    Unchecked,
+    /// Remove the marker that a read has found corruption.
+    Unverified,
     /// Put the store aside, because the log has everything.
     StoreFromLog,
     /// Replace the log of a sole member. Loses the writes that only its unreadable part had.
     NewLog(NewLog),
-    /// Finish an interrupted [`Mend::NewLog`].
+    /// Finish an interrupted [`Fix::NewLog`].
     FinishNewLog,
 }
 
-impl Mend {
+impl Fix {
     /// Whether acknowledged writes may be lost.
     pub fn loses_writes(&self) -> bool {
         matches!(self, Self::NewLog(_))
     }
 }
 
-impl Place {
-    /// The paths of a stopped member whose files may be damaged.
-    fn stopped(&self) -> anyhow::Result<Places> {
+impl Location {
+    /// The paths of a stopped member whose files may be corrupt.
+    fn stopped(&self) -> anyhow::Result<Paths> {
         let shown = self.data_dir.display();
         if DataDir::is_in_use(&self.data_dir) {
             bail!("a member is running with {shown}: stop it first");
         }
-        let places = Places::new(&self.data_dir, self.wal_dir.as_deref());
-        places.check()?;
-        if places.is_log_in_use() {
+        let paths = Paths::new(&self.data_dir, self.wal_dir.as_deref());
+        paths.check()?;
+        if paths.is_log_in_use() {
             bail!(
                 "a member is running with the log in {}: stop it first",
-                places.wal.display()
+                paths.wal.display()
             );
         }
         if matches!(inspect(&self.data_dir, self.wal_dir.as_deref()), Ok(Contents::Empty)) {
             bail!("{shown} has no data of a member");
         }
-        Ok(places)
+        Ok(paths)
     }
 }
 
 /// The files and directories that a member or these commands create. Its directories may hold others.
-fn own_files(places: &Places) -> anyhow::Result<Vec<PathBuf>> {
-    let prefixes = ["boot", "identity.json", "store.redb", KEPT, REPAIRING];
+fn own_files(paths: &Paths) -> anyhow::Result<Vec<PathBuf>> {
+    let prefixes = ["boot", "identity.json", "store.redb", BACKUP_PREFIX, REPAIRING];
     let is_own = |name: &String| {
         is_log_file(name) || name == "wal.lock" || prefixes.iter().any(|prefix| name.starts_with(prefix))
     };
-    let mut files = vec![places.root.join("lock"), places.member.join("wal")];
-    for dir in [&places.member, &places.wal] {
+    let mut files = vec![paths.root.join("lock"), paths.member.join("wal")];
+    for dir in [&paths.member, &paths.wal] {
         files.extend(entries(dir)?.into_iter().filter(is_own).map(|name| dir.join(name)));
     }
     Ok(files)
@@ -115,24 +115,24 @@ fn own_files(places: &Places) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Runs `change`, and gives the files that it creates to the owner of `member/`, also if it fails. The data directory
 /// itself does not tell the user, because it may be a volume of root.
-fn keeping_owner<T>(places: &Places, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let Some(owner) = Owner::of(&places.member) else {
+fn keeping_owner<T>(paths: &Paths, change: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let Some(owner) = Owner::of(&paths.member) else {
         return change();
     };
-    let new_wal_dir = crate::owner::first_missing(&places.wal);
+    let new_wal_dir = crate::owner::first_missing(&paths.wal);
     let changed = change();
     let given =
-        own_files(places).and_then(|files| files.iter().chain(&new_wal_dir).try_for_each(|path| owner.take(path)));
+        own_files(paths).and_then(|files| files.iter().chain(&new_wal_dir).try_for_each(|path| owner.chown(path)));
     changed.and_then(|value| given.map(|()| value))
 }
 
 /// Moves `path` into `dir`, under the first free name of `damaged.KIND`, `damaged.2.KIND` and so on.
-fn keep(path: &Path, dir: &Path, kind: &str) -> anyhow::Result<PathBuf> {
-    let mut kept = dir.join(format!("{KEPT}.{kind}"));
+fn move_to_backup(path: &Path, dir: &Path, kind: &str) -> anyhow::Result<PathBuf> {
+    let mut kept = dir.join(format!("{BACKUP_PREFIX}.{kind}"));
     let mut number = 1;
     while kept.symlink_metadata().is_ok() {
         number += 1;
-        kept = dir.join(format!("{KEPT}.{number}.{kind}"));
+        kept = dir.join(format!("{BACKUP_PREFIX}.{number}.{kind}"));
     }
     rename(path, &kept)?;
     Ok(kept)
@@ -151,7 +151,7 @@ fn sync_dir(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Opens a store without changing its file.
-fn open_over(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
+fn open_on_overlay(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate_store::Error> {
     let mut options = quorate_store::Options {
         background_compaction: false,
         ..Default::default()
@@ -161,26 +161,29 @@ fn open_over(file: Overlay, check_all: bool) -> Result<(Store, Applier), quorate
     Store::open_in(Box::new(file), options, Box::new(()))
 }
 
-/// The hash of all keys up to a revision, or of all there are, as the members compute it. Includes what the store has, but
-/// not the rest of the log.
-pub fn hash(place: &Place, revision: i64) -> anyhow::Result<HashKv> {
-    if DataDir::is_in_use(&place.data_dir) {
-        bail!("a member is running with {}: stop it first", place.data_dir.display());
+/// The hash of all keys up to a revision, or of all there are, as the members compute it. Includes what the store has,
+/// but not the rest of the log.
+pub fn hash(location: &Location, revision: i64) -> anyhow::Result<HashKv> {
+    if DataDir::is_in_use(&location.data_dir) {
+        bail!(
+            "a member is running with {}: stop it first",
+            location.data_dir.display()
+        );
     }
-    let (path, _) = DataDir::files(&place.data_dir, place.wal_dir.as_deref());
-    let (store, _applier) = open_over(Overlay::open(&path)?, false)?;
+    let (path, _) = DataDir::files(&location.data_dir, location.wal_dir.as_deref());
+    let (store, _applier) = open_on_overlay(Overlay::open(&path)?, false)?;
     Ok(store.hash_now(revision)?)
 }
 
 /// Gives the free space of the store back to the disk. Returns its size before and after.
-pub fn defragment(place: &Place) -> anyhow::Result<(u64, u64)> {
-    let places = place.stopped()?;
-    places.record()?;
+pub fn defragment(location: &Location) -> anyhow::Result<(u64, u64)> {
+    let paths = location.stopped()?;
+    paths.record()?;
     // The lock is held until the new file has its owner, because a supervisor may start the member at any moment.
-    let locked = keeping_owner(&places, || {
-        Ok(DataDir::open(&place.data_dir, place.wal_dir.as_deref())?)
+    let locked = keeping_owner(&paths, || {
+        Ok(DataDir::open(&location.data_dir, location.wal_dir.as_deref())?)
     })?;
-    keeping_owner(&places, || {
+    keeping_owner(&paths, || {
         let path = locked.store();
         let (store, applier) = Store::open(&path, quorate_store::Options::default(), Box::new(()))
             .with_context(|| format!("open {}", path.display()))?;

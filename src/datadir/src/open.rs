@@ -10,7 +10,7 @@ use quorate_types::MemberId;
 use quorate_wal::{LogPos, RealDisk, Wal};
 use tracing::{info, warn};
 
-use crate::dir::{DOUBTED, UNCHECKED};
+use crate::dir::{QUARANTINED, UNVERIFIED};
 use crate::{DataDir, Record};
 
 pub use error::{Cause, Mismatch, OpenError};
@@ -45,11 +45,11 @@ pub struct Files {
 
 /// Recovers both files from a crash, and creates those of a new member. Blocks.
 pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<Files, OpenError> {
-    // Only a crash leaves this folder, and it takes nothing but space.
+    // Only a crash leaves this directory, and it takes nothing but space.
     let _ = std::fs::remove_dir_all(dir.root().join("member").join(crate::export::SCRATCH));
     let path = dir.store();
     check_store_exists(&path, record)?;
-    let verifies = options.verify && dir.places().has_marker(UNCHECKED);
+    let verifies = options.verify && dir.paths().has_marker(UNVERIFIED);
     if verifies {
         info!("checking the whole store, because a read has found damage in it");
         options.store.backend.check_all = true;
@@ -58,7 +58,7 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
         Store::open(&path, options.store, options.events).map_err(|error| OpenError::of_store(error, &path))?;
     if verifies {
         warn!("the check has found no damage in the store, so the member goes on with it");
-        DataDir::mark_checked(dir.root())?;
+        DataDir::mark_verified(dir.root())?;
     }
     check_store(&store, &path, record)?;
 
@@ -71,12 +71,12 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
         warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
     }
     check_gap(store.durable().last.index, &path, wal.state().0, dir.wal())?;
-    dir.mark_log_made()?;
+    dir.mark_log_created()?;
     Ok(Files {
         store,
         applier,
         wal,
-        is_quarantined: dir.places().has_marker(DOUBTED),
+        is_quarantined: dir.paths().has_marker(QUARANTINED),
     })
 }
 

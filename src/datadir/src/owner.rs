@@ -1,5 +1,5 @@
-//! Gives the files that root creates in a data directory to the user who runs the member, because a member refuses files
-//! of another user.
+//! Gives the files that root creates in a data directory to the user who runs the member, because a member refuses
+//! files of another user.
 //!
 //! That user controls the directory. So the walk follows no symbolic link and skips files with several names: either
 //! could lead to a file of root elsewhere.
@@ -38,7 +38,7 @@ impl Owner {
     }
 
     /// Changes the owner of all files and directories of root at `path` and below it, durably.
-    pub(crate) fn take(self, path: &Path) -> anyhow::Result<()> {
+    pub(crate) fn chown(self, path: &Path) -> anyhow::Result<()> {
         let mut change = |file: &File, _: &Path| {
             fchown(file, Some(self.user), Some(self.group))?;
             file.sync_all()
@@ -47,7 +47,7 @@ impl Owner {
     }
 }
 
-/// The files and directories that [`Owner::take`] would change.
+/// The files and directories that [`Owner::chown`] would change.
 pub(crate) fn files_of_root(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut note = |_: &File, path: &Path| {

@@ -1,4 +1,4 @@
-//! Makes a data directory of a new cluster from data of Quorate or etcd.
+//! Creates a data directory of a new cluster from data of Quorate or etcd.
 //!
 //! ```text
 //! snapshot ──────► database ─┐
@@ -8,8 +8,8 @@
 //!
 //! A stopped member of Quorate gives a snapshot first, of a copy of its files.
 //!
-//! The members that are restored from one source with the same `--initial-cluster` have the same first state, as if each
-//! had received it from a leader. The last step is a rename, so a failure leaves no half-made data directory.
+//! The members that are restored from one source with the same `--initial-cluster` have the same first state, as if
+//! each had received it from a leader. The last step is a rename, so a failure leaves no half-made data directory.
 //!
 //! * [`database`] — reads etcd's database file, which is also its snapshot;
 //! * [`etcd_member`] — reads a stopped etcd member; [`v2_store`] — its v2 store;
@@ -44,10 +44,10 @@ use crate::scratch::Scratch;
 use crate::{DataDir, History, Origin, Record, export};
 
 use self::database::Database;
-use self::etcd_member::Rest;
+use self::etcd_member::EtcdMember;
 
 /// The position of raft's first entry, which names the founders.
-const FIRST: Applied = Applied { index: 1, term: 0 };
+const FIRST_ENTRY: Applied = Applied { index: 1, term: 0 };
 
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -96,13 +96,13 @@ pub struct Restored {
     pub owner: Option<Owner>,
     /// Ids and peer URLs of all members of the new cluster.
     pub members: Vec<(MemberId, Vec<String>)>,
-    /// What was left out, or is in doubt.
+    /// Warnings about data that were left out or are uncertain.
     pub warnings: Vec<String>,
 }
 
-/// Makes all checks of [`restore`] by running it in a temporary directory.
+/// Runs all checks of [`restore`] in a temporary directory.
 pub fn dry_run(settings: &Settings) -> anyhow::Result<Restored> {
-    let data_dir = free_place(settings)?;
+    let data_dir = check_destination(settings)?;
     let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-dry-run-{:016x}", rand::random::<u64>())))?;
     let restored = restore(&Settings {
         data_dir: Some(scratch.path().join("data")),
@@ -117,7 +117,7 @@ pub fn dry_run(settings: &Settings) -> anyhow::Result<Restored> {
 }
 
 /// The new data directory, if nothing is in the way.
-fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
+fn check_destination(settings: &Settings) -> anyhow::Result<PathBuf> {
     let default = || PathBuf::from(format!("{}.etcd", settings.name));
     let data_dir = settings.data_dir.clone().unwrap_or_else(default);
     // An interrupted restore has left only its own directory. A new file system has `lost+found`.
@@ -140,13 +140,13 @@ fn free_place(settings: &Settings) -> anyhow::Result<PathBuf> {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
     let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input;
-    for folder in [data_dir.join(RESTORING), quorate_member::scratch_path(&data_dir)] {
-        if let (Ok(source), Ok(folder)) = (source.canonicalize(), folder.canonicalize())
-            && source.starts_with(&folder)
+    for dir in [data_dir.join(RESTORING), quorate_member::scratch_path(&data_dir)] {
+        if let (Ok(source), Ok(dir)) = (source.canonicalize(), dir.canonicalize())
+            && source.starts_with(&dir)
         {
             bail!(
                 "the source is in {}, which this command uses for temporary files: move it",
-                folder.display()
+                dir.display()
             );
         }
     }
@@ -158,10 +158,10 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     if !settings.inherits() {
         founders(settings, "")?;
     }
-    let data_dir = free_place(settings)?;
+    let data_dir = check_destination(settings)?;
     let destination = Destination::new(&settings.input, &data_dir);
     let mut source = Source::open(&settings.input, &data_dir)?;
-    let mut warnings = source.rest.as_ref().map_or_else(Vec::new, |rest| rest.warnings.clone());
+    let mut warnings = source.etcd.as_ref().map_or_else(Vec::new, |etcd| etcd.warnings.clone());
     let settings = &settings.inherit(&source.database.cluster, &mut warnings);
     if settings.without_auth {
         source.database.switch_auth_off();
@@ -177,15 +177,15 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     }
     let v2 = match source.v2.take() {
         Some(tree) => Some(tree),
-        None => source.rest.as_ref().map(Rest::keys).transpose()?.flatten(),
+        None => source.etcd.as_ref().map(EtcdMember::keys).transpose()?.flatten(),
     };
     let v2_index = v2.as_ref().map(Tree::index);
-    let made = make(source, v2, &founders, &destination);
-    if made.is_err() {
+    let created = create_member(source, v2, &founders, &destination);
+    if created.is_err() {
         let _ = fs::remove_dir_all(if was_there { left } else { data_dir.clone() });
     }
     Ok(Restored {
-        revision: made?,
+        revision: created?,
         data_dir,
         cluster: ClusterId(founders.cluster_id),
         member: founders.member_id(),
@@ -201,12 +201,13 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     })
 }
 
-/// The hash of all keys in a snapshot or in a database of etcd, as members compute it. `revision` 0: of the newest state.
+/// The hash of all keys in a snapshot or in a database of etcd, as members compute it. `revision` 0: of the newest
+/// state.
 pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
     let mut database = Database::open(file)?;
     let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
     let (store, mut applier) = open(&scratch.path().join("store.redb"))?;
-    let mut filling = store.fill(FIRST, database.revision, database.compacted)?;
+    let mut filling = store.fill(FIRST_ENTRY, database.revision, database.compacted)?;
     database.copy(&mut filling)?;
     let beside = std::mem::take(&mut database.beside);
     applier.install(filling.finish(ClusterInit::default(), founding_membership(BTreeSet::new()), beside)?)?;
@@ -254,8 +255,8 @@ impl Destination {
         }
     }
 
-    fn give(&self, path: &Path) -> anyhow::Result<()> {
-        self.owner.map_or(Ok(()), |owner| owner.take(path))
+    fn chown(&self, path: &Path) -> anyhow::Result<()> {
+        self.owner.map_or(Ok(()), |owner| owner.chown(path))
     }
 }
 
@@ -263,8 +264,8 @@ impl Destination {
 struct Source {
     path: PathBuf,
     database: Database,
-    rest: Option<Rest>,
-    /// The keys of the v2 API, if `rest` does not have them.
+    etcd: Option<EtcdMember>,
+    /// The keys of the v2 API, if `etcd` does not have them.
     v2: Option<Tree>,
     /// Removed with the source.
     scratch: Option<Scratch>,
@@ -274,8 +275,8 @@ struct Source {
 }
 
 impl Source {
-    /// `place`: where the new data directory will be.
-    fn open(input: &Input, place: &Path) -> anyhow::Result<Self> {
+    /// `target`: where the new data directory will be.
+    fn open(input: &Input, target: &Path) -> anyhow::Result<Self> {
         match input {
             Input::Snapshot {
                 file,
@@ -292,22 +293,22 @@ impl Source {
                 Ok(Self {
                     path: file.clone(),
                     database,
-                    rest: None,
+                    etcd: None,
                     v2: None,
                     scratch: None,
                     mark: String::new(),
                 })
             }
             Input::Member { data_dir, wal_dir } if DataDir::is_initialized(data_dir) => {
-                quorate_member::open(data_dir, wal_dir.as_deref(), place)
+                quorate_member::open(data_dir, wal_dir.as_deref(), target)
             }
             Input::Member { data_dir, wal_dir } => {
-                let (database, rest) = Rest::open(data_dir, wal_dir.as_deref())?;
-                let (index, term) = rest.last();
+                let (database, etcd) = EtcdMember::open(data_dir, wal_dir.as_deref())?;
+                let (index, term) = etcd.last();
                 Ok(Self {
-                    path: rest.database_path().to_owned(),
+                    path: etcd.database_path().to_owned(),
                     database,
-                    rest: Some(rest),
+                    etcd: Some(etcd),
                     v2: None,
                     scratch: None,
                     mark: format!("/{term}/{index}"),
@@ -322,21 +323,26 @@ fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
 }
 
 /// Returns the revision of the new store.
-fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination: &Destination) -> anyhow::Result<i64> {
+fn create_member(
+    source: Source,
+    v2: Option<Tree>,
+    founders: &InitialCluster,
+    destination: &Destination,
+) -> anyhow::Result<i64> {
     let Source {
         path,
         mut database,
-        rest,
+        etcd,
         v2: _,
         scratch: _scratch,
         mark: _,
     } = source;
     let data_dir = &destination.data_dir;
-    let place = data_dir.join(RESTORING);
+    let target = data_dir.join(RESTORING);
     let members = founders.membership().members;
-    let made = DataDir::open(&place, None)?;
+    let created = DataDir::open(&target, None)?;
     // Already now, because a repetition after an interruption takes the owner from the directory.
-    destination.give(destination.created.as_ref().unwrap_or(&place))?;
+    destination.chown(destination.created.as_ref().unwrap_or(&target))?;
     let mut beside = std::mem::take(&mut database.beside);
     beside.v2 = v2;
     let cluster = ClusterInit {
@@ -346,7 +352,7 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination
     };
     let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
         let (store, mut applier) = open(file)?;
-        let mut filling = store.fill(FIRST, database.revision, database.compacted)?;
+        let mut filling = store.fill(FIRST_ENTRY, database.revision, database.compacted)?;
         database
             .copy(&mut filling)
             .with_context(|| format!("copy the data of {}", path.display()))?;
@@ -354,17 +360,17 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination
         applier.install(filling.finish(cluster, founding_membership(voters), beside)?)?;
         Ok((store, applier))
     };
-    let (store, applier) = match rest
+    let (store, applier) = match etcd
         .as_ref()
-        .filter(|rest| rest.has_requests() && !database.is_v3_left_out)
+        .filter(|etcd| etcd.has_requests() && !database.is_v3_left_out)
     {
-        None => fill(&made.store())?,
-        // A member starts only if its log has all entries that its store has applied, or if the store was received whole.
-        // So the requests are applied to another store, which the new one then receives.
-        Some(rest) => {
-            let (other, mut applier) = fill(&place.join("before.redb"))?;
-            rest.apply(&other, &mut applier, FIRST)?;
-            let (store, mut applier) = open(&made.store())?;
+        None => fill(&created.store())?,
+        // A member starts only if its log has all entries that its store has applied, or if the store was received
+        // whole. So the requests are applied to another store, which the new one then receives.
+        Some(etcd) => {
+            let (other, mut applier) = fill(&target.join("before.redb"))?;
+            etcd.apply(&other, &mut applier, FIRST_ENTRY)?;
+            let (store, mut applier) = open(&created.store())?;
             export::copy_store(&other, &store, &mut applier)?;
             (store, applier)
         }
@@ -373,8 +379,8 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination
     let base = Some(export::fingerprint(&store)?);
     applier.close()?;
     drop(store);
-    made.count_boot(false)?;
-    made.write_record(&Record {
+    created.count_boot(false)?;
+    created.write_record(&Record {
         cluster: ClusterId(founders.cluster_id),
         member: founders.member_id(),
         incarnation: rand::random(),
@@ -386,11 +392,11 @@ fn make(source: Source, v2: Option<Tree>, founders: &InitialCluster, destination
             ..History::default()
         },
     })?;
-    drop(made);
-    destination.give(&place)?;
-    let renamed = fs::rename(place.join("member"), data_dir.join("member"));
-    renamed.with_context(|| format!("rename {}", place.join("member").display()))?;
-    fs::remove_dir_all(&place).with_context(|| format!("remove {}", place.display()))?;
+    drop(created);
+    destination.chown(&target)?;
+    let renamed = fs::rename(target.join("member"), data_dir.join("member"));
+    renamed.with_context(|| format!("rename {}", target.join("member").display()))?;
+    fs::remove_dir_all(&target).with_context(|| format!("remove {}", target.display()))?;
     let synced = fs::File::open(data_dir).and_then(|dir| dir.sync_all());
     synced.with_context(|| format!("sync {}", data_dir.display()))?;
     Ok(revision)

@@ -1,5 +1,5 @@
-//! The database file of etcd, which is also its snapshot: a B+ tree of [bbolt](https://github.com/etcd-io/bbolt) with one
-//! bucket for each kind of data.
+//! The database file of etcd, which is also its snapshot: a B+ tree of [bbolt](https://github.com/etcd-io/bbolt) with
+//! one bucket for each kind of data.
 //!
 //! ```text
 //! page 0, 1  meta: where the root is, how many pages there are

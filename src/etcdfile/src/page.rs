@@ -49,14 +49,14 @@ pub fn meta(id: u64, root: u64, pages: u64) -> Vec<u8> {
     for number in [root, 0, FREE_PAGE, pages, id] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    let sum = fnv1a(&out[HEADER..]);
-    out.extend_from_slice(&sum.to_le_bytes());
+    let checksum = fnv1a(&out[HEADER..]);
+    out.extend_from_slice(&checksum.to_le_bytes());
     out.resize(PAGE, 0);
     out
 }
 
 pub fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| {
-        (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |checksum, byte| {
+        (checksum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }

@@ -1,4 +1,4 @@
-//! What etcd's log and its raft snapshots contain. Only the fields that are needed here. Texts are bytes, because the v2
+//! The messages in etcd's log and raft snapshots. Only the fields that are needed here. Texts are bytes, because the v2
 //! API takes any.
 
 use prost::Message;
@@ -9,7 +9,7 @@ pub struct Record {
     #[prost(int64, tag = "1")]
     pub kind: i64,
     #[prost(uint32, tag = "2")]
-    pub sum: u32,
+    pub checksum: u32,
     #[prost(bytes = "vec", tag = "3")]
     pub data: Vec<u8>,
 }
@@ -77,9 +77,9 @@ pub const UPDATE_MEMBER: i32 = 2;
 
 /// `snappb.Snapshot`: the content of a `.snap` file.
 #[derive(Clone, PartialEq, Message)]
-pub struct Sealed {
+pub struct SnapFile {
     #[prost(uint32, tag = "1")]
-    pub sum: u32,
+    pub checksum: u32,
     #[prost(bytes = "vec", tag = "2")]
     pub data: Vec<u8>,
 }

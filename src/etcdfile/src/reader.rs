@@ -1,4 +1,4 @@
-//! Reads a file that may be damaged, foreign or made to deceive: no number in it is trusted, and no page is read twice.
+//! Reads a file that may be corrupt, foreign or made to deceive: no number in it is trusted, and no page is read twice.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -25,7 +25,7 @@ pub enum Error {
     #[error("version mismatch")]
     Version,
     #[error("snapshot file integrity check failed: {0}")]
-    Damaged(String),
+    CorruptDatabase(String),
     /// A fault in the log or in a raft snapshot.
     #[error("{}: {what}", path.display())]
     Corrupt { path: PathBuf, what: String },
@@ -40,8 +40,8 @@ impl Error {
     }
 }
 
-fn damaged(what: impl Into<String>) -> Error {
-    Error::Damaged(what.into())
+fn corrupt(what: impl Into<String>) -> Error {
+    Error::CorruptDatabase(what.into())
 }
 
 /// A database file, or a snapshot with its hash at the end.
@@ -76,7 +76,7 @@ pub struct Bucket {
 
 /// The pages that were read.
 #[derive(Debug)]
-pub struct Seen(Vec<bool>);
+pub struct VisitedPages(Vec<bool>);
 
 impl Reader {
     pub fn open(path: &Path) -> Result<Self, Error> {
@@ -85,14 +85,14 @@ impl Reader {
         let mut found: Option<Meta> = None;
         let mut known = Err(Error::Invalid);
         // The second meta page follows the first, and only one of them may tell the size of a page.
-        for place in std::iter::once(0).chain((9..17).map(|shift| 1 << shift)) {
+        for offset in std::iter::once(0).chain((9..17).map(|shift| 1 << shift)) {
             let mut raw = [0; META_LEN];
-            if place + META_LEN as u64 > len {
+            if offset + META_LEN as u64 > len {
                 break;
             }
-            file.read_exact_at(&mut raw, place)?;
+            file.read_exact_at(&mut raw, offset)?;
             match meta(&raw) {
-                Ok(meta) if place == 0 || place == meta.page_size => {
+                Ok(meta) if offset == 0 || offset == meta.page_size => {
                     if found.is_none_or(|found| found.transaction < meta.transaction) {
                         found = Some(meta);
                     }
@@ -103,7 +103,7 @@ impl Reader {
         }
         let Some(meta) = found else { return known };
         if meta.pages < 3 || meta.pages.checked_mul(meta.page_size).is_none_or(|bytes| bytes > len) {
-            return Err(damaged(format!(
+            return Err(corrupt(format!(
                 "it has {len} bytes, and its {} pages of {} bytes need more: it is incomplete",
                 meta.pages, meta.page_size
             )));
@@ -116,22 +116,22 @@ impl Reader {
         self.meta.pages * self.meta.page_size
     }
 
-    pub fn seen(&self) -> Seen {
+    pub fn visited(&self) -> VisitedPages {
         // The number of pages was checked against the length of the file.
-        let mut seen = vec![false; usize::try_from(self.meta.pages).unwrap_or(usize::MAX)];
-        seen[..2].fill(true);
-        Seen(seen)
+        let mut visited = vec![false; usize::try_from(self.meta.pages).unwrap_or(usize::MAX)];
+        visited[..2].fill(true);
+        VisitedPages(visited)
     }
 
-    pub fn buckets(&self, seen: &mut Seen) -> Result<Vec<Bucket>, Error> {
+    pub fn buckets(&self, visited: &mut VisitedPages) -> Result<Vec<Bucket>, Error> {
         let mut buckets = Vec::new();
         let mut last = None;
-        self.walk(self.meta.root, seen, &mut last, 0, &mut |flags, name, value| {
+        self.walk(self.meta.root, visited, &mut last, 0, &mut |flags, name, value| {
             let (root, inline) = value
                 .split_first_chunk()
-                .ok_or_else(|| damaged("a bucket without a root"))?;
+                .ok_or_else(|| corrupt("a bucket without a root"))?;
             if flags != BUCKET || inline.len() < 8 {
-                return Err(damaged(format!("{} is no bucket", name.escape_ascii())));
+                return Err(corrupt(format!("{} is no bucket", name.escape_ascii())));
             }
             buckets.push(Bucket {
                 name: name.to_vec(),
@@ -144,24 +144,29 @@ impl Reader {
     }
 
     /// Calls `each` with all entries of a bucket, ascending.
-    pub fn entries<E: From<Error>>(&self, bucket: &Bucket, seen: &mut Seen, each: Each<'_, E>) -> Result<(), E> {
+    pub fn entries<E: From<Error>>(
+        &self,
+        bucket: &Bucket,
+        visited: &mut VisitedPages,
+        each: Each<'_, E>,
+    ) -> Result<(), E> {
         let mut last = None;
         let mut take = |flags, key: &[u8], value: &[u8]| match flags {
             0 => each(key, value),
-            _ => Err(damaged("a bucket within a bucket").into()),
+            _ => Err(corrupt("a bucket within a bucket").into()),
         };
         match bucket.root {
             0 => leaf(&bucket.inline, &mut last, &mut take),
-            root => self.walk(root, seen, &mut last, 0, &mut take),
+            root => self.walk(root, visited, &mut last, 0, &mut take),
         }
     }
 
     /// Checks that all pages that were not read are free.
-    pub fn check_rest(&self, mut seen: Seen) -> Result<(), Error> {
+    pub fn check_free_pages(&self, mut visited: VisitedPages) -> Result<(), Error> {
         if self.meta.free == NO_FREE_LIST {
             return Ok(());
         }
-        let node = self.node(self.meta.free, FREE, &mut seen)?;
+        let node = self.node(self.meta.free, FREE, &mut visited)?;
         let count = u64::from(u16::from_le_bytes([node[10], node[11]]));
         let numbers = node[HEADER..]
             .as_chunks::<8>()
@@ -175,14 +180,14 @@ impl Reader {
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         for free in numbers.skip(skip).take(count) {
-            let place = usize::try_from(free).ok().and_then(|free| seen.0.get_mut(free));
-            match place {
-                Some(seen) if !*seen => *seen = true,
-                _ => return Err(damaged(format!("page {free}: reachable freed"))),
+            let page = usize::try_from(free).ok().and_then(|free| visited.0.get_mut(free));
+            match page {
+                Some(visited) if !*visited => *visited = true,
+                _ => return Err(corrupt(format!("page {free}: reachable freed"))),
             }
         }
-        match seen.0.iter().position(|seen| !seen) {
-            Some(lost) => Err(damaged(format!("page {lost}: unreachable unfreed"))),
+        match visited.0.iter().position(|visited| !visited) {
+            Some(lost) => Err(corrupt(format!("page {lost}: unreachable unfreed"))),
             None => Ok(()),
         }
     }
@@ -190,55 +195,55 @@ impl Reader {
     fn walk<E: From<Error>>(
         &self,
         id: u64,
-        seen: &mut Seen,
+        visited: &mut VisitedPages,
         last: &mut Option<Vec<u8>>,
         depth: usize,
         each: EachFlagged<'_, E>,
     ) -> Result<(), E> {
         if depth > DEPTH_MAX {
-            return Err(damaged(format!("page {id}: the tree is too deep")).into());
+            return Err(corrupt(format!("page {id}: the tree is too deep")).into());
         }
-        let node = self.node(id, 0, seen)?;
+        let node = self.node(id, 0, visited)?;
         if kind(&node) == LEAF {
             return leaf(&node, last, each);
         }
         for at in 0..count(&node) {
             let element = element(&node, at)?;
             let child = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7].map(|byte| element[8 + byte]));
-            self.walk(child, seen, last, depth + 1, each)?;
+            self.walk(child, visited, last, depth + 1, each)?;
         }
         Ok(())
     }
 
-    /// Reads all pages of a node. `wanted`: its kind; 0: a branch or a leaf.
-    fn node(&self, id: u64, wanted: u16, seen: &mut Seen) -> Result<Vec<u8>, Error> {
+    /// Reads all pages of a node. `expected`: its kind; 0: a branch or a leaf.
+    fn node(&self, id: u64, expected: u16, visited: &mut VisitedPages) -> Result<Vec<u8>, Error> {
         let Meta { page_size, pages, .. } = self.meta;
         if id < 2 || id >= pages {
-            return Err(damaged(format!("page {id}: out of bounds: {pages}")));
+            return Err(corrupt(format!("page {id}: out of bounds: {pages}")));
         }
         let mut head = [0; HEADER];
         self.file.read_exact_at(&mut head, id * page_size)?;
         let found = kind(&head);
-        let is_wanted = if wanted == 0 {
+        let is_expected = if expected == 0 {
             [BRANCH, LEAF].contains(&found)
         } else {
-            found == wanted
+            found == expected
         };
         let own = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7].map(|byte| head[byte]));
-        if !is_wanted || own != id {
-            return Err(damaged(format!("page {id}: invalid type: {found:#x}")));
+        if !is_expected || own != id {
+            return Err(corrupt(format!("page {id}: invalid type: {found:#x}")));
         }
         let more = u64::from(u32::from_le_bytes([head[12], head[13], head[14], head[15]]));
         let end = id + 1 + more;
         if end > pages {
-            return Err(damaged(format!("page {id}: it ends after the last page")));
+            return Err(corrupt(format!("page {id}: it ends after the last page")));
         }
         for page in id..end {
-            if std::mem::replace(&mut seen.0[page as usize], true) {
-                return Err(damaged(format!("page {page}: multiple references")));
+            if std::mem::replace(&mut visited.0[page as usize], true) {
+                return Err(corrupt(format!("page {page}: multiple references")));
             }
         }
-        let len = usize::try_from((1 + more) * page_size).map_err(|_| damaged("a page is too long"))?;
+        let len = usize::try_from((1 + more) * page_size).map_err(|_| corrupt("a page is too long"))?;
         let mut node = vec![0; len];
         self.file.read_exact_at(&mut node, id * page_size)?;
         Ok(node)
@@ -278,13 +283,13 @@ fn count(node: &[u8]) -> usize {
 
 fn element(node: &[u8], at: usize) -> Result<&[u8; ELEMENT], Error> {
     let element = node.get(HEADER + at * ELEMENT..).and_then(|rest| rest.first_chunk());
-    element.ok_or_else(|| damaged("a page has fewer elements than it says"))
+    element.ok_or_else(|| corrupt("a page has fewer elements than it says"))
 }
 
 /// Calls `each` with the flags, key and value of each element of a leaf.
 fn leaf<E: From<Error>>(node: &[u8], last: &mut Option<Vec<u8>>, each: EachFlagged<'_, E>) -> Result<(), E> {
     if node.len() < HEADER || kind(node) != LEAF {
-        return Err(damaged("an inline page is no leaf").into());
+        return Err(corrupt("an inline page is no leaf").into());
     }
     for at in 0..count(node) {
         let raw = element(node, at)?;
@@ -293,9 +298,9 @@ fn leaf<E: From<Error>>(node: &[u8], last: &mut Option<Vec<u8>>, each: EachFlagg
         let start = HEADER + at * ELEMENT + number(4) as usize;
         let entry = node.get(start..).and_then(|rest| rest.split_at_checked(key_len));
         let entry = entry.and_then(|(key, rest)| Some((key, rest.get(..value_len)?)));
-        let (key, value) = entry.ok_or_else(|| damaged("an entry ends outside of its page"))?;
+        let (key, value) = entry.ok_or_else(|| corrupt("an entry ends outside of its page"))?;
         if last.as_ref().is_some_and(|last| last.as_slice() >= key) {
-            return Err(damaged(format!("key {} is out of order", key.escape_ascii())).into());
+            return Err(corrupt(format!("key {} is out of order", key.escape_ascii())).into());
         }
         let last = last.get_or_insert_default();
         last.clear();

@@ -175,5 +175,5 @@ pub fn parse_revision(key: &[u8]) -> Result<(i64, u32, bool), Error> {
             _ => None,
         }
     };
-    parse().ok_or_else(|| Error::Damaged(format!("{} is no revision", key.escape_ascii())))
+    parse().ok_or_else(|| Error::CorruptDatabase(format!("{} is no revision", key.escape_ascii())))
 }

@@ -30,7 +30,7 @@ pub fn check_hash(path: &Path) -> Result<(), HashError> {
     if len % 512 != SHA256_OUTPUT_LEN as u64 {
         return Err(HashError::Missing);
     }
-    let mut sum = Context::new(&SHA256);
+    let mut checksum = Context::new(&SHA256);
     let mut left = len - SHA256_OUTPUT_LEN as u64;
     let mut buffer = vec![0; 1 << 20];
     while left > 0 {
@@ -39,28 +39,28 @@ pub fn check_hash(path: &Path) -> Result<(), HashError> {
         if read == 0 {
             return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
         }
-        sum.update(&buffer[..read]);
+        checksum.update(&buffer[..read]);
         left -= read as u64;
     }
     let mut expected = [0; SHA256_OUTPUT_LEN];
     file.read_exact(&mut expected)?;
-    let found = sum.finish();
+    let found = checksum.finish();
     match found.as_ref() == expected {
         true => Ok(()),
         false => Err(HashError::Different {
-            expected: in_go(&expected),
-            found: in_go(found.as_ref()),
+            expected: format_like_go(&expected),
+            found: format_like_go(found.as_ref()),
         }),
     }
 }
 
 /// Bytes as Go prints them.
-fn in_go(bytes: &[u8]) -> String {
+fn format_like_go(bytes: &[u8]) -> String {
     let numbers: Vec<_> = bytes.iter().map(u8::to_string).collect();
     format!("[{}]", numbers.join(" "))
 }
 
-/// What `snapshot status` shows.
+/// The output of `snapshot status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// CRC-32C of all names, keys and values.
@@ -77,16 +77,16 @@ impl Status {
     /// Reads and checks the whole file.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let reader = Reader::open(path)?;
-        let mut seen = reader.seen();
+        let mut visited = reader.visited();
         let mut status = Self {
             bytes: reader.bytes(),
             ..Self::default()
         };
         let mut keys = HashSet::new();
-        for bucket in reader.buckets(&mut seen)? {
+        for bucket in reader.buckets(&mut visited)? {
             status.hash = crc32c::crc32c_append(status.hash, &bucket.name);
             let is_key = bucket.name == KEY.as_bytes();
-            reader.entries(&bucket, &mut seen, &mut |key, value| {
+            reader.entries(&bucket, &mut visited, &mut |key, value| {
                 status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, key), value);
                 if key == b"storageVersion" && bucket.name == b"meta" {
                     status.version = String::from_utf8_lossy(value).into_owned();
@@ -95,7 +95,7 @@ impl Status {
                     return Ok(());
                 }
                 let (main, _, tombstone) = schema::parse_revision(key)?;
-                let pair = KeyValue::decode(value).map_err(|error| Error::Damaged(error.to_string()))?;
+                let pair = KeyValue::decode(value).map_err(|error| Error::CorruptDatabase(error.to_string()))?;
                 status.revision = main;
                 match tombstone {
                     true => keys.remove(&pair.key),
@@ -105,7 +105,7 @@ impl Status {
             })?;
         }
         status.keys = keys.len();
-        reader.check_rest(seen)?;
+        reader.check_free_pages(visited)?;
         Ok(status)
     }
 }

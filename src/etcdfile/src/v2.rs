@@ -7,12 +7,12 @@ use jiff::Timestamp;
 use prost::Message;
 use serde::Deserialize;
 
-use crate::raft::{Sealed, Snapshot, SnapshotRecord};
+use crate::raft::{SnapFile, Snapshot, SnapshotRecord};
 use crate::reader::Error;
 
 /// A raft snapshot.
 #[derive(Debug)]
-pub struct Saved {
+pub struct RaftSnapshot {
     /// The last raft entry that it includes.
     pub index: u64,
     pub store: Store,
@@ -114,18 +114,18 @@ impl Store {
     }
 }
 
-impl Saved {
+impl RaftSnapshot {
     /// Reads the snapshot in `dir` that the log has recorded.
     pub fn read(dir: &Path, record: &SnapshotRecord) -> Result<Self, Error> {
         let path = dir.join(format!("{:016x}-{:016x}.snap", record.term, record.index));
         let bad = |what: String| Error::corrupt(&path, what);
         let bytes = std::fs::read(&path).map_err(|error| bad(error.to_string()))?;
-        let sealed = Sealed::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
+        let file = SnapFile::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
         drop(bytes);
-        if sealed.data.is_empty() || crc32c::crc32c(&sealed.data) != sealed.sum {
+        if file.data.is_empty() || crc32c::crc32c(&file.data) != file.checksum {
             return Err(bad("it has a wrong checksum".to_owned()));
         }
-        let snapshot = Snapshot::decode(&sealed.data[..]).map_err(|error| bad(error.to_string()))?;
+        let snapshot = Snapshot::decode(&file.data[..]).map_err(|error| bad(error.to_string()))?;
         if (snapshot.at.index, snapshot.at.term) != (record.index, record.term) {
             return Err(bad("it contains another snapshot than its name says".to_owned()));
         }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use self::segment::{Found, Frame, HEADER};
+use self::segment::{Frame, HEADER, Scanned};
 use crate::raft::{Entry, HardState, Owner, REQUEST, Record, SnapshotRecord};
 use crate::reader::Error;
 
@@ -23,16 +23,16 @@ use crate::reader::Error;
 const OWNER: i64 = 1;
 const ENTRY: i64 = 2;
 const STATE: i64 = 3;
-const SUM: i64 = 4;
+const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// A log whose records were all checked. Entries are read again when they are asked for.
+/// A log whose records were all checked. Entries are read again when they are requested.
 #[derive(Debug, Default)]
 pub struct Log {
     dir: PathBuf,
     files: Vec<File>,
     /// By ascending index. Entries that the member received as a snapshot are missing.
-    places: Vec<Place>,
+    locations: Vec<EntryLocation>,
     pub owner: Option<Owner>,
     /// The last entry that the log records as committed. Later ones may be committed, too.
     pub commit: u64,
@@ -43,7 +43,7 @@ pub struct Log {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct EntryLocation {
     file: usize,
     offset: u64,
     len: usize,
@@ -59,9 +59,9 @@ impl Log {
             ..Self::default()
         };
         let segments = segments(dir)?;
-        let mut sum = None;
+        let mut checksum = None;
         for (at, path) in segments.iter().enumerate() {
-            log.scan(path, &mut sum, at + 1 == segments.len())?;
+            log.scan(path, &mut checksum, at + 1 == segments.len())?;
         }
         let commit = log.commit;
         log.snapshots.retain(|snapshot| (1..=commit).contains(&snapshot.index));
@@ -74,7 +74,7 @@ impl Log {
         Ok(log)
     }
 
-    fn scan(&mut self, path: &Path, sum: &mut Option<u32>, is_last: bool) -> Result<(), Error> {
+    fn scan(&mut self, path: &Path, checksum: &mut Option<u32>, is_last: bool) -> Result<(), Error> {
         let mut file = File::open(path).map_err(|error| Error::corrupt(path, error))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)
@@ -82,19 +82,19 @@ impl Log {
         let mut offset = 0;
         loop {
             let bad = move |what: &str| Error::corrupt(path, format!("the record at byte {offset} {what}"));
-            match segment::read(&bytes, offset, *sum) {
-                Found::Record(frame) => {
+            match segment::read(&bytes, offset, *checksum) {
+                Scanned::Record(frame) => {
                     self.take(&frame, offset).ok_or_else(|| bad("is invalid"))?;
-                    (*sum, offset) = (Some(frame.record.sum), frame.end);
+                    (*checksum, offset) = (Some(frame.record.checksum), frame.end);
                 }
                 // etcd syncs the first records of a segment before it gives the file its name.
-                Found::End if offset > 0 => break,
-                Found::Torn if offset > 0 && is_last => {
+                Scanned::End if offset > 0 => break,
+                Scanned::Torn if offset > 0 && is_last => {
                     self.is_torn = true;
                     break;
                 }
-                Found::End | Found::Torn => return Err(bad("is incomplete")),
-                Found::Corrupt(what) => return Err(bad(what)),
+                Scanned::End | Scanned::Torn => return Err(bad("is incomplete")),
+                Scanned::Corrupt(what) => return Err(bad(what)),
             }
         }
         self.files.push(file);
@@ -123,9 +123,9 @@ impl Log {
                 } = Entry::decode(data).ok()?;
                 (index > 0 && (kind == REQUEST || !data.is_empty())).then_some(())?;
                 // A new leader may have replaced the entries from here on.
-                self.places.truncate(self.count_up_to(index - 1));
+                self.locations.truncate(self.count_up_to(index - 1));
                 let (file, offset, len) = (self.files.len(), (offset + HEADER) as u64, frame.len);
-                self.places.push(Place {
+                self.locations.push(EntryLocation {
                     file,
                     offset,
                     len,
@@ -136,45 +136,47 @@ impl Log {
             SNAPSHOT => {
                 let snapshot = SnapshotRecord::decode(data).ok()?;
                 // A leader's snapshot replaces the entries that contradict it.
-                if let Ok(at) = self.places.binary_search_by_key(&snapshot.index, |place| place.index)
-                    && self.places[at].term != snapshot.term
+                if let Ok(at) = self
+                    .locations
+                    .binary_search_by_key(&snapshot.index, |location| location.index)
+                    && self.locations[at].term != snapshot.term
                 {
-                    self.places.truncate(at);
+                    self.locations.truncate(at);
                 }
                 self.snapshots.push(snapshot);
             }
-            SUM => {}
+            CHECKSUM => {}
             _ => return None,
         }
         Some(())
     }
 
     fn count_up_to(&self, index: u64) -> usize {
-        self.places.partition_point(|place| place.index <= index)
+        self.locations.partition_point(|location| location.index <= index)
     }
 
     /// Index and term of the last entry. Members whose last entries are the same have the same log.
     pub fn last(&self) -> (u64, u64) {
-        let entry = self.places.last().map(|place| (place.index, place.term));
+        let entry = self.locations.last().map(|location| (location.index, location.term));
         let snapshot = self.snapshots.last().map(|snapshot| (snapshot.index, snapshot.term));
         entry.max(snapshot).unwrap_or_default()
     }
 
     /// All entries after an index, in order. Fails if one of them is missing.
     pub fn entries(&self, after: u64) -> Result<impl Iterator<Item = Result<Entry, Error>>, Error> {
-        let places = &self.places[self.count_up_to(after)..];
-        let mut indexes = places.iter().map(|place| place.index);
+        let locations = &self.locations[self.count_up_to(after)..];
+        let mut indexes = locations.iter().map(|location| location.index);
         if let Some(before) = (after..self.last().0).find(|before| indexes.next() != Some(before + 1)) {
             return Err(Error::corrupt(
                 &self.dir,
                 format!("no segment has the entry after {before}"),
             ));
         }
-        Ok(places.iter().map(|place| {
-            let mut raw = vec![0; place.len];
-            self.files[place.file].read_exact_at(&mut raw, place.offset)?;
+        Ok(locations.iter().map(|location| {
+            let mut raw = vec![0; location.len];
+            self.files[location.file].read_exact_at(&mut raw, location.offset)?;
             let decoded = Record::decode(&raw[..]).and_then(|record| Entry::decode(&record.data[..]));
-            decoded.map_err(|error| Error::corrupt(&self.dir, format!("entry {}: {error}", place.index)))
+            decoded.map_err(|error| Error::corrupt(&self.dir, format!("entry {}: {error}", location.index)))
         }))
     }
 }

@@ -1,5 +1,5 @@
-//! Writes a file in one go. Its first page already names the root and the number of pages, so the writer runs twice over
-//! the same entries: first it counts, then it writes.
+//! Writes a file in one go. Its first page already names the root and the number of pages, so the writer runs twice
+//! over the same entries: first it counts, then it writes.
 //!
 //! ```no_run
 //! # use quorate_etcdfile::Writer;
@@ -189,13 +189,13 @@ impl Writer {
     fn write_leaf(&mut self, leaf: &Node, flags: u32) -> u64 {
         let id = self.begin(LEAF, leaf.lens.len(), leaf.len());
         if self.writes {
-            let mut place = leaf.lens.len() * ELEMENT;
+            let mut offset = leaf.lens.len() * ELEMENT;
             for (key, value) in &leaf.lens {
-                for number in [flags, place as u32, *key, *value] {
+                for number in [flags, offset as u32, *key, *value] {
                     self.out.extend_from_slice(&number.to_le_bytes());
                 }
-                place += *key as usize + *value as usize;
-                place -= ELEMENT;
+                offset += *key as usize + *value as usize;
+                offset -= ELEMENT;
             }
             self.out.extend_from_slice(&leaf.data);
             self.fill_page();
@@ -207,14 +207,14 @@ impl Writer {
         let keys: usize = below.iter().map(|child| child.key.len()).sum();
         let page = self.begin(BRANCH, below.len(), HEADER + below.len() * ELEMENT + keys);
         if self.writes {
-            let mut place = below.len() * ELEMENT;
+            let mut offset = below.len() * ELEMENT;
             for child in below {
-                for number in [place as u32, child.key.len() as u32] {
+                for number in [offset as u32, child.key.len() as u32] {
                     self.out.extend_from_slice(&number.to_le_bytes());
                 }
                 self.out.extend_from_slice(&child.page.to_le_bytes());
-                place += child.key.len();
-                place -= ELEMENT;
+                offset += child.key.len();
+                offset -= ELEMENT;
             }
             below.iter().for_each(|child| self.out.extend_from_slice(&child.key));
             self.fill_page();

@@ -6,32 +6,32 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use prost::Message;
-use quorate_etcdfile::raft::{Entry, HardState, Record, Sealed, SnapshotRecord};
-use quorate_etcdfile::v2::Saved;
+use quorate_etcdfile::raft::{Entry, HardState, Record, SnapFile, SnapshotRecord};
+use quorate_etcdfile::v2::RaftSnapshot;
 use quorate_etcdfile::wal::Log;
 
 /// Segments of a log, each with its first index.
 #[derive(Default)]
 struct Written {
     segments: Vec<(u64, Vec<u8>)>,
-    sum: u32,
+    checksum: u32,
 }
 
 impl Written {
     fn cut(&mut self, first: u64) {
         self.segments.push((first, Vec::new()));
-        let sum = self.sum;
+        let checksum = self.checksum;
         self.put(Record {
             kind: 4,
-            sum,
+            checksum,
             data: Vec::new(),
         });
     }
 
     fn record(&mut self, kind: i64, data: Vec<u8>) {
-        self.sum = crc32c::crc32c_append(self.sum, &data);
-        let sum = self.sum;
-        self.put(Record { kind, sum, data });
+        self.checksum = crc32c::crc32c_append(self.checksum, &data);
+        let checksum = self.checksum;
+        self.put(Record { kind, checksum, data });
     }
 
     fn put(&mut self, record: Record) {
@@ -223,9 +223,9 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("0000000000000000-0000000000000000.wal"), &bytes).unwrap();
         let _ = read(dir.path(), 0);
-        let sealed = Sealed { sum: crc32c::crc32c(&bytes), data: bytes.clone() };
-        let content = if is_sealed { sealed.encode_to_vec() } else { bytes };
+        let file = SnapFile { checksum: crc32c::crc32c(&bytes), data: bytes.clone() };
+        let content = if is_sealed { file.encode_to_vec() } else { bytes };
         std::fs::write(dir.path().join("0000000000000000-0000000000000000.snap"), content).unwrap();
-        let _ = Saved::read(dir.path(), &Default::default());
+        let _ = RaftSnapshot::read(dir.path(), &Default::default());
     }
 }

@@ -1,4 +1,4 @@
-//! What the writer writes, the reader reads. Damage causes an error and no panic.
+//! The reader returns the entries that the writer got. Corruption causes an error and no panic.
 
 #![allow(clippy::unwrap_used)]
 
@@ -34,16 +34,16 @@ fn write(buckets: &Buckets) -> Vec<u8> {
 
 fn read(path: &Path) -> Result<Buckets, Error> {
     let reader = Reader::open(path)?;
-    let mut seen = reader.seen();
+    let mut visited = reader.visited();
     let mut buckets = Buckets::new();
-    for bucket in reader.buckets(&mut seen)? {
+    for bucket in reader.buckets(&mut visited)? {
         let entries = buckets.entry(bucket.name.clone()).or_default();
-        reader.entries(&bucket, &mut seen, &mut |key, value| {
+        reader.entries(&bucket, &mut visited, &mut |key, value| {
             entries.insert(key.to_vec(), value.to_vec());
             Ok::<_, Error>(())
         })?;
     }
-    reader.check_rest(seen)?;
+    reader.check_free_pages(visited)?;
     Ok(buckets)
 }
 
@@ -69,9 +69,9 @@ proptest! {
         prop_assert_eq!(read(stored(&write(&buckets)).path()).unwrap(), buckets);
     }
 
-    /// Keys and values have no checksum in this format, so damage may also change them.
+    /// Keys and values have no checksum in this format, so corruption may also change them.
     #[test]
-    fn damage_never_panics(buckets in buckets(), flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6)) {
+    fn corruption_never_panics(buckets in buckets(), flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6)) {
         let mut file = write(&buckets);
         for (place, with) in flips {
             let len = file.len();

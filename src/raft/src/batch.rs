@@ -53,7 +53,7 @@ pub struct Stamp {
     pub time: i64,
 }
 
-/// Committed bytes that can't be decoded: damage that the log's checksums did not find, or a newer format.
+/// Committed bytes that can't be decoded: corruption that the log's checksums did not find, or a newer format.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("log entry payload of {len} bytes is cut short")]
@@ -209,7 +209,7 @@ impl Batch {
     }
 }
 
-/// What the log stores for a payload.
+/// Encodes a payload for the log.
 pub fn encode(payload: &Payload) -> Bytes {
     match payload {
         EntryPayload::Blank => Bytes::from_static(&[BLANK]),

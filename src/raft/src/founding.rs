@@ -2,20 +2,20 @@
 //!
 //! A member that lost its disk looks like a new one. Suppose that a majority could found a cluster. Then two of three
 //! founders that lost their disks would found it again while the third, which has all data, is cut off. So a member
-//! founds only with the word of every founder.
+//! founds only with the consent of every founder.
 //!
 //! ```text
-//!  no data ─► sync a promise: incarnation and list of founders ─► answer the others with it, and ask them
+//!  no data ─► sync a promise: incarnation and list of founders ─► respond to the others with it, and query them
 //!                                                                    │
 //!             a quorum lists this member, and it never started ─► join ◄┤
-//!                            every founder has given its word ─► found ◄┤
-//!                                                       otherwise ─► wait, and ask again
+//!                            every founder has consented ─► found ◄┤
+//!                                                       otherwise ─► wait, and retry
 //! ```
 //!
-//! A founder gives its word by the same promise, or by having founded the same list with this member's incarnation.
-//! Before a founder writes its first vote, it syncs the incarnations that it founds with. So a member that took part in
-//! the cluster and comes back with an empty disk, and thus with another incarnation, is recognised by each founder that
-//! took part with it. A member must sync its promise before it asks, because an older answer could be from before its
+//! A founder consents by the same promise, or by having founded the same list with this member's incarnation. Before a
+//! founder writes its first vote, it syncs the incarnations that it founds with. So a member that took part in the
+//! cluster and comes back with an empty disk, and thus with another incarnation, is recognised by each founder that
+//! took part with it. A member must sync its promise before it asks, because an older response could be from before its
 //! disk was lost.
 //!
 //! This module has no I/O, so that the simulation runs it.
@@ -29,10 +29,10 @@ use quorate_types::{ClusterId, MemberId};
 /// A member without data.
 #[derive(Clone, Debug)]
 pub struct Newcomer {
-    /// The random number of its data directory. It is synced before the member asks the others.
+    /// The random number of its data directory. It is synced before the member queries the others.
     pub incarnation: u64,
     /// The founders, if this member is one of them.
-    pub list: Option<List>,
+    pub list: Option<FounderList>,
     /// The only cluster that it may be in. Then it founds none.
     pub expected: Option<u64>,
     /// The command that adds this member to a cluster.
@@ -41,7 +41,7 @@ pub struct Newcomer {
 
 impl Newcomer {
     /// The only list with which this member founds a cluster.
-    pub fn founds(&self) -> Option<&List> {
+    pub fn founds(&self) -> Option<&FounderList> {
         let is_bound = self.expected.is_some();
         #[cfg(feature = "planted")]
         let is_bound = is_bound && !planted::is(Bug::ExpectedIdIgnored);
@@ -51,7 +51,7 @@ impl Newcomer {
 
 /// A fixed list of founders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct List {
+pub struct FounderList {
     /// The id of the cluster that they found: a hash of the list and its token.
     pub cluster: u64,
     /// This member's id in the list.
@@ -59,29 +59,29 @@ pub struct List {
     pub founders: BTreeSet<u64>,
 }
 
-/// What another member said, or why it said nothing.
+/// The state that another member reported, or the reason why the request failed.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct Probe {
     /// Its name in texts.
-    pub who: String,
+    pub name: String,
     /// Its id, if it is a founder.
     pub founder: Option<u64>,
-    pub said: Result<Word, String>,
+    pub state: Result<PeerState, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum PeerState {
     /// It has no data, and founds only this cluster.
     Promise { cluster: u64, incarnation: u64 },
     /// It has no data, and founds no cluster.
     Waits,
     /// It has data.
-    Member(Part),
+    Member(ClusterView),
 }
 
-/// The part of a member in its cluster.
+/// A member's view of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct ClusterView {
     pub cluster: u64,
     /// The incarnations that it founded the cluster with, by member. Empty if it joined, or founded without asking.
     pub founded_with: BTreeMap<u64, u64>,
@@ -111,14 +111,15 @@ pub struct Lost {
 pub enum Verdict {
     /// With the founders' incarnations.
     Found(BTreeMap<u64, u64>),
-    /// Under this id, in the cluster of the member that was heard at this place.
-    Join { heard: usize, member: u64 },
+    /// Under this id, in the cluster of the probe with this index.
+    Join { probe: usize, member: u64 },
     /// For these reasons.
     Wait(Vec<String>),
 }
 
-/// Whether an answer of DNS may be the list of founders. DNS says whom to ask, and never how many founders there are.
-pub fn is_whole(named: usize, size: usize) -> bool {
+/// Whether a response of DNS may be the list of founders. DNS names the members to query, and never how many founders
+/// there are.
+pub fn is_complete_list(named: usize, size: usize) -> bool {
     #[cfg(feature = "planted")]
     if planted::is(Bug::FoundedFromPartialAnswer) {
         return named <= size;
@@ -126,11 +127,11 @@ pub fn is_whole(named: usize, size: usize) -> bool {
     named == size
 }
 
-/// `heard`: the answers of all other founders, and of further members that are known. All were asked after the
+/// `probes`: the responses of all other founders, and of further members that are known. All were queried after the
 /// newcomer had synced its promise.
-pub fn decide(own: &Newcomer, heard: &[Heard]) -> Verdict {
+pub fn decide(own: &Newcomer, probes: &[Probe]) -> Verdict {
     let mut reasons = Vec::new();
-    if let Some(joins) = joins(own, heard, &mut reasons) {
+    if let Some(joins) = joins(own, probes, &mut reasons) {
         return joins;
     }
     if !reasons.is_empty() {
@@ -138,7 +139,7 @@ pub fn decide(own: &Newcomer, heard: &[Heard]) -> Verdict {
     }
     let Some(list) = own.founds() else {
         reasons.push(match own.expected {
-            Some(id) if heard.is_empty() => format!(
+            Some(id) if probes.is_empty() => format!(
                 "no member of cluster {} is known: name some of them in --initial-cluster",
                 ClusterId(id)
             ),
@@ -150,14 +151,14 @@ pub fn decide(own: &Newcomer, heard: &[Heard]) -> Verdict {
                 "this member is not one of the founders, and no quorum of a running cluster has answered".to_owned()
             }
         });
-        reasons.extend(heard.iter().filter_map(Heard::silence));
+        reasons.extend(probes.iter().filter_map(Probe::failure));
         return Verdict::Wait(reasons);
     };
     let others = list.founders.iter().filter(|founder| **founder != list.own);
     for founder in others {
-        let said = heard.iter().find(|heard| heard.founder == Some(*founder));
-        let refusal = match said {
-            Some(said) => refusal(own, list, said),
+        let probe = probes.iter().find(|probe| probe.founder == Some(*founder));
+        let refusal = match probe {
+            Some(probe) => refusal(own, list, probe),
             None => Some(format!("member {} was not asked", MemberId(*founder))),
         };
         reasons.extend(refusal);
@@ -167,29 +168,32 @@ pub fn decide(own: &Newcomer, heard: &[Heard]) -> Verdict {
         reasons.clear();
     }
     if reasons.is_empty() {
-        return Verdict::Found(incarnations(own, list, heard));
+        return Verdict::Found(incarnations(own, list, probes));
     }
-    if heard.iter().any(|heard| heard.founder.is_some() && heard.said.is_err()) {
+    if probes
+        .iter()
+        .any(|probe| probe.founder.is_some() && probe.state.is_err())
+    {
         reasons.push("if a founder will never come, start the others with --initial-cluster-state=new".to_owned());
     }
     Verdict::Wait(reasons)
 }
 
 /// Looks for this member in the members tables that a quorum has confirmed.
-fn joins(own: &Newcomer, heard: &[Heard], reasons: &mut Vec<String>) -> Option<Verdict> {
-    for (place, Heard { who, said, .. }) in heard.iter().enumerate() {
-        let Ok(Word::Member(part)) = said else { continue };
-        let cluster = ClusterId(part.cluster);
-        if let Some(expected) = own.expected.filter(|expected| *expected != part.cluster) {
+fn joins(own: &Newcomer, probes: &[Probe], reasons: &mut Vec<String>) -> Option<Verdict> {
+    for (index, Probe { name, state, .. }) in probes.iter().enumerate() {
+        let Ok(PeerState::Member(view)) = state else { continue };
+        let cluster = ClusterId(view.cluster);
+        if let Some(expected) = own.expected.filter(|expected| *expected != view.cluster) {
             let expected = ClusterId(expected);
             reasons.push(format!(
-                "{who} is a member of cluster {cluster}, and this one belongs to {expected}"
+                "{name} is a member of cluster {cluster}, and this one belongs to {expected}"
             ));
             continue;
         }
-        match part.row {
-            Some(Row::Listed { member, .. }) if !has_started_before(own, heard, part.cluster, member) => {
-                return Some(Verdict::Join { heard: place, member });
+        match view.row {
+            Some(Row::Listed { member, .. }) if !has_started_before(own, probes, view.cluster, member) => {
+                return Some(Verdict::Join { probe: index, member });
             }
             Some(Row::Listed { member, .. }) => {
                 let id = MemberId(member);
@@ -211,11 +215,11 @@ fn joins(own: &Newcomer, heard: &[Heard], reasons: &mut Vec<String>) -> Option<V
     None
 }
 
-/// Whether this member has started with another data directory. Until it has published that one, only those know it that
-/// it has talked to.
-fn has_started_before(own: &Newcomer, heard: &[Heard], cluster: u64, member: u64) -> bool {
-    heard.iter().any(|heard| match &heard.said {
-        Ok(Word::Member(part)) if part.cluster == cluster => match part.row {
+/// Whether this member has started with another data directory. Until it has published that one, only those know it
+/// that it has talked to.
+fn has_started_before(own: &Newcomer, probes: &[Probe], cluster: u64, member: u64) -> bool {
+    probes.iter().any(|probe| match &probe.state {
+        Ok(PeerState::Member(view)) if view.cluster == cluster => match view.row {
             Some(Row::Listed {
                 member: listed,
                 incarnation: Some(known),
@@ -226,12 +230,12 @@ fn has_started_before(own: &Newcomer, heard: &[Heard], cluster: u64, member: u64
     })
 }
 
-/// The member whose disk this newcomer has lost, if each quorum that was heard says so. Two of them may have answered at
-/// different moments, and the member may have been removed or added in between.
-pub fn lost(own: &Newcomer, heard: &[Heard]) -> Option<Lost> {
+/// The member whose disk this newcomer has lost, if each quorum that responded says so. Two of them may have responded
+/// at different moments, and the member may have been removed or added in between.
+pub fn lost(own: &Newcomer, probes: &[Probe]) -> Option<Lost> {
     let mut lost = None;
-    for Heard { said, .. } in heard {
-        let Ok(Word::Member(Part { cluster, row, .. })) = said else {
+    for Probe { state, .. } in probes {
+        let Ok(PeerState::Member(ClusterView { cluster, row, .. })) = state else {
             continue;
         };
         if own.expected.is_some_and(|expected| expected != *cluster) {
@@ -239,7 +243,7 @@ pub fn lost(own: &Newcomer, heard: &[Heard]) -> Option<Lost> {
         }
         let found = match row {
             None => continue,
-            Some(Row::Listed { member, .. }) if has_started_before(own, heard, *cluster, *member) => Lost {
+            Some(Row::Listed { member, .. }) if has_started_before(own, probes, *cluster, *member) => Lost {
                 cluster: *cluster,
                 member: *member,
             },
@@ -252,48 +256,50 @@ pub fn lost(own: &Newcomer, heard: &[Heard]) -> Option<Lost> {
     lost
 }
 
-impl Heard {
-    /// Why this member has said nothing.
-    pub fn silence(&self) -> Option<String> {
-        let reason = self.said.as_ref().err()?;
-        Some(format!("{} does not answer: {reason}", self.who))
+impl Probe {
+    /// The reason why this member reported no state.
+    pub fn failure(&self) -> Option<String> {
+        let reason = self.state.as_ref().err()?;
+        Some(format!("{} does not answer: {reason}", self.name))
     }
 }
 
-/// Why this founder has not given its word; `None` if it has.
-fn refusal(own: &Newcomer, list: &List, heard: &Heard) -> Option<String> {
-    let who = &heard.who;
+/// Why this founder has not consented; `None` if it has.
+fn refusal(own: &Newcomer, list: &FounderList, probe: &Probe) -> Option<String> {
+    let name = &probe.name;
     let cluster = ClusterId(list.cluster);
-    match &heard.said {
-        Err(_) => heard.silence(),
-        Ok(Word::Promise { cluster: theirs, .. }) if *theirs == list.cluster => None,
-        Ok(Word::Promise { cluster: theirs, .. }) => Some(format!(
-            "{who} wants to found cluster {}, and this one {cluster}: the founding members and \
+    match &probe.state {
+        Err(_) => probe.failure(),
+        Ok(PeerState::Promise { cluster: theirs, .. }) if *theirs == list.cluster => None,
+        Ok(PeerState::Promise { cluster: theirs, .. }) => Some(format!(
+            "{name} wants to found cluster {}, and this one {cluster}: the founding members and \
              --initial-cluster-token must be the same for all",
             ClusterId(*theirs)
         )),
-        Ok(Word::Waits) => Some(format!("{who} has no data, and founds no cluster")),
-        Ok(Word::Member(part)) if part.cluster != list.cluster => Some(format!(
-            "{who} is a member of cluster {}, and these settings create cluster {cluster}",
-            ClusterId(part.cluster)
+        Ok(PeerState::Waits) => Some(format!("{name} has no data, and founds no cluster")),
+        Ok(PeerState::Member(view)) if view.cluster != list.cluster => Some(format!(
+            "{name} is a member of cluster {}, and these settings create cluster {cluster}",
+            ClusterId(view.cluster)
         )),
-        Ok(Word::Member(part)) if part.founded_with.get(&list.own) == Some(&own.incarnation) => None,
-        Ok(Word::Member(_)) => Some(format!(
-            "{who} has data of cluster {cluster}, and did not found it with this data directory; a quorum of that \
+        Ok(PeerState::Member(view)) if view.founded_with.get(&list.own) == Some(&own.incarnation) => None,
+        Ok(PeerState::Member(_)) => Some(format!(
+            "{name} has data of cluster {cluster}, and did not found it with this data directory; a quorum of that \
              cluster must say whether this member may join"
         )),
     }
 }
 
 /// All founders take over the incarnations of the first that has founded.
-fn incarnations(own: &Newcomer, list: &List, heard: &[Heard]) -> BTreeMap<u64, u64> {
+fn incarnations(own: &Newcomer, list: &FounderList, probes: &[Probe]) -> BTreeMap<u64, u64> {
     let mut promised = BTreeMap::from([(list.own, own.incarnation)]);
-    for Heard { founder, said, .. } in heard {
-        match (founder, said) {
-            (Some(_), Ok(Word::Member(part))) if part.founded_with.contains_key(&list.own) => {
-                return part.founded_with.clone();
+    for Probe { founder, state, .. } in probes {
+        match (founder, state) {
+            (Some(_), Ok(PeerState::Member(view))) if view.founded_with.contains_key(&list.own) => {
+                return view.founded_with.clone();
             }
-            (Some(founder), Ok(Word::Promise { incarnation, .. })) => drop(promised.insert(*founder, *incarnation)),
+            (Some(founder), Ok(PeerState::Promise { incarnation, .. })) => {
+                promised.insert(*founder, *incarnation);
+            }
             _ => {}
         }
     }

@@ -8,13 +8,13 @@ use tokio::sync::oneshot;
 
 pub type RaftHandle = Raft<TypeConfig, StateMachine>;
 
-/// Reads something from openraft's state, between two of its messages. openraft has a method for this, but that one logs
-/// an error whenever its caller has stopped waiting, as happens when a client gives up a read.
+/// Reads something from openraft's state, between two of its messages. openraft has a method for this, but that one
+/// logs an error whenever its caller has stopped waiting, as happens when a client gives up a read.
 pub async fn read_state<T: Send + 'static>(
     raft: &RaftHandle,
     read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
 ) -> Result<T, Fatal<TypeConfig>> {
-    let (tell, told) = oneshot::channel();
-    raft.external_request(|state| drop(tell.send(read(state)))).await?;
-    told.await.map_err(|_| Fatal::Stopped)
+    let (sender, receiver) = oneshot::channel();
+    raft.external_request(|state| drop(sender.send(read(state)))).await?;
+    receiver.await.map_err(|_| Fatal::Stopped)
 }

@@ -11,4 +11,4 @@ pub struct Leadership {
 }
 
 /// Receives each change of the leader or its term.
-pub type Led = watch::Receiver<Leadership>;
+pub type LeadershipWatch = watch::Receiver<Leadership>;

@@ -1,7 +1,7 @@
 //! Keeps the deadlines of leases on the leader.
 //!
 //! The replicated store knows which leases exist and never reads a clock. The leader's lessor keeps the deadline of
-//! each lease on a monotonic clock and reports which leases have ended. The leader then revokes them through the log,
+//! each lease on a monotonic clock and reports which leases have expired. The leader then revokes them through the log,
 //! like any command. A member that does not lead keeps no deadlines.
 //!
 //! ```text
@@ -10,19 +10,19 @@
 //!   election won ── lead(term, extend) ──────►┘             └─ checkpoints() ──► remainders, into the log
 //! ```
 //!
-//! Now and then the leader writes to the log how many seconds long leases have left, so that the next leader can go on
-//! from there. That number is a lease's *remainder*.
+//! Now and then the leader writes to the log how many seconds long leases have left, so that the next leader can
+//! continue from there. That number is a lease's *remainder*.
 //!
 //! Invariants:
-//! * A lease never ends before its TTL has passed since its last answered renewal, or since its grant if it was not
-//!   renewed. This holds whichever member leads, so the log must never have a smaller remainder. The renewal of a lease
-//!   with a remainder is therefore answered only when the log has reset the remainder.
-//! * Without renewals a lease ends. Each new leader extends it by the election timeout, by a delay if very many leases
-//!   would end at once, and by the time since its remainder was noted. The last is at most the checkpoint period, or
-//!   the TTL if that is shorter. Nothing else extends a lease.
+//! * A lease never expires before its TTL has passed since its last acknowledged renewal, or since its grant if it was
+//!   not renewed. This holds whichever member leads, so the log must never have a smaller remainder. The renewal of a
+//!   lease with a remainder is therefore acknowledged only when the log has reset the remainder.
+//! * Without renewals a lease expires. Each new leader extends it by the election timeout, by a delay if very many
+//!   leases would expire at once, and by the time since its remainder was checkpointed. The last is at most the
+//!   checkpoint period, or the TTL if that is shorter. Nothing else extends a lease.
 //!
 //! Apply changes the store first and informs the lessor afterwards. In between, only one of the two knows a lease that
-//! was just granted or revoked. So code that asks the lessor about a lease must ask the store too.
+//! was just granted or revoked. So code that queries the lessor about a lease must query the store too.
 
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -30,19 +30,19 @@ use std::collections::{BinaryHeap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A new leader with at least this many leases spreads their ends, as etcd does. It starts all deadlines at the same
-/// moment, so leases that were renewed at different times would end close together.
+/// A new leader with at least this many leases spreads their deadlines, as etcd does. It starts all deadlines at the
+/// same moment, so leases that were renewed at different times would expire close together.
 const SPREAD_FROM: usize = 1000;
 
-/// With that many leases, at most this many end in any one second.
+/// With that many leases, at most this many expire in any one second.
 const SPREAD_PER_SEC: usize = 750;
 
 /// The queue may hold two entries for each lease and this many more, before stale entries are removed.
 const QUEUE_SLACK: usize = 1024;
 
-/// The leader notes the remainder of a lease that was not renewed for this long, and again after each further period.
-/// The value is etcd's. Leases that are renewed more often need no remainder. Leases with a shorter TTL need none
-/// either: a new leader that starts their full TTL again extends them by no more than this period.
+/// The leader checkpoints the remainder of a lease that was not renewed for this long, and again after each further
+/// period. The value is etcd's. Leases that are renewed more often need no remainder. Leases with a shorter TTL need
+/// none either: a new leader that starts their full TTL again extends them by no more than this period.
 pub const CHECKPOINT_PERIOD: Duration = Duration::from_secs(300);
 
 /// Monotonic time: the system's, or in tests one that the test advances.
@@ -81,13 +81,13 @@ pub enum Renewal {
     /// The lease lives for its full TTL from now, if this member still leads in this term.
     Renewed { ttl_secs: i64, term: u64 },
     /// The lease is renewed here, but the log may have a smaller remainder. Propose in this term to reset it, then
-    /// renew again. This is returned once, until the reset is applied or [`Lessor::unsettled`] is called.
+    /// renew again. This is returned once, until the reset is applied or [`Lessor::checkpoint_failed`] is called.
     Reset { term: u64 },
     /// A proposal that changes the remainder in the log is not applied yet: renew again after the next apply.
-    Settling,
-    /// The lease has ended, and its revocation is not applied yet. Wait for that, then report that the lease does not
+    CheckpointPending,
+    /// The lease has expired, and its revocation is not applied yet. Wait for that, then report that the lease does not
     /// exist.
-    Ending,
+    Expired,
     /// There is no such lease.
     Unknown,
     /// This member does not lead and keeps no deadlines.
@@ -103,13 +103,13 @@ pub struct NotLeading;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeToLive {
     pub granted_secs: i64,
-    /// Whole seconds, rounded down. 0: the lease has ended and is about to be revoked.
+    /// Whole seconds, rounded down. 0: the lease has expired and is about to be revoked.
     pub remaining_secs: i64,
 }
 
 /// A lease as the store knows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Known {
+pub struct StoredLease {
     pub id: i64,
     pub ttl_secs: i64,
     /// The remainder that an earlier leader wrote to the log. `None`: the full TTL.
@@ -127,19 +127,20 @@ pub struct Remainder {
 pub struct Lessor {
     clock: Box<dyn Clock>,
     checkpoint_period: Duration,
-    state: Mutex<Option<Leading>>,
+    state: Mutex<Option<LeaderState>>,
 }
 
-struct Leading {
+struct LeaderState {
     term: u64,
     suspended: bool,
     leases: HashMap<i64, Deadline>,
-    /// Every lease that is not ending has one valid entry, at [`Deadline::queued`]. A renewal mostly leaves the entry
+    /// Every lease that has not expired has one valid entry, at [`Deadline::queued`]. A renewal mostly leaves the entry
     /// in place. When the entry is due, it is moved to the new deadline. Stale entries are removed when they are due,
     /// or all at once when there are too many.
     queue: BinaryHeap<Reverse<(Duration, i64)>>,
-    /// When to note remainders. Each lease that needs one has one valid entry, at [`Deadline::note_queued`].
-    notes: BinaryHeap<Reverse<(Duration, i64)>>,
+    /// When to checkpoint remainders. Each lease that needs one has one valid entry, at
+    /// [`Deadline::checkpoint_queued`].
+    checkpoints: BinaryHeap<Reverse<(Duration, i64)>>,
 }
 
 struct Deadline {
@@ -147,24 +148,24 @@ struct Deadline {
     at: Duration,
     /// The time of its valid queue entry: at or before `at`.
     queued: Duration,
-    ending: bool,
-    log: InLog,
-    /// When to note its remainder next, or [`NEVER`].
-    note_at: Duration,
-    /// The time of its valid entry in `notes`: at or before `note_at`, or [`NEVER`].
-    note_queued: Duration,
+    expired: bool,
+    log: CheckpointState,
+    /// When to checkpoint its remainder next, or [`NEVER`].
+    checkpoint_at: Duration,
+    /// The time of its valid entry in `checkpoints`: at or before `checkpoint_at`, or [`NEVER`].
+    checkpoint_queued: Duration,
 }
 
 const NEVER: Duration = Duration::MAX;
 
-/// What the log says about a lease's remaining time.
+/// The state of a lease's remaining time in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InLog {
+enum CheckpointState {
     /// The full TTL: there is no remainder.
     Full,
-    /// A proposal to note or reset the remainder is not applied yet. No other one is made before it is, because the two
-    /// might be applied in the wrong order.
-    Settling,
+    /// A proposal to checkpoint or reset the remainder is not applied yet. No other one is made before it is, because
+    /// the two might be applied in the wrong order.
+    Pending,
     Remainder,
 }
 
@@ -191,43 +192,51 @@ impl Lessor {
     ///
     /// `read` runs under the lessor's lock, so that no lease is missed. Apply changes the store first and informs the
     /// lessor afterwards. So a change that is applied meanwhile is either found by `read` or reported right after it.
-    pub fn lead(&self, term: u64, extend: Duration, read: impl FnOnce() -> Vec<Known>) {
+    pub fn lead(&self, term: u64, extend: Duration, read: impl FnOnce() -> Vec<StoredLease>) {
         let mut state = self.state.lock();
         let now = self.clock.now();
         let start = now.saturating_add(extend);
-        let mut ends: Vec<_> = read()
+        let mut deadlines: Vec<_> = read()
             .into_iter()
             .map(|lease| {
                 let left = secs(lease.remaining_secs.unwrap_or(lease.ttl_secs));
                 (start.saturating_add(left), lease)
             })
             .collect();
-        spread(&mut ends);
-        let mut leading = Leading {
+        spread(&mut deadlines);
+        let mut leading = LeaderState {
             term,
             suspended: false,
-            leases: HashMap::with_capacity(ends.len()),
-            queue: BinaryHeap::with_capacity(ends.len()),
-            notes: BinaryHeap::new(),
+            leases: HashMap::with_capacity(deadlines.len()),
+            queue: BinaryHeap::with_capacity(deadlines.len()),
+            checkpoints: BinaryHeap::new(),
         };
         let before = state.take().filter(|before| before.term == term);
-        for (at, lease) in ends {
-            let log = lease.remaining_secs.map_or(InLog::Full, |_| InLog::Remainder);
-            leading.insert(lease.id, lease.ttl_secs, at, log, self.note_at(now, at, lease.ttl_secs));
+        for (at, lease) in deadlines {
+            let log = lease
+                .remaining_secs
+                .map_or(CheckpointState::Full, |_| CheckpointState::Remainder);
+            leading.insert(
+                lease.id,
+                lease.ttl_secs,
+                at,
+                log,
+                self.checkpoint_at(now, at, lease.ttl_secs),
+            );
             let before = before.as_ref().and_then(|before| before.leases.get(&lease.id));
             if let (Some(before), Some(now)) = (before, leading.leases.get_mut(&lease.id)) {
-                if before.ending {
-                    (now.ending, now.at) = (true, before.at);
+                if before.expired {
+                    (now.expired, now.at) = (true, before.at);
                 }
-                if before.log == InLog::Settling {
-                    now.log = InLog::Settling;
+                if before.log == CheckpointState::Pending {
+                    now.log = CheckpointState::Pending;
                 }
             }
         }
         *state = Some(leading);
     }
 
-    /// Stops renewing and ending leases, because this member does not know whether it still leads.
+    /// Stops renewing and expiring leases, because this member does not know whether it still leads.
     pub fn suspend(&self) {
         if let Some(leading) = self.state.lock().as_mut() {
             leading.suspended = true;
@@ -249,7 +258,13 @@ impl Lessor {
         if let Some(leading) = self.state.lock().as_mut() {
             let now = self.clock.now();
             let at = now.saturating_add(secs(ttl_secs));
-            leading.insert(id, ttl_secs, at, InLog::Full, self.note_at(now, at, ttl_secs));
+            leading.insert(
+                id,
+                ttl_secs,
+                at,
+                CheckpointState::Full,
+                self.checkpoint_at(now, at, ttl_secs),
+            );
         }
     }
 
@@ -257,33 +272,33 @@ impl Lessor {
     pub fn revoked(&self, id: i64) {
         if let Some(leading) = self.state.lock().as_mut() {
             leading.leases.remove(&id);
-            leading.tidy();
+            leading.prune();
         }
     }
 
     /// A remainder that the leader of `term` had proposed was applied.
-    pub fn noted(&self, term: u64, noted: Remainder) {
+    pub fn checkpoint_applied(&self, term: u64, checkpointed: Remainder) {
         let mut state = self.state.lock();
         let Some(leading) = state.as_mut().filter(|leading| leading.term == term) else {
             return;
         };
-        if let Some(lease) = leading.leases.get_mut(&noted.id) {
-            lease.log = match noted.remaining_secs {
-                ..=0 => InLog::Full,
-                _ => InLog::Remainder,
+        if let Some(lease) = leading.leases.get_mut(&checkpointed.id) {
+            lease.log = match checkpointed.remaining_secs {
+                ..=0 => CheckpointState::Full,
+                _ => CheckpointState::Remainder,
             };
         }
     }
 
-    /// A proposal to note or reset a remainder got no outcome. It may still be applied, so the log may have less than
-    /// the full TTL.
-    pub fn unsettled(&self, term: u64, id: i64) {
+    /// A proposal to checkpoint or reset a remainder got no outcome. It may still be applied, so the log may have less
+    /// than the full TTL.
+    pub fn checkpoint_failed(&self, term: u64, id: i64) {
         let mut state = self.state.lock();
         let Some(leading) = state.as_mut().filter(|leading| leading.term == term) else {
             return;
         };
         if let Some(lease) = leading.leases.get_mut(&id) {
-            lease.log = InLog::Remainder;
+            lease.log = CheckpointState::Remainder;
         }
     }
 
@@ -299,41 +314,41 @@ impl Lessor {
         let Some(lease) = leading.leases.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        if lease.ending || lease.at <= now {
-            return Renewal::Ending;
+        if lease.expired || lease.at <= now {
+            return Renewal::Expired;
         }
         let ttl_secs = lease.ttl_secs;
         lease.at = now.saturating_add(secs(ttl_secs));
-        lease.note_at = self.note_at(now, lease.at, ttl_secs);
+        lease.checkpoint_at = self.checkpoint_at(now, lease.at, ttl_secs);
         let renewal = match lease.log {
-            InLog::Full => Renewal::Renewed { ttl_secs, term },
-            InLog::Settling => Renewal::Settling,
-            InLog::Remainder => {
-                lease.log = InLog::Settling;
+            CheckpointState::Full => Renewal::Renewed { ttl_secs, term },
+            CheckpointState::Pending => Renewal::CheckpointPending,
+            CheckpointState::Remainder => {
+                lease.log = CheckpointState::Pending;
                 Renewal::Reset { term }
             }
         };
         // An election can have moved the deadline further than a full TTL from now. Then this renewal moves it to an
         // earlier time, and it needs an earlier queue entry.
-        let (at, note_at) = (lease.at, lease.note_at);
-        let (sooner, note_sooner) = (at < lease.queued, note_at < lease.note_queued);
+        let (at, checkpoint_at) = (lease.at, lease.checkpoint_at);
+        let (sooner, checkpoint_sooner) = (at < lease.queued, checkpoint_at < lease.checkpoint_queued);
         if sooner {
             lease.queued = at;
             leading.queue.push(Reverse((at, id)));
         }
-        if note_sooner {
-            lease.note_queued = note_at;
-            leading.notes.push(Reverse((note_at, id)));
+        if checkpoint_sooner {
+            lease.checkpoint_queued = checkpoint_at;
+            leading.checkpoints.push(Reverse((checkpoint_at, id)));
         }
-        if sooner || note_sooner {
-            leading.tidy();
+        if sooner || checkpoint_sooner {
+            leading.prune();
         }
         renewal
     }
 
-    /// When to note the remainder of a lease that is granted, renewed or noted at `now`. [`NEVER`]: it needs no
-    /// remainder.
-    fn note_at(&self, now: Duration, at: Duration, ttl_secs: i64) -> Duration {
+    /// When to checkpoint the remainder of a lease that is granted, renewed or checkpointed at `now`. [`NEVER`]: it
+    /// needs no remainder.
+    fn checkpoint_at(&self, now: Duration, at: Duration, ttl_secs: i64) -> Duration {
         let next = now.saturating_add(self.checkpoint_period);
         if secs(ttl_secs) > self.checkpoint_period && at > next {
             next
@@ -343,28 +358,28 @@ impl Lessor {
     }
 
     /// Up to `max` remainders to write to the log now, with the term in which this member leads. Each is returned once,
-    /// until it is applied or [`Lessor::unsettled`] is called.
+    /// until it is applied or [`Lessor::checkpoint_failed`] is called.
     pub fn checkpoints(&self, max: usize) -> Option<(u64, Vec<Remainder>)> {
         let mut state = self.state.lock();
         let leading = lead_mut(&mut state)?;
         let now = self.clock.now();
         let mut due = Vec::new();
         while due.len() < max {
-            match leading.notes.peek() {
+            match leading.checkpoints.peek() {
                 Some(Reverse((at, _))) if *at <= now => {}
                 _ => break,
             }
-            let Some(Reverse((queued, id))) = leading.notes.pop() else {
+            let Some(Reverse((queued, id))) = leading.checkpoints.pop() else {
                 break;
             };
             let Some(lease) = leading.leases.get_mut(&id) else {
                 continue;
             };
-            if lease.note_queued != queued {
+            if lease.checkpoint_queued != queued {
                 continue;
             }
-            if lease.note_at <= now {
-                lease.note_at = self.note_at(now, lease.at, lease.ttl_secs);
+            if lease.checkpoint_at <= now {
+                lease.checkpoint_at = self.checkpoint_at(now, lease.at, lease.ttl_secs);
                 // Rounded up, so that the log never has less than the lease has left.
                 let left = lease.at.saturating_sub(now);
                 let remaining_secs =
@@ -372,14 +387,14 @@ impl Lessor {
                 // Soon after an election a lease may have its full TTL left. The next leader gives it that without a
                 // remainder.
                 let is_less = remaining_secs < lease.ttl_secs;
-                if is_less && remaining_secs > 0 && !lease.ending && lease.log != InLog::Settling {
-                    lease.log = InLog::Settling;
+                if is_less && remaining_secs > 0 && !lease.expired && lease.log != CheckpointState::Pending {
+                    lease.log = CheckpointState::Pending;
                     due.push(Remainder { id, remaining_secs });
                 }
             }
-            lease.note_queued = lease.note_at;
-            if lease.note_at != NEVER {
-                leading.notes.push(Reverse((lease.note_at, id)));
+            lease.checkpoint_queued = lease.checkpoint_at;
+            if lease.checkpoint_at != NEVER {
+                leading.checkpoints.push(Reverse((lease.checkpoint_at, id)));
             }
         }
         (!due.is_empty()).then_some((leading.term, due))
@@ -408,7 +423,7 @@ impl Lessor {
         Some(all.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// The term in which this member leads, if a lease may have ended.
+    /// The term in which this member leads, if a lease may have expired.
     pub fn is_due(&self) -> Option<u64> {
         let state = self.state.lock();
         let leading = lead(&state)?;
@@ -416,14 +431,14 @@ impl Lessor {
         (*at <= self.clock.now()).then_some(leading.term)
     }
 
-    /// Up to `max` leases that have ended, with the term in which this member leads. Each is returned once, until
+    /// Up to `max` leases that have expired, with the term in which this member leads. Each is returned once, until
     /// [`Lessor::retry`] is called.
     pub fn expired(&self, max: usize) -> Option<(u64, Vec<i64>)> {
         let mut state = self.state.lock();
         let leading = lead_mut(&mut state)?;
         let now = self.clock.now();
-        let mut ended = Vec::new();
-        while ended.len() < max {
+        let mut expired_ids = Vec::new();
+        while expired_ids.len() < max {
             match leading.queue.peek() {
                 Some(Reverse((at, _))) if *at <= now => {}
                 _ => break,
@@ -432,10 +447,10 @@ impl Lessor {
                 break;
             };
             match leading.leases.get_mut(&id) {
-                Some(lease) if !lease.counts(queued) => {}
+                Some(lease) if !lease.is_queued_at(queued) => {}
                 Some(lease) if lease.at <= now => {
-                    lease.ending = true;
-                    ended.push(id);
+                    lease.expired = true;
+                    expired_ids.push(id);
                 }
                 Some(lease) => {
                     lease.queued = lease.at;
@@ -444,16 +459,16 @@ impl Lessor {
                 None => {}
             }
         }
-        (!ended.is_empty()).then_some((leading.term, ended))
+        (!expired_ids.is_empty()).then_some((leading.term, expired_ids))
     }
 
-    /// The revocation of an ended lease got no outcome: [`Lessor::expired`] returns the lease again.
+    /// The revocation of an expired lease got no outcome: [`Lessor::expired`] returns the lease again.
     pub fn retry(&self, id: i64) {
         let mut state = self.state.lock();
         let Some(leading) = state.as_mut() else { return };
-        // A lease that is not ending was granted again, and has its entry in the queue.
-        if let Some(lease) = leading.leases.get_mut(&id).filter(|lease| lease.ending) {
-            lease.ending = false;
+        // A lease that has not expired was granted again, and has its entry in the queue.
+        if let Some(lease) = leading.leases.get_mut(&id).filter(|lease| lease.expired) {
+            lease.expired = false;
             lease.queued = lease.at;
             leading.queue.push(Reverse((lease.at, id)));
         }
@@ -461,66 +476,70 @@ impl Lessor {
 }
 
 /// The deadlines, if this member leads and is not suspended.
-fn lead(state: &Option<Leading>) -> Option<&Leading> {
+fn lead(state: &Option<LeaderState>) -> Option<&LeaderState> {
     state.as_ref().filter(|leading| !leading.suspended)
 }
 
-fn lead_mut(state: &mut Option<Leading>) -> Option<&mut Leading> {
+fn lead_mut(state: &mut Option<LeaderState>) -> Option<&mut LeaderState> {
     state.as_mut().filter(|leading| !leading.suspended)
 }
 
 impl Deadline {
     /// Whether `queued` is the time of this lease's valid queue entry.
-    fn counts(&self, queued: Duration) -> bool {
-        !self.ending && self.queued == queued
+    fn is_queued_at(&self, queued: Duration) -> bool {
+        !self.expired && self.queued == queued
     }
 }
 
-impl Leading {
-    fn insert(&mut self, id: i64, ttl_secs: i64, at: Duration, log: InLog, note_at: Duration) {
+impl LeaderState {
+    fn insert(&mut self, id: i64, ttl_secs: i64, at: Duration, log: CheckpointState, checkpoint_at: Duration) {
         self.leases.insert(
             id,
             Deadline {
                 ttl_secs,
                 at,
                 queued: at,
-                ending: false,
+                expired: false,
                 log,
-                note_at,
-                note_queued: note_at,
+                checkpoint_at,
+                checkpoint_queued: checkpoint_at,
             },
         );
         self.queue.push(Reverse((at, id)));
-        if note_at != NEVER {
-            self.notes.push(Reverse((note_at, id)));
+        if checkpoint_at != NEVER {
+            self.checkpoints.push(Reverse((checkpoint_at, id)));
         }
-        self.tidy();
+        self.prune();
     }
 
     /// Removes stale queue entries when there are too many. Otherwise leases that are revoked long before their
     /// deadline would occupy memory until then.
-    fn tidy(&mut self) {
+    fn prune(&mut self) {
         let enough = 2 * self.leases.len() + QUEUE_SLACK;
         if self.queue.len() > enough {
-            let alive = self.leases.iter().filter(|(_, lease)| !lease.ending);
+            let alive = self.leases.iter().filter(|(_, lease)| !lease.expired);
             self.queue = alive.map(|(id, lease)| Reverse((lease.queued, *id))).collect();
         }
-        if self.notes.len() > enough {
-            let noted = self.leases.iter().filter(|(_, lease)| lease.note_queued != NEVER);
-            self.notes = noted.map(|(id, lease)| Reverse((lease.note_queued, *id))).collect();
+        if self.checkpoints.len() > enough {
+            let checkpointed = self.leases.iter().filter(|(_, lease)| lease.checkpoint_queued != NEVER);
+            self.checkpoints = checkpointed
+                .map(|(id, lease)| Reverse((lease.checkpoint_queued, *id)))
+                .collect();
         }
     }
 }
 
-/// Delays the ends of leases, so that at most [`SPREAD_PER_SEC`] fall within a second.
-fn spread(ends: &mut [(Duration, Known)]) {
-    if ends.len() < SPREAD_FROM {
+/// Delays the expiry of leases, so that at most [`SPREAD_PER_SEC`] fall within a second.
+fn spread(deadlines: &mut [(Duration, StoredLease)]) {
+    if deadlines.len() < SPREAD_FROM {
         return;
     }
-    ends.sort_unstable_by_key(|(at, lease)| (*at, lease.id));
-    for next in SPREAD_PER_SEC..ends.len() {
-        let earliest = ends[next - SPREAD_PER_SEC].0.saturating_add(Duration::from_secs(1));
-        ends[next].0 = ends[next].0.max(earliest);
+    deadlines.sort_unstable_by_key(|(at, lease)| (*at, lease.id));
+    for next in SPREAD_PER_SEC..deadlines.len() {
+        let earliest = deadlines[next - SPREAD_PER_SEC]
+            .0
+            .saturating_add(Duration::from_secs(1));
+        deadlines[next].0 = deadlines[next].0.max(earliest);
     }
 }
 

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 
 pub(crate) struct Levels {
     store: Store,
-    /// What this member can apply.
+    /// The level of this member.
     own: u32,
-    /// What the others have reported last.
+    /// The last reported level of each other member.
     reported: Mutex<BTreeMap<u64, u32>>,
 }
 

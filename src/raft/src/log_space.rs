@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Bytes of log space that a command or a batch must leave free.
-struct Kept {
+struct Reserve {
     /// Checked when a command is accepted.
     from_command: u64,
     /// Checked when a batch is handed to the log, because commands accepted before the disk was full had no limit.
@@ -18,14 +18,14 @@ struct Kept {
 }
 
 /// For commands that grow the store.
-const GROWING: Kept = Kept {
+const GROWING: Reserve = Reserve {
     from_command: 4 << 20,
     from_batch: 3 << 20,
 };
 
 /// For commands that free space: deletes, revocations, compaction, alarms. The rest is for blank entries, votes and
 /// membership changes.
-const FREEING: Kept = Kept {
+const FREEING: Reserve = Reserve {
     from_command: 2 << 20,
     from_batch: 512 << 10,
 };
@@ -55,7 +55,7 @@ impl LogSpace {
     }
 
     /// Unlimited space, for a proposer without a log.
-    pub(crate) fn endless() -> Self {
+    pub(crate) fn unlimited() -> Self {
         Self::new(Arc::new(AtomicBool::new(true)), || u64::MAX)
     }
 
@@ -76,21 +76,21 @@ impl LogSpace {
 
     /// Whether there is space to accept a command of `bytes`.
     pub fn admits(&self, grows_store: bool, bytes: usize, outstanding: usize) -> bool {
-        self.grows() || self.leaves(kept(grows_store).from_command, outstanding.saturating_add(bytes))
+        self.grows() || self.leaves(reserve(grows_store).from_command, outstanding.saturating_add(bytes))
     }
 
     /// Whether the allocated space can take a batch of `bytes`. The batch counts twice, because a batch that does not
     /// fit into the current segment may leave as much unused at its end.
     pub fn has(&self, grows_store: bool, bytes: usize, in_flight: usize) -> bool {
         let bytes = bytes.saturating_mul(2).saturating_add(in_flight);
-        self.leaves(kept(grows_store).from_batch, bytes)
+        self.leaves(reserve(grows_store).from_batch, bytes)
     }
 
-    fn leaves(&self, kept: u64, bytes: usize) -> bool {
-        (self.writable)() >= kept.saturating_add(bytes as u64)
+    fn leaves(&self, reserve: u64, bytes: usize) -> bool {
+        (self.writable)() >= reserve.saturating_add(bytes as u64)
     }
 }
 
-fn kept(grows_store: bool) -> &'static Kept {
+fn reserve(grows_store: bool) -> &'static Reserve {
     if grows_store { &GROWING } else { &FREEING }
 }

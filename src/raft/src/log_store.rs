@@ -30,11 +30,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use byte_marks::Marks;
+use byte_marks::ByteMarks;
 pub use flushed::Flushed;
-use pending_syncs::Syncs;
-pub use recovery::{begin_after, make_alone};
-pub use voted_term::Voted;
+use pending_syncs::PendingSyncs;
+pub use recovery::{begin_after, force_sole_voter};
+pub use voted_term::VotedTerm;
 
 /// Entries are read in pieces of about this many bytes, both for apply after a restart and for slow followers, so that
 /// memory does not grow with the length of the log.
@@ -46,22 +46,22 @@ pub struct LogStore {
     wal: Wal,
     /// Payload bytes appended by this process.
     appended: Arc<AtomicU64>,
-    marks: Arc<Mutex<Marks>>,
-    syncs: Arc<Syncs>,
+    marks: Arc<Mutex<ByteMarks>>,
+    syncs: Arc<PendingSyncs>,
     flushed: Flushed,
-    alone: Arc<SoleVoter>,
+    sole_voter: Arc<SoleVoter>,
     read_bytes: usize,
-    ballots: Arc<ElectionTimings>,
-    voted: Voted,
+    timings: Arc<ElectionTimings>,
+    voted: VotedTerm,
 }
 
 impl LogStore {
     pub fn new(wal: Wal) -> Self {
         // The entries found at the opening of the log were read from the disk, so they are durable.
         let (_, last) = wal.state();
-        let voted = Voted::default();
+        let voted = VotedTerm::default();
         if let Some(Ok(vote)) = wal.vote().map(decode_vote) {
-            voted.votes_in(vote.leader_id.term);
+            voted.record(vote.leader_id.term);
         }
         Self {
             wal,
@@ -70,14 +70,14 @@ impl LogStore {
             marks: Arc::default(),
             syncs: Arc::default(),
             flushed: Flushed::upto(last.map_or(0, |last| last.index)),
-            alone: Arc::default(),
+            sole_voter: Arc::default(),
             read_bytes: READ_BYTES,
-            ballots: Arc::default(),
+            timings: Arc::default(),
         }
     }
 
     /// Sets the size of the pieces in which entries are read, instead of [`READ_BYTES`].
-    pub fn reading(self, read_bytes: usize) -> Self {
+    pub fn with_read_bytes(self, read_bytes: usize) -> Self {
         Self { read_bytes, ..self }
     }
 
@@ -87,13 +87,13 @@ impl LogStore {
     }
 
     /// Whether this member is the only voter, by the newest membership in the log.
-    pub fn alone(&self) -> Arc<SoleVoter> {
-        self.alone.clone()
+    pub fn sole_voter(&self) -> Arc<SoleVoter> {
+        self.sole_voter.clone()
     }
 
     /// How long this log's votes and syncs take, for the timing of elections.
-    pub(crate) fn ballots(&self) -> Arc<ElectionTimings> {
-        self.ballots.clone()
+    pub(crate) fn timings(&self) -> Arc<ElectionTimings> {
+        self.timings.clone()
     }
 
     /// Whether the log has the entry with this position and term.
@@ -102,7 +102,7 @@ impl LogStore {
     }
 
     /// The newest term in which this member has voted.
-    pub fn voted(&self) -> Voted {
+    pub fn voted(&self) -> VotedTerm {
         self.voted.clone()
     }
 
@@ -145,37 +145,37 @@ impl LogStore {
     /// The part of `range` that the log has. openraft allows a read to leave out entries that were purged at its start,
     /// or not appended yet at its end.
     fn bounds(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
-        let asked = Asked::new(range);
-        let held = self.held();
-        asked.start.unwrap_or(0).max(held.start)..asked.end.min(held.end)
+        let requested = RequestedRange::new(range);
+        let stored = self.stored();
+        requested.start.unwrap_or(0).max(stored.start)..requested.end.min(stored.end)
     }
 
     /// The entries that the log has now, as openraft's indexes, which begin with 0.
-    fn held(&self) -> Range<u64> {
+    fn stored(&self) -> Range<u64> {
         // The log counts from 1, so `pos.index` is openraft's index plus one: the first index after the purged entries,
         // and the exclusive end of all entries.
         let (purged, last) = self.wal.state();
         purged.map_or(0, |pos| pos.index)..last.map_or(0, |pos| pos.index)
     }
 
-    /// What a stream of `range` must yield: from the start of the range, even if the log begins later, to the end of
-    /// the log or of the range. Committed entries belong to it even if the log ends before them, so that a log that
-    /// lacks some gives an error.
-    fn whole(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
-        let asked = Asked::new(range);
-        let held = self.held();
+    /// The entries that a stream of `range` must yield: from the start of the range, even if the log begins later, to
+    /// the end of the log or of the range. Committed entries belong to it even if the log ends before them, so that a
+    /// log that lacks some gives an error.
+    fn required_range(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
+        let requested = RequestedRange::new(range);
+        let stored = self.stored();
         let committed = self.wal.committed().map_or(0, |pos| pos.index);
-        asked.start.unwrap_or(held.start)..asked.end.min(held.end.max(committed))
+        requested.start.unwrap_or(stored.start)..requested.end.min(stored.end.max(committed))
     }
 }
 
 /// The bounds of a range, which openraft may leave open at either side.
-struct Asked {
+struct RequestedRange {
     start: Option<u64>,
     end: u64,
 }
 
-impl Asked {
+impl RequestedRange {
     fn new(range: &impl RangeBounds<u64>) -> Self {
         Self {
             start: match range.start_bound() {
@@ -216,7 +216,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let range = self.whole(&range);
+        let range = self.required_range(&range);
         let pieces = (self.clone(), range, Vec::new().into_iter());
         Box::pin(stream::unfold(pieces, |(store, mut range, mut piece)| async move {
             if let Some(entry) = piece.next() {
@@ -281,16 +281,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         // Publish the term before the vote can have an effect, because read barriers rely on it.
-        self.voted.votes_in(vote.leader_id.term);
+        self.voted.record(vote.leader_id.term);
         let (done, synced) = done();
         let begun = Instant::now();
         if !vote.committed {
-            self.ballots.votes();
+            self.timings.vote_started();
         }
         self.wal.save_vote(encode_vote(vote), done);
         #[cfg(feature = "planted")]
         if planted::is(Bug::VoteBeforeSync) {
-            self.ballots.voted();
+            self.timings.vote_synced();
             return Ok(());
         }
         // A committed vote says that a quorum has elected this leader. It need not be synced: a member that has
@@ -300,8 +300,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         wait(synced).await?;
-        self.ballots.synced(begun.elapsed());
-        self.ballots.voted();
+        self.timings.record_sync(begun.elapsed());
+        self.timings.vote_synced();
         Ok(())
     }
 
@@ -331,7 +331,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 let pos = to_pos(entry.log_id());
                 if let EntryPayload::Membership(_) = entry.payload {
                     // This member must stop reading without a barrier before another member can get this entry.
-                    self.alone.membership_appended(pos.index);
+                    self.sole_voter.membership_appended(pos.index);
                 }
                 quorate_wal::Entry {
                     pos,
@@ -342,7 +342,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         let before = self.appended.fetch_add(bytes as u64, Ordering::Relaxed);
         if let Some(first) = entries.first() {
-            self.marks.lock().note(first.pos.index, before);
+            self.marks.lock().record(first.pos.index, before);
         }
         self.syncs.begin();
         #[cfg(feature = "planted")]
@@ -354,12 +354,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             false => callback,
         };
         let syncs = self.syncs.clone();
-        let (ballots, begun) = (self.ballots.clone(), Instant::now());
+        let (timings, begun) = (self.timings.clone(), Instant::now());
         let flushed = self.flushed.clone();
         let last = entries.last().map_or(0, |entry| entry.pos.index);
         let done = Box::new(move |result: Result<(), _>| {
             syncs.end();
-            ballots.synced(begun.elapsed());
+            timings.record_sync(begun.elapsed());
             match &result {
                 Ok(()) => flushed.appended(last),
                 Err(_) => flushed.failed(),

@@ -45,20 +45,20 @@ use self::service::Service;
 use crate::barrier::Barrier;
 use crate::election_timings::ElectionTimings;
 use crate::handle::RaftHandle;
-use crate::leadership::{Leadership, Led};
+use crate::leadership::{Leadership, LeadershipWatch};
 use crate::lessor::{Clock, Lessor};
 use crate::levels::Levels;
-use crate::log_store::{Flushed, Voted};
+use crate::log_store::{Flushed, VotedTerm};
 use crate::observer::Observer;
 use crate::peer::Network;
 use crate::peer::clocks::Clocks;
-use crate::peer::incarnations::Seen;
-use crate::peer::purge_holds::Holds;
+use crate::peer::incarnations::SeenIncarnations;
+use crate::peer::purge_holds::PurgeHolds;
 use crate::proposer::{ProposeError, Proposer};
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
 use crate::types::position;
-use crate::v2_clock::Time;
+use crate::v2_clock::V2Clock;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_store::Store;
@@ -75,11 +75,11 @@ use tokio::time::Instant;
 
 pub use leader_transfer::TransferError;
 pub use leases::LeaseError;
-pub use start::{StartError, Threads};
+pub use start::{RaftRuntime, StartError};
 
 /// How this member identifies itself to its peers.
 #[derive(Clone, Debug, Default)]
-pub struct Identity {
+pub struct NodeIdentity {
     pub cluster: u64,
     pub member: u64,
     /// A random number of the data directory. Peers use it to reject a member whose data was wiped.
@@ -92,12 +92,12 @@ pub struct Identity {
 }
 
 pub struct Options {
-    pub identity: Identity,
+    pub identity: NodeIdentity,
     /// The first voters of a new cluster, this member among them. Empty if this member joins an existing cluster.
     /// Ignored if the log is already initialized.
     pub founders: BTreeSet<u64>,
     pub heartbeat: Duration,
-    pub election: Duration,
+    pub election_timeout: Duration,
     /// Entries applied between two purges of the log.
     pub snapshot_count: u64,
     /// Entries kept behind a purge for followers that lag.
@@ -115,11 +115,11 @@ pub struct Options {
     pub on_removed: Arc<dyn Fn() + Send + Sync>,
     pub network: Arc<dyn Network>,
     /// Shared with `network`, which notes the members that it reaches.
-    pub seen: Seen,
+    pub seen: SeenIncarnations,
     /// Measures the deadlines of leases.
     pub clock: Arc<dyn Clock>,
-    /// Lets the leader tell the age of a forwarded batch. Its [`Clocks::life`] is the longest time that a caller waits
-    /// for a command.
+    /// Lets the leader tell the age of a forwarded batch. Its [`Clocks::proposal_ttl`] is the longest time that a
+    /// caller waits for a command.
     pub clocks: Arc<Clocks>,
     /// Maximum bytes of commands that wait to be proposed.
     pub queued_bytes: usize,
@@ -133,44 +133,44 @@ pub struct Options {
 /// A running node, shared by the server's parts. Dropping it without [`Node::stop`] has the effect of a crash.
 pub struct Node {
     /// No task on this runtime may hold a `Node`, because then neither would ever be dropped.
-    threads: Mutex<Option<Threads>>,
+    threads: Mutex<Option<RaftRuntime>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    parts: Arc<Parts>,
+    shared: Arc<Shared>,
 }
 
 /// State that the node's tasks share.
-pub(crate) struct Parts {
+pub(crate) struct Shared {
     pub raft: RaftHandle,
     pub wal: Wal,
     pub store: Store,
-    pub identity: Identity,
+    pub identity: NodeIdentity,
     pub proposer: Arc<Proposer>,
     pub barrier: Arc<Barrier>,
-    pub voted: Voted,
-    pub alone: Arc<SoleVoter>,
+    pub voted: VotedTerm,
+    pub sole_voter: Arc<SoleVoter>,
     pub lessor: Arc<Lessor>,
     pub network: Arc<dyn Network>,
     pub clocks: Arc<Clocks>,
-    pub time: Arc<Time>,
+    pub v2_clock: Arc<V2Clock>,
     pub levels: Arc<Levels>,
-    pub ballots: Arc<ElectionTimings>,
+    pub timings: Arc<ElectionTimings>,
     pub flushed: Flushed,
-    pub seen: Seen,
+    pub seen: SeenIncarnations,
     /// Locked while a hash of all data is computed for a peer, so that only one is computed at a time.
     pub hashing: Arc<tokio::sync::Mutex<()>>,
     /// The log entries that a purge must leave.
-    pub holds: Holds,
+    pub holds: PurgeHolds,
     /// This member waits for a copy of the leader's data.
-    pub wanted: resync::Wanted,
+    pub resync_request: resync::ResyncRequest,
     /// The voters that have to stop.
-    pub leaves: stop_order::Leaves,
+    pub stop_requests: stop_order::StopRequests,
     /// This member's data may differ from the cluster's.
-    pub in_doubt: AtomicBool,
+    pub quarantined: AtomicBool,
     /// The last message from a leader.
-    pub heard: Mutex<Option<Heard>>,
+    pub last_contact: Mutex<Option<LastLeaderContact>>,
     applied: watch::Receiver<u64>,
-    election: Duration,
-    view: View,
+    election_timeout: Duration,
+    view: LeaderView,
     /// True while this member leads, has applied the entries of all earlier terms, and keeps the deadlines of all
     /// leases.
     leading: watch::Sender<bool>,
@@ -189,36 +189,36 @@ pub(crate) struct Parts {
 
 /// The last message from a leader, and when it arrived.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
+pub(crate) struct LastLeaderContact {
     pub term: u64,
     pub leader: u64,
     pub at: Instant,
 }
 
 /// Term and leader for request handlers, which read them without a lock.
-struct View {
+struct LeaderView {
     term: AtomicU64,
     /// 0 if no leader is known.
     leader: AtomicU64,
     leader_changes: AtomicU64,
-    led: watch::Sender<Leadership>,
+    leadership: watch::Sender<Leadership>,
     /// When the current leader became known.
     elected: Mutex<Option<Instant>>,
 }
 
-impl View {
+impl LeaderView {
     fn leader(&self) -> Option<u64> {
         Some(self.leader.load(Ordering::Relaxed)).filter(|leader| *leader != 0)
     }
 }
 
-impl Default for View {
+impl Default for LeaderView {
     fn default() -> Self {
         Self {
             term: AtomicU64::new(0),
             leader: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
-            led: watch::Sender::new(Leadership::default()),
+            leadership: watch::Sender::new(Leadership::default()),
             elected: Mutex::new(None),
         }
     }
@@ -236,8 +236,8 @@ pub struct RaftStatus {
 
 impl Node {
     /// Proposes a command and waits for its outcome on this member. The caller sets the time limit. A caller that gives
-    /// up does not learn whether the command takes effect; it can still do so until [`Clocks::life`] is over, but not
-    /// later.
+    /// up does not learn whether the command takes effect; it can still do so until [`Clocks::proposal_ttl`] is over,
+    /// but not later.
     pub async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
         self.propose_for(&Principal::Unnamed, command, || false).await
     }
@@ -250,90 +250,90 @@ impl Node {
         command: &Command,
         is_stale: fn() -> bool,
     ) -> Result<Outcome, ProposeError> {
-        let answer = self.parts.proposer.propose_for(principal, command, is_stale)?;
-        answer.await.unwrap_or(Err(ProposeError::Stopped))
+        let response = self.shared.proposer.propose_for(principal, command, is_stale)?;
+        response.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
     pub fn barrier(&self) -> &Barrier {
-        &self.parts.barrier
+        &self.shared.barrier
     }
 
     pub fn lessor(&self) -> &Lessor {
-        &self.parts.lessor
+        &self.shared.lessor
     }
 
     pub fn proposer(&self) -> &Proposer {
-        &self.parts.proposer
+        &self.shared.proposer
     }
 
     pub fn store(&self) -> &Store {
-        &self.parts.store
+        &self.shared.store
     }
 
     /// The log, for reading only.
     pub fn wal(&self) -> &Wal {
-        &self.parts.wal
+        &self.shared.wal
     }
 
     pub fn member(&self) -> u64 {
-        self.parts.identity.member
+        self.shared.identity.member
     }
 
     /// The data directory with which a member has started, as far as this member knows.
     pub fn incarnation(&self, member: u64) -> Option<u64> {
-        let published = self.parts.store.incarnation(MemberId(member));
-        published.or_else(|| self.parts.seen.get(member))
+        let published = self.shared.store.incarnation(MemberId(member));
+        published.or_else(|| self.shared.seen.get(member))
     }
 
     /// The handler of peers' requests.
     pub fn service(&self) -> Service {
-        Service::new(self.parts.clone())
+        Service::new(self.shared.clone())
     }
 
     /// The current term.
     pub fn term(&self) -> u64 {
-        self.parts.view.term.load(Ordering::Relaxed)
+        self.shared.view.term.load(Ordering::Relaxed)
     }
 
     pub fn leader(&self) -> Option<u64> {
-        self.parts.view.leader()
+        self.shared.view.leader()
     }
 
-    /// What the clock of the v2 keys shows now, in milliseconds.
+    /// The current time of the v2 keys, in milliseconds.
     pub fn v2_time(&self) -> i64 {
-        self.parts.time.estimate()
+        self.shared.v2_clock.estimate()
     }
 
     /// How long the current leader has been known; `None` before the first one.
-    pub fn led_for(&self) -> Option<Duration> {
-        self.parts.view.elected.lock().map(|at| at.elapsed())
+    pub fn leader_age(&self) -> Option<Duration> {
+        self.shared.view.elected.lock().map(|at| at.elapsed())
     }
 
     /// A channel that reports each change of the leader or the term.
-    pub fn led(&self) -> Led {
-        self.parts.view.led.subscribe()
+    pub fn leadership(&self) -> LeadershipWatch {
+        self.shared.view.leadership.subscribe()
     }
 
     /// A channel that reports the position of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
-        self.parts.applied.clone()
+        self.shared.applied.clone()
     }
 
     /// Position of the first entry that the log still holds.
     pub fn log_first(&self) -> u64 {
-        self.parts.wal.state().0.map_or(1, |purged| purged.index + 1)
+        self.shared.wal.state().0.map_or(1, |purged| purged.index + 1)
     }
 
     /// True if the disk is full and the log accepts only commands that free space, such as deletes and compaction.
     pub fn is_log_full(&self) -> bool {
-        self.parts.proposer.is_log_full()
+        self.shared.proposer.is_log_full()
     }
 
     pub fn status(&self) -> RaftStatus {
-        let metrics = self.parts.raft.metrics();
+        let metrics = self.shared.raft.metrics();
         let committed = metrics.borrow_watched().cluster_committed;
         let committed = committed.map_or(0, |id| position(id.index));
-        let applied = *self.parts.applied.borrow();
+        let applied = *self.shared.applied.borrow();
         RaftStatus {
             term: self.term(),
             leader: self.leader(),
@@ -341,12 +341,12 @@ impl Node {
             // committed.
             committed: committed.max(applied),
             applied,
-            leader_changes: self.parts.view.leader_changes.load(Ordering::Relaxed),
+            leader_changes: self.shared.view.leader_changes.load(Ordering::Relaxed),
         }
     }
 }
 
-impl Parts {
+impl Shared {
     /// Whether this member leads, as far as it knows. It may have been deposed without knowing it yet.
     pub fn leads(&self) -> bool {
         self.view.leader.load(Ordering::Relaxed) == self.identity.member

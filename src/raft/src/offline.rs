@@ -24,8 +24,8 @@ pub fn last_entry(wal: &Wal, store: &Store) -> LogPos {
         .unwrap_or(LogPos { term, index })
 }
 
-/// Applies every entry that the store does not have. The last of them may not have been acknowledged; a member that goes
-/// on alone keeps them, too. The effects are those of [`StateMachine`](crate::state_machine::StateMachine).
+/// Applies every entry that the store does not have. The last of them may not have been acknowledged; a member that
+/// continues alone keeps them, too. The effects are those of [`StateMachine`](crate::state_machine::StateMachine).
 pub fn replay(wal: &Wal, applier: &mut Applier) -> io::Result<()> {
     let Some(last) = wal.state().1 else { return Ok(()) };
     let mut next = applier.applied().map_or(1, |applied| applied.index + 1);

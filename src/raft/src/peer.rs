@@ -6,16 +6,16 @@
 //!                                         real: gRPC over TLS; in tests: in memory, with faults
 //! ```
 //!
-//! * [`Network`] — the transport: sends requests to peers and returns their answers;
+//! * [`Network`] — the transport: sends requests to peers and returns their responses;
 //! * [`message`] — converts openraft's types to messages and back;
 //! * [`network`] — sends openraft's requests;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
 //! * [`incarnations`] — the data directories of members that have not published theirs yet;
-//! * [`purge_holds`] — keeps log entries for snapshots in transfer; `slow_followers` — stops keeping them for followers that fall too
-//!   far behind.
+//! * [`purge_holds`] — keeps log entries for snapshots in transfer; `slow_followers` — stops keeping them for followers
+//!   that fall too far behind.
 //!
-//! Invariants: the lengths, counts, positions and terms in a peer's message are never trusted. A request without an
-//! answer may have been executed.
+//! Invariants: the lengths, counts, positions and terms in a peer's message are never trusted. A request without a
+//! response may have been executed.
 
 pub mod clocks;
 pub mod incarnations;
@@ -34,7 +34,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub use pb::answer::Body as Answer;
+pub use pb::answer::Body as Response;
 pub use pb::refused::Reason;
 pub use pb::request::Body as Request;
 pub use slow_followers::Purge;
@@ -48,19 +48,19 @@ pub type Snapshot = SnapshotOf<crate::types::TypeConfig, SnapshotData>;
 /// The two lanes of a link. They are separate so that a heartbeat does not wait behind megabytes of log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
-    /// Short questions: heartbeats, votes, read index, leases.
+    /// Short requests: heartbeats, votes, read index, leases.
     Control,
     /// Entries and forwarded batches.
     Log,
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The request was certainly not sent.
     #[error("no link to member {to:x}: {reason}")]
     Unreachable { to: u64, reason: String },
-    /// The request may have been sent; the link ended before the answer came.
+    /// The request may have been sent; the link ended before the response came.
     #[error("the link to member {to:x} ended before the answer")]
     Lost { to: u64 },
     /// The peer refused the request.
@@ -68,8 +68,8 @@ pub enum PeerError {
     Refused { to: u64, reason: Reason, text: String },
 }
 
-/// Receives the answer to a request.
-pub type Reply = oneshot::Receiver<Result<Answer, PeerError>>;
+/// Receives the response to a request.
+pub type Reply = oneshot::Receiver<Result<Response, PeerError>>;
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -8,7 +8,7 @@
 //!   propose ─► open batch ─► flight ──┬─ this member leads ──► openraft
 //!                              ▲      └─ another does ───────► Forward to it
 //!                              └── came back, or the leader changed: sent again
-//!   applied here ─► its waiters are answered
+//!   applied here ─► its waiters get their outcomes
 //! ```
 //!
 //! A batch may be sent several times, to this leader and to the next, because the proposer cannot know whether an entry
@@ -27,8 +27,8 @@ mod queue;
 
 use crate::log_space::LogSpace;
 use crate::peer::clocks::Clocks;
-use crate::v2_clock::Time;
-use in_flight::Flights;
+use crate::v2_clock::V2Clock;
+use in_flight::InFlight;
 use parking_lot::Mutex;
 use queue::{Queue, Slots};
 use quorate_store::command::{Command, Effect, Outcome, Principal};
@@ -44,8 +44,8 @@ pub use error::ProposeError;
 /// How often the proposer checks whether the next log segment is ready, when a batch has no room without it.
 const SEGMENT_POLL: Duration = Duration::from_millis(1);
 
-/// Limits for the commands and bytes in the queue. With more, answers would take a minute, when clients have no use for
-/// them any more.
+/// Limits for the commands and bytes in the queue. With more, responses would take a minute, when clients have no use
+/// for them any more.
 ///
 /// etcd refuses requests when 5000 entries are committed and not applied. Here thousands of commands share an entry,
 /// and apply is never more than [`queue::BATCHES_IN_FLIGHT`] behind. So the commands that wait are not in the log yet,
@@ -54,7 +54,7 @@ const QUEUED_COMMANDS_MAX: usize = 100_000;
 pub const QUEUED_BYTES: usize = 256 << 20;
 
 /// Gets the outcome of a command when this member has applied it.
-pub type Answered = oneshot::Receiver<Result<Outcome, ProposeError>>;
+pub type OutcomeReceiver = oneshot::Receiver<Result<Outcome, ProposeError>>;
 
 /// This member and this start of its process, as batches name them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,20 +65,20 @@ pub struct ProposerId {
 
 /// Accepts commands. Shared by all request handlers.
 pub struct Proposer {
-    whose: ProposerId,
+    id: ProposerId,
     clocks: Arc<Clocks>,
-    time: Arc<Time>,
+    v2_clock: Arc<V2Clock>,
     queued_bytes_max: usize,
-    flights: Mutex<Flights>,
+    in_flight: Mutex<InFlight>,
     space: LogSpace,
     queue: Mutex<Queue>,
     wake: Notify,
     slots: Slots,
     stopped: AtomicBool,
     /// True while leadership is being transferred: no batch is handed to consensus.
-    held: AtomicBool,
+    paused: AtomicBool,
     sequence: AtomicU64,
-    /// Commands accepted and not yet answered. Incremented with the queue locked, so that [`Proposer::close`] misses
+    /// Commands accepted and not yet completed. Incremented with the queue locked, so that [`Proposer::close`] misses
     /// none.
     pending: AtomicUsize,
     failed: AtomicU64,
@@ -88,24 +88,24 @@ pub struct Proposer {
 
 impl Proposer {
     pub(crate) fn new(
-        whose: ProposerId,
+        id: ProposerId,
         space: LogSpace,
         clocks: Arc<Clocks>,
-        time: Arc<Time>,
+        v2_clock: Arc<V2Clock>,
         queued_bytes_max: usize,
     ) -> Self {
         Self {
-            whose,
+            id,
             clocks,
-            time,
+            v2_clock,
             queued_bytes_max,
-            flights: Mutex::default(),
+            in_flight: Mutex::default(),
             space,
             queue: Mutex::default(),
             wake: Notify::new(),
             slots: Slots::default(),
             stopped: AtomicBool::new(false),
-            held: AtomicBool::new(false),
+            paused: AtomicBool::new(false),
             sequence: AtomicU64::new(1),
             pending: AtomicUsize::new(0),
             failed: AtomicU64::new(0),
@@ -115,7 +115,7 @@ impl Proposer {
 
     /// Queues a command. The receiver gets the outcome when this member has applied the command. Dropping the receiver
     /// does not cancel the command.
-    pub fn propose(&self, command: &Command) -> Result<Answered, ProposeError> {
+    pub fn propose(&self, command: &Command) -> Result<OutcomeReceiver, ProposeError> {
         self.propose_for(&Principal::Unnamed, command, || false)
     }
 
@@ -126,7 +126,7 @@ impl Proposer {
         principal: &Principal,
         command: &Command,
         is_stale: fn() -> bool,
-    ) -> Result<Answered, ProposeError> {
+    ) -> Result<OutcomeReceiver, ProposeError> {
         let (tx, rx) = oneshot::channel();
         let grows_store = Effect::of(command) == Effect::Grows;
         let wakes = {
@@ -188,7 +188,7 @@ impl Proposer {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Refuses new commands. Accepted commands are still sent and answered.
+    /// Refuses new commands. Accepted commands are still sent and completed.
     pub(crate) fn close(&self) {
         let _queue = self.queue.lock();
         self.stopped.store(true, Ordering::Release);
@@ -201,8 +201,8 @@ impl Proposer {
     }
 
     /// Keeps batches in the queue while leadership is transferred, so that they are sent to the next leader.
-    pub(crate) fn hold(&self, held: bool) {
-        if self.held.swap(held, Ordering::AcqRel) != held {
+    pub(crate) fn set_paused(&self, paused: bool) {
+        if self.paused.swap(paused, Ordering::AcqRel) != paused {
             self.wake.notify_one();
         }
     }
@@ -214,11 +214,11 @@ impl Proposer {
 
     /// Waits until the log has room for a batch. The commands were accepted when the disk may still have had room. An
     /// entry that does not fit would end the node. This batch is not handed over yet, so it can wait, and can be
-    /// refused with certainty. `counted`: the part of `bytes` that is in `in_flight` already, because the batch is this
-    /// member's own.
-    async fn finds_room(&self, bytes: usize, grows_store: bool, counted: usize) -> bool {
+    /// refused with certainty. `counted`: the part of `bytes` that is in `in_flight_bytes` already, because the batch
+    /// is this member's own.
+    async fn wait_for_space(&self, bytes: usize, grows_store: bool, counted: usize) -> bool {
         loop {
-            let before = self.queue.lock().in_flight.saturating_sub(counted);
+            let before = self.queue.lock().in_flight_bytes.saturating_sub(counted);
             let before = before.saturating_add(self.forwarded.load(Ordering::Acquire));
             if self.space.has(grows_store, bytes, before) {
                 return true;
@@ -238,14 +238,14 @@ mod tests {
     use super::*;
 
     fn proposer(space: LogSpace) -> Proposer {
-        let whose = ProposerId { member: 1, boot: 1 };
-        let time = Arc::new(Time::new(Arc::new(crate::lessor::Monotonic::default())));
-        Proposer::new(whose, space, Arc::default(), time, QUEUED_BYTES)
+        let id = ProposerId { member: 1, boot: 1 };
+        let v2_clock = Arc::new(V2Clock::new(Arc::new(crate::lessor::Monotonic::default())));
+        Proposer::new(id, space, Arc::default(), v2_clock, QUEUED_BYTES)
     }
 
     #[test]
     fn a_full_queue_and_a_closed_one_refuse() {
-        let proposer = proposer(LogSpace::endless());
+        let proposer = proposer(LogSpace::unlimited());
         let mut taken = Vec::new();
         let refused = loop {
             match proposer.propose(&put(1 << 20)) {
@@ -293,8 +293,8 @@ mod tests {
 
     /// However commands end, the number of those that wait returns to exactly 0.
     #[test]
-    fn pending_is_exact_when_what_was_given_up_ends_late() {
-        let proposer = proposer(LogSpace::endless());
+    fn pending_is_exact_when_an_abandoned_batch_fails_late() {
+        let proposer = proposer(LogSpace::unlimited());
         let _waiting: Vec<_> = (0..3).map(|_| proposer.propose(&put(1)).unwrap()).collect();
         let sequence = proposer.next_batch().unwrap();
         let _more = proposer.propose(&put(1)).unwrap();

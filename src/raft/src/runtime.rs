@@ -1,4 +1,4 @@
-//! What tasks run on: tokio.
+//! The async runtime: tokio.
 //!
 //! In simulations (feature `testing`), a task may belong to a [`Process`], and so does every task that it spawns. A
 //! [`Process`] stands for a process of the operating system: it can be stopped and continued, it can be ended with all

@@ -113,13 +113,13 @@ pub(crate) fn decode_stored(raw: Option<Bytes>) -> io::Result<StoredMembership> 
     let Some(raw) = raw else {
         return Ok(StoredMembership::default());
     };
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the stored raft membership can't be read");
-    let (head, rest) = raw.split_at_checked(17).ok_or_else(damaged)?;
+    let corrupt = || io::Error::new(io::ErrorKind::InvalidData, "the stored raft membership can't be read");
+    let (head, rest) = raw.split_at_checked(17).ok_or_else(corrupt)?;
     let number = |at: usize| {
         head[at..at + 8]
             .try_into()
             .map(u64::from_le_bytes)
-            .map_err(|_| damaged())
+            .map_err(|_| corrupt())
     };
     let id = if head[0] != 0 {
         Some(log_id(number(1)?, number(9)?))

@@ -1,7 +1,7 @@
 //! openraft's state machine over [`quorate_store`].
 //!
-//! A batch's commands are applied in order. Then this member answers the callers that wait for them here, from its own
-//! apply, so that a later read on the same endpoint does not go back in time.
+//! A batch's commands are applied in order. Then this member responds to the callers that wait for them here, from its
+//! own apply, so that a later read on the same endpoint does not go back in time.
 
 use crate::batch;
 use crate::lessor::{Lessor, Monotonic, Remainder};
@@ -15,7 +15,7 @@ use crate::snapshot::{
 };
 use crate::sole_voter::SoleVoter;
 use crate::types::{LogId, StoredMembership, TypeConfig, log_id, position};
-use crate::v2_clock::Time;
+use crate::v2_clock::V2Clock;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
@@ -33,8 +33,8 @@ use tracing::error;
 pub struct Listeners {
     pub proposer: Arc<Proposer>,
     pub lessor: Arc<Lessor>,
-    pub time: Arc<Time>,
-    pub alone: Arc<SoleVoter>,
+    pub v2_clock: Arc<V2Clock>,
+    pub sole_voter: Arc<SoleVoter>,
     pub observer: Arc<dyn Observer>,
     /// Position of the last entry that was applied.
     pub applied: watch::Sender<u64>,
@@ -46,26 +46,26 @@ pub struct Listeners {
 
 impl Listeners {
     /// Listeners without effect, for tests of storage, and a channel that reports the applied position.
-    pub fn quiet() -> (Self, watch::Receiver<u64>) {
-        let (applied, heard) = watch::channel(0);
-        let time = Arc::new(Time::new(Arc::new(Monotonic::default())));
+    pub fn detached() -> (Self, watch::Receiver<u64>) {
+        let (applied, position) = watch::channel(0);
+        let v2_clock = Arc::new(V2Clock::new(Arc::new(Monotonic::default())));
         let listeners = Self {
             proposer: Arc::new(Proposer::new(
                 ProposerId::default(),
-                LogSpace::endless(),
+                LogSpace::unlimited(),
                 Arc::default(),
-                time.clone(),
+                v2_clock.clone(),
                 QUEUED_BYTES,
             )),
             lessor: Arc::new(Lessor::new(Box::new(Monotonic::default()))),
-            time,
-            alone: Arc::default(),
+            v2_clock,
+            sole_voter: Arc::default(),
             observer: Arc::new(()),
             applied,
             members_changed: watch::Sender::new(()),
             flushed: Flushed::upto(u64::MAX),
         };
-        (listeners, heard)
+        (listeners, position)
     }
 }
 
@@ -112,7 +112,7 @@ impl StateMachine {
             return Ok(());
         }
         if let Some(stamp) = stamp {
-            self.listeners.time.applied(stamp.time);
+            self.listeners.v2_clock.applied(stamp.time);
         }
         let commands = batch.commands().map_err(|error| invalid(at, &error))?;
         let leases = commands.iter().map(LeaseChange::of).collect::<Vec<_>>();
@@ -120,14 +120,14 @@ impl StateMachine {
         self.outcomes.clear();
         let begun = Instant::now();
         let origin = batch.origin();
-        let heard = self.listeners.proposer.has_callers(origin);
+        let has_callers = self.listeners.proposer.has_callers(origin);
         let fresh = self
             .applier
             .apply_at(
                 stamp.map(|stamp| stamp.time),
                 at,
                 origin,
-                heard,
+                has_callers,
                 commands,
                 &mut self.outcomes,
             )
@@ -145,9 +145,10 @@ impl StateMachine {
         }
         self.listeners.observer.applied(&ops, &self.outcomes, begun.elapsed());
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {
-            change.tell(&self.listeners.lessor, outcome);
+            change.notify(&self.listeners.lessor, outcome);
         }
-        // Publish the position before the callers are answered, because a caller may then ask for the applied position.
+        // Publish the position before the callers get their outcomes, because a caller may then ask for the applied
+        // position.
         self.listeners.applied.send_replace(at.index);
         if ops.iter().any(|op| matches!(op, Op::Membership | Op::MemberPublish)) {
             self.listeners.members_changed.send_replace(());
@@ -218,7 +219,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         // A member that needs a snapshot may lack writes that others have acknowledged: no reads without a barrier.
-        self.listeners.alone.invalidate();
+        self.listeners.sole_voter.invalidate();
         let received = match snapshot {
             SnapshotData::Received(received) => *received,
             SnapshotData::Image(image) => {
@@ -253,7 +254,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// What a command does to leases. Noted before the apply, which consumes the command.
+/// The effect of a command on leases. Noted before the apply, which consumes the command.
 enum LeaseChange {
     None,
     Grant,
@@ -280,7 +281,7 @@ impl LeaseChange {
         }
     }
 
-    fn tell(self, lessor: &Lessor, outcome: &Outcome) {
+    fn notify(self, lessor: &Lessor, outcome: &Outcome) {
         match (self, &outcome.result) {
             (Self::Grant, Ok(Reply::LeaseGrant { id, ttl_secs })) => lessor.granted(*id, *ttl_secs),
             // A revocation from another term than its entry's has no effect. Its reply is `Done`, which does not match
@@ -289,7 +290,9 @@ impl LeaseChange {
             // A checkpoint from another term has no effect either, but its reply is the one for all checkpoints. That
             // does no harm: the lessor of its term has been dropped, or can confirm no renewal any more.
             (Self::Checkpoint { term, remainders }, Ok(_)) => {
-                remainders.into_iter().for_each(|noted| lessor.noted(term, noted));
+                remainders
+                    .into_iter()
+                    .for_each(|checkpointed| lessor.checkpoint_applied(term, checkpointed));
             }
             _ => {}
         }

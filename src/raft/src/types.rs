@@ -10,8 +10,8 @@ pub use crate::batch::Membership;
 
 /// openraft's type parameters for this project.
 ///
-/// * `D` is an encoded batch of commands. `R` is empty, because answers don't pass through openraft: the member that
-///   received a request answers it when it applies the entry itself.
+/// * `D` is an encoded batch of commands. `R` is empty, because responses don't pass through openraft: the member that
+///   received a request responds to it when it applies the entry itself.
 /// * Nodes have no addresses here. Addresses are in the replicated members table, so a new address is no change of
 ///   raft's membership.
 /// * `leader_id_std` allows one leader per term, as etcd's clients and tests assume.
@@ -56,7 +56,7 @@ pub fn position(index: u64) -> u64 {
     index.saturating_add(1)
 }
 
-/// Calls a closure with the result of a write. For a batch only failures matter, because its answers come from apply.
+/// Calls a closure with the result of a write. For a batch only failures matter, because its responses come from apply.
 pub struct FnResponder<T>(pub Box<dyn FnOnce(T) + Send>);
 
 impl<T> fmt::Debug for FnResponder<T> {

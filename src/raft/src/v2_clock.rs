@@ -1,7 +1,7 @@
 //! The clock of the v2 keys.
 //!
 //! The clock is a number in the replicated state. Only the leader moves it on: it stamps the time on each batch with a
-//! command of the v2 API, and on an empty one every half second while a key has a TTL. A new leader goes on from the
+//! command of the v2 API, and on an empty one every half second while a key has a TTL. A new leader continues from the
 //! last stamp that was applied. So time without a leader does not count, and no key expires early, whatever the wall
 //! clocks of the members show.
 //!
@@ -17,25 +17,25 @@ use std::time::Duration;
 /// How often the clock moves on without a write; etcd's period.
 pub const TICK: Duration = Duration::from_millis(500);
 
-pub struct Time {
+pub struct V2Clock {
     clock: Arc<dyn Clock>,
-    leads: Mutex<Option<Leads>>,
+    base: Mutex<Option<LeaderBase>>,
     /// The last stamp that was applied here, and when.
     applied: Mutex<(i64, Duration)>,
 }
 
-/// From which reading this member goes on.
-struct Leads {
+/// The reading from which this leader continues.
+struct LeaderBase {
     term: u64,
     time: i64,
     since: Duration,
 }
 
-impl Time {
+impl V2Clock {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            leads: Mutex::default(),
+            base: Mutex::default(),
             applied: Mutex::default(),
         }
     }
@@ -44,8 +44,7 @@ impl Time {
         *self.applied.lock() = (time, self.clock.now());
     }
 
-    /// What the clock shows now, as far as this member can tell. While keys have TTLs, it is right to a few
-    /// milliseconds.
+    /// The current time, as far as this member can tell. While keys have TTLs, it is right to a few milliseconds.
     pub fn estimate(&self) -> i64 {
         let (time, at) = *self.applied.lock();
         let passed = self.clock.now().saturating_sub(at).min(2 * TICK);
@@ -55,12 +54,12 @@ impl Time {
     /// This member leads `term`, and the last applied stamp is `time`.
     pub fn lead(&self, term: u64, time: i64) {
         let since = self.clock.now();
-        *self.leads.lock() = Some(Leads { term, time, since });
+        *self.base.lock() = Some(LeaderBase { term, time, since });
     }
 
     /// Another member leads.
     pub fn follow(&self) {
-        *self.leads.lock() = None;
+        *self.base.lock() = None;
     }
 
     /// Stamps a batch that needs the time. `None`: this member does not lead, or has not applied everything from before
@@ -69,13 +68,13 @@ impl Time {
         if !batch.needs_time() {
             return Some(batch);
         }
-        let leads = self.leads.lock();
-        let leads = leads.as_ref()?;
-        let passed = self.clock.now().saturating_sub(leads.since);
+        let base = self.base.lock();
+        let base = base.as_ref()?;
+        let passed = self.clock.now().saturating_sub(base.since);
         let passed = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
         Some(batch.stamped(Stamp {
-            term: leads.term,
-            time: leads.time.saturating_add(passed),
+            term: base.term,
+            time: base.time.saturating_add(passed),
         }))
     }
 }
@@ -84,9 +83,9 @@ impl Time {
 mod tests {
     use super::*;
 
-    struct ByHand(Mutex<Duration>);
+    struct ManualClock(Mutex<Duration>);
 
-    impl Clock for ByHand {
+    impl Clock for ManualClock {
         fn now(&self) -> Duration {
             *self.0.lock()
         }
@@ -94,8 +93,8 @@ mod tests {
 
     #[test]
     fn the_clock_runs_only_for_the_leader_and_from_the_last_stamp() {
-        let clock = Arc::new(ByHand(Mutex::new(Duration::from_secs(1000))));
-        let time = Time::new(clock.clone());
+        let clock = Arc::new(ManualClock(Mutex::new(Duration::from_secs(1000))));
+        let time = V2Clock::new(clock.clone());
         let stamp = || time.stamp(Batch::tick()).map(|batch| batch.stamp().unwrap());
         assert_eq!(stamp(), None);
         time.lead(3, 500);

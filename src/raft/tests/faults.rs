@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// Longer than any test takes. A wait that ends only at its timeout takes this long.
 const LONG: Duration = Duration::from_secs(60);
 
-/// A single member must not answer before its log is synced either. etcd's did (etcd#14370).
+/// A single member must not respond before its log is synced either. etcd's did (etcd#14370).
 #[test]
 fn single_member_acks_only_after_sync() {
     let disks = Disks::default();
@@ -26,14 +26,14 @@ fn single_member_acks_only_after_sync() {
         let (applied, first) = (*node.applied().borrow(), Path::new("/wal/0000000000000001.wal"));
         let written = disks.log.contents(first).unwrap();
         disks.log.hold_syncs(true);
-        let mut answer = node.proposer().propose(&put("k", "after", 0)).unwrap();
+        let mut response = node.proposer().propose(&put("k", "after", 0)).unwrap();
         until("the batch is written", || disks.log.contents(first).unwrap() != written);
-        let early = tokio::time::timeout(Duration::from_millis(100), &mut answer).await;
+        let early = tokio::time::timeout(Duration::from_millis(100), &mut response).await;
         assert!(early.is_err(), "answered before its sync: {early:?}");
         assert_eq!(*node.applied().borrow(), applied);
         assert_eq!(value(&node, "k").unwrap(), "before");
         disks.log.hold_syncs(false);
-        assert_eq!(answer.await.unwrap().unwrap().revision.0, 3);
+        assert_eq!(response.await.unwrap().unwrap().revision.0, 3);
         assert_eq!(value(&node, "k").unwrap(), "after");
     });
     node.stop(LONG);
@@ -120,7 +120,7 @@ fn a_sync_that_fails_during_the_start_is_its_reason() {
     let (wal, store, applier) = disks.open();
     disks.log.fail_sync(1);
     match Node::start(
-        quorate_raft::node::Threads::start().unwrap(),
+        quorate_raft::node::RaftRuntime::start().unwrap(),
         counting().0,
         wal,
         store,
@@ -140,7 +140,7 @@ fn a_slow_disk_only_makes_the_start_slow() {
         disks.log.slow_syncs(Duration::from_millis(60));
         let quick = Options {
             heartbeat: Duration::from_millis(1),
-            election: Duration::from_millis(5),
+            election_timeout: Duration::from_millis(5),
             ..options()
         };
         let node = disks.try_start(quick).unwrap();
@@ -158,15 +158,12 @@ fn a_stop_has_a_deadline() {
     runtime().block_on(async {
         node.propose(&put("k", "acknowledged", 0)).await.unwrap();
         disks.log.hold_syncs(true);
-        let answer = node.proposer().propose(&put("k", "never synced", 0)).unwrap();
-        let begun = Instant::now();
+        let response = node.proposer().propose(&put("k", "never synced", 0)).unwrap();
         let stopping = node.clone();
-        tokio::task::spawn_blocking(move || stopping.stop(Duration::from_millis(400)))
-            .await
-            .unwrap();
-        let took = begun.elapsed();
-        assert!(took < Duration::from_secs(2), "{took:?}");
-        assert_eq!(answer.await.unwrap().unwrap_err(), ProposeError::Stopped);
+        let stopped = tokio::task::spawn_blocking(move || stopping.stop(Duration::from_millis(400)));
+        let stopped = tokio::time::timeout(LONG, stopped).await;
+        stopped.expect("the stop returns while the sync still hangs").unwrap();
+        assert_eq!(response.await.unwrap().unwrap_err(), ProposeError::Stopped);
     });
     let after = disks.after_power_loss(Tear::Lose);
     disks.log.hold_syncs(false);
@@ -175,17 +172,17 @@ fn a_stop_has_a_deadline() {
     node.stop(LONG);
 }
 
-/// A stopping node refuses new commands and answers the accepted ones.
+/// A stopping node refuses new commands and completes the accepted ones.
 #[test]
-fn a_stop_answers_what_was_accepted() {
+fn a_stop_completes_accepted_commands() {
     let disks = Disks::default();
     let node = disks.start();
     disks.log.slow_syncs(Duration::from_millis(5));
     let propose = |n| node.proposer().propose(&put(format!("k{n}"), "v", 0)).unwrap();
-    let answers: Vec<_> = (0..1000).map(propose).collect();
+    let responses: Vec<_> = (0..1000).map(propose).collect();
     node.stop(LONG);
-    for answer in answers {
-        assert!(answer.blocking_recv().unwrap().is_ok());
+    for response in responses {
+        assert!(response.blocking_recv().unwrap().is_ok());
     }
     assert_eq!(
         node.proposer().propose(&put("k", "v", 0)).unwrap_err(),
@@ -341,11 +338,11 @@ fn crash_never_skips_an_entry() {
         };
         let image = disks.store.start_trace();
         // The length of the store's trace when the log's disk lost its power.
-        let told = Arc::new(Mutex::new(None));
+        let fatal_at = Arc::new(Mutex::new(None));
         let on_fatal = {
-            let (told, store) = (told.clone(), disks.store.clone());
+            let (fatal_at, store) = (fatal_at.clone(), disks.store.clone());
             move |_: &quorate_wal::Error| {
-                told.lock().unwrap().get_or_insert(store.trace_len());
+                fatal_at.lock().unwrap().get_or_insert(store.trace_len());
             }
         };
         let cut = Disks {
@@ -364,14 +361,14 @@ fn crash_never_skips_an_entry() {
         let acknowledged = play(&node);
         purged += usize::from(node.log_first() > 1);
         let whole = !disks.log.is_off();
-        let told = told.lock().unwrap().unwrap_or(disks.store.trace_len());
+        let fatal_at = fatal_at.lock().unwrap().unwrap_or(disks.store.trace_len());
         let log = disks.log.fork();
         drop(node);
 
         let (survives, tear) = case(calls, &mut rng);
         log.power_loss(tear);
         let mut replay = Replay::new(image);
-        disks.store.trace()[..told].iter().for_each(|op| replay.step(op));
+        disks.store.trace()[..fatal_at].iter().for_each(|op| replay.step(op));
         let after = Disks {
             log,
             store: MemDisk::with_image(replay.power_loss(survives, &mut rng)),

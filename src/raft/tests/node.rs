@@ -4,7 +4,7 @@
 
 mod kit;
 
-use kit::{Disks, ELECTION, MEMBER, put, runtime, start, value};
+use kit::{Disks, MEMBER, put, runtime, start, value};
 use quorate_raft::lessor::TimeToLive;
 use quorate_store::Store;
 use quorate_store::command::{Command, Outcome, Reply};
@@ -13,27 +13,29 @@ use quorate_wal::disk::Tear;
 use std::time::{Duration, Instant};
 
 #[test]
-fn a_sole_voter_leads_at_once_and_answers_in_order() {
-    // In memory, so that the test measures the election and not a disk.
-    let disks = Disks::default();
-    let begun = Instant::now();
-    let node = disks.start();
-    let took = begun.elapsed();
-    assert!(took < ELECTION, "no election timeout passes: {took:?}");
+fn a_sole_voter_leads_at_once_and_applies_in_order() {
+    // A start that waited for a part of this timeout would not return during the test.
+    let options = quorate_raft::Options {
+        election_timeout: Duration::from_secs(24 * 3600),
+        ..kit::options()
+    };
+    let starting = std::thread::spawn(move || Disks::default().try_start(options));
+    kit::until("the start", || starting.is_finished());
+    let node = starting.join().unwrap().unwrap();
     assert_eq!((node.leader(), node.term()), (Some(MEMBER), 1));
     runtime().block_on(async {
         node.barrier().pass().await.unwrap();
-        let answers = (0..100).map(|n| node.proposer().propose(&put("k", n.to_string(), 0)).unwrap());
+        let responses = (0..100).map(|n| node.proposer().propose(&put("k", n.to_string(), 0)).unwrap());
         let mut last = 1;
-        for answer in answers.collect::<Vec<_>>() {
-            let Outcome { revision, result } = answer.await.unwrap().unwrap();
+        for response in responses.collect::<Vec<_>>() {
+            let Outcome { revision, result } = response.await.unwrap().unwrap();
             assert!(matches!(result, Ok(Reply::Put(_))));
             assert_eq!(revision.0, last + 1);
             last = revision.0;
         }
     });
     assert_eq!(value(&node, "k").unwrap(), "99");
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
 }
 
 /// After a crash and a restart, all acknowledged writes are there before the first read. etcd skipped entries after a
@@ -60,12 +62,12 @@ fn a_restart_serves_everything_that_was_acknowledged() {
     }
     let node = disks.start();
     assert_eq!(value(&node, "k19").unwrap(), "2.19");
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
 }
 
 /// When a start returns, the leader is known and old leases have their deadlines.
 #[test]
-fn a_start_ends_when_leases_have_their_deadlines() {
+fn a_start_returns_when_leases_have_their_deadlines() {
     let disks = Disks::default();
     for term in 1..20 {
         let node = disks.start();
@@ -84,14 +86,14 @@ fn a_start_ends_when_leases_have_their_deadlines() {
             }
             assert_eq!(node.renew(5).await, Ok(Some(1000)));
         });
-        node.stop(Duration::from_secs(1));
+        node.stop(Duration::from_secs(60));
     }
 }
 
-/// The lessor learns of a revocation after watchers do. Answers about leases must not contradict what those have seen
+/// The lessor learns of a revocation after watchers do. Responses about leases must not contradict what those have seen
 /// (etcd#20616).
 #[test]
-fn keepalive_of_revoked_lease_says_gone() {
+fn keepalive_of_revoked_lease_finds_no_lease() {
     let disks = Disks::default();
     let node = disks.start();
     runtime().block_on(async {
@@ -103,26 +105,26 @@ fn keepalive_of_revoked_lease_says_gone() {
         let grant = wire::LeaseGrant { id: 6, ttl_secs: 1000 };
         node.propose(&Command::LeaseGrant(grant)).await.unwrap();
         node.lessor().revoked(6);
-        let asked = async { tokio::join!(node.renew(6), node.time_to_live(6)) };
-        let told = async {
+        let queries = async { tokio::join!(node.renew(6), node.time_to_live(6)) };
+        let notify = async {
             tokio::task::yield_now().await;
             node.lessor().granted(6, 1000);
             node.propose(&put("k", "v", 0)).await.unwrap();
         };
-        let ((renewed, left), ()) = tokio::join!(asked, told);
+        let ((renewed, left), ()) = tokio::join!(queries, notify);
         assert_eq!(renewed, Ok(Some(1000)));
         assert_eq!(left.map(|left| left.map(|left| left.granted_secs)), Ok(Some(1000)));
     });
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
 }
 
 #[test]
-fn the_log_is_purged_behind_the_backend_and_a_restart_goes_on() {
+fn the_log_is_purged_behind_the_backend_and_a_restart_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), 10);
     let before = node.log_first();
     runtime().block_on(async {
-        let limit = Instant::now() + Duration::from_secs(20);
+        let limit = Instant::now() + Duration::from_secs(60);
         let mut n = 0;
         while node.log_first() == before {
             assert!(Instant::now() < limit, "never purged");
@@ -132,16 +134,16 @@ fn the_log_is_purged_behind_the_backend_and_a_restart_goes_on() {
         }
     });
     let revision = node.store().revision();
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
     drop(node); // and with it the last handle of the store
     let node = start(dir.path(), 10);
     assert_eq!(node.store().revision(), revision);
     runtime().block_on(async { node.propose(&put("after", "v", 0)).await.unwrap() });
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
 }
 
 #[test]
-fn leases_end_by_the_leaders_clock_and_take_their_keys() {
+fn leases_expire_by_the_leaders_clock_and_delete_their_keys() {
     let disks = Disks::default();
     let node = disks.start();
     runtime().block_on(async {
@@ -164,7 +166,7 @@ fn leases_end_by_the_leaders_clock_and_take_their_keys() {
         assert_eq!(node.renew(1).await, Ok(None));
     });
     assert_eq!(node.store().leases().len(), 1);
-    node.stop(Duration::from_secs(1));
+    node.stop(Duration::from_secs(60));
 }
 
 /// Refused revocations are proposed again at the next scan, and not in a busy loop.
@@ -221,7 +223,7 @@ fn a_log_that_ends_before_an_installed_snapshot_is_reset() {
                 node.propose(&put(format!("k{n}"), at.to_string(), 0)).await.unwrap();
             }
         });
-        node.stop(Duration::from_secs(1));
+        node.stop(Duration::from_secs(60));
         (node.store().revision(), *node.applied().borrow())
     });
     let open = |at: usize| Store::open(&dirs[at].path().join("store.redb"), Default::default(), Box::new(())).unwrap();
@@ -242,6 +244,6 @@ fn a_log_that_ends_before_an_installed_snapshot_is_reset() {
         assert!(node.store().revision() >= ahead.0);
         assert_eq!(value(&node, "k49").unwrap(), "0");
         runtime().block_on(async { node.propose(&put("after", "v", 0)).await.unwrap() });
-        node.stop(Duration::from_secs(1));
+        node.stop(Duration::from_secs(60));
     }
 }

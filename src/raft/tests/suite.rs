@@ -36,7 +36,7 @@ fn open(dir: &Path) -> (Store, StateMachine, watch::Receiver<u64>) {
     let mut options = Options::default();
     options.backend.reserve_bytes = 0;
     let (store, applier) = Store::open(&dir.join("backend"), options, Box::new(())).unwrap();
-    let (listeners, applied) = Listeners::quiet();
+    let (listeners, applied) = Listeners::detached();
     (store.clone(), StateMachine::new(applier, store, listeners), applied)
 }
 

@@ -140,7 +140,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
     let decide = || decide(config, sources).inspect_err(advise);
     let is_new = match inspect(root, wal_dir) {
         // Another process may just be moving the files. With the lock, no other one does.
-        Err(error) if is_auto && error.is_damage() => DataDir::open(root, wal_dir)?.record()?.is_none(),
+        Err(error) if is_auto && error.is_corrupt() => DataDir::open(root, wal_dir)?.record()?.is_none(),
         found => found? == Contents::Empty,
     };
     let decided = match is_new {

@@ -95,7 +95,7 @@ impl Member {
         let store = node.store().clone();
         let large_reads = Arc::new(Semaphore::new(LARGE_READS));
         let raising_nospace = AtomicBool::new(false);
-        let serving = watch::Sender::new(!node.is_in_doubt());
+        let serving = watch::Sender::new(!node.is_quarantined());
         Self {
             id: identity.member,
             cluster: identity.cluster,
@@ -200,7 +200,7 @@ impl Member {
         // The previous leader may have been lost up to two election timeouts before the current one was known.
         let leader_changed = self
             .node
-            .led_for()
+            .leader_age()
             .is_some_and(|led| led < ago && ago < led.saturating_add(self.limits.election_timeout * 2));
         if leader_changed {
             return Error::TimeoutLeaderFail;

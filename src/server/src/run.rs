@@ -78,7 +78,7 @@ pub fn main() -> ExitCode {
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
     match &ended {
         Ok(StopReason::Signal(signal)) => info!(signal, "stopped"),
-        Ok(StopReason::Fatal(reason)) if is_auto && DataDir::is_unchecked(&config.data_dir) => {
+        Ok(StopReason::Fatal(reason)) if is_auto && DataDir::is_unverified(&config.data_dir) => {
             error!(
                 error = reason,
                 "a read has found damage; starting again to check all data"
@@ -193,7 +193,7 @@ fn start(
 /// An event that was reported before the start failed is the cause of that failure.
 fn with_cause(failure: Failure, reported: Option<StopReason>, config: &Config) -> Result<StopReason, Failure> {
     match (failure, reported) {
-        (failure, Some(StopReason::Fatal(why))) if DataDir::is_unchecked(&config.data_dir) => {
+        (failure, Some(StopReason::Fatal(why))) if DataDir::is_unverified(&config.data_dir) => {
             Ok(StopReason::Fatal(format!("{}: {why}", describe(&failure))))
         }
         (Failure::Other(error), Some(StopReason::Fatal(why))) => Err(error.context(why).into()),

@@ -39,7 +39,7 @@ pub struct Boot {
 /// Counts this start durably. `expected`: the member was started before, so the file
 /// must exist.
 pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
-    let damaged = |reason: &str| Error::Damaged {
+    let corrupt = |reason: &str| Error::Corrupt {
         path: path.to_path_buf(),
         reason: reason.to_owned(),
     };
@@ -51,13 +51,13 @@ pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
             atomic_file::replace(path, &content).map_err(Error::io("write", path))?;
             return Ok(Boot { number: 1, previous: 0 });
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(damaged("it is missing")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt("it is missing")),
         Err(error) => return Err(Error::io("read", path)(error)),
     };
-    let last = newest(&content).ok_or_else(|| damaged("neither of its two records is valid"))?;
+    let last = newest(&content).ok_or_else(|| corrupt("neither of its two records is valid"))?;
     // Odd, so that the two records alternate.
     let step = rand::random_range(0..STEP_MAX) | 1;
-    let boot = last.checked_add(step).ok_or_else(|| damaged("its number overflows"))?;
+    let boot = last.checked_add(step).ok_or_else(|| corrupt("its number overflows"))?;
     let write = || -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
         file.write_all_at(record(boot).as_bytes(), at(boot) as u64)?;
@@ -75,9 +75,9 @@ pub(super) fn is_readable(path: &Path) -> bool {
     fs::read(path).is_ok_and(|content| newest(&content).is_some())
 }
 
-/// Replaces a lost or damaged file. The microseconds since 1970 exceed every number that the member has used, because
+/// Replaces a lost or corrupt file. The microseconds since 1970 exceed every number that the member has used, because
 /// they grow faster than a member can restart.
-pub(super) fn make_again(path: &Path) -> Result<(), Error> {
+pub(super) fn recreate(path: &Path) -> Result<(), Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut content = vec![0; FILE];
     put(&mut content, u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
@@ -128,7 +128,7 @@ mod tests {
         }
         fs::remove_file(&path).unwrap();
         assert!(
-            matches!(count(&path, true), Err(Error::Damaged { .. })),
+            matches!(count(&path, true), Err(Error::Corrupt { .. })),
             "a lost count does not restart at 1"
         );
     }
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_refused() {
+    fn a_corrupt_file_is_refused() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("boot");
         let full = format!("{:0<512}", record(u64::MAX));
         for content in ["", "boot 1 1\n", &"x".repeat(FILE), full.as_str()] {
             fs::write(&path, content).unwrap();
             let refused = count(&path, true).unwrap_err();
-            assert!(matches!(refused, Error::Damaged { .. }), "{content:?}: {refused}");
+            assert!(matches!(refused, Error::Corrupt { .. }), "{content:?}: {refused}");
         }
     }
 }

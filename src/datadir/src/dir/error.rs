@@ -42,7 +42,7 @@ pub enum Error {
     #[error("a repair of the log in {} was interrupted: run `quoratectl repair` again", path.display())]
     UnfinishedRepair { path: PathBuf },
     #[error("{} can't be read: {reason}", path.display())]
-    Damaged { path: PathBuf, reason: String },
+    Corrupt { path: PathBuf, reason: String },
     #[error(
         "{} is missing, but there is data beside it: without this file the identity of the member is unknown. Restore \
          the file, or remove the member, wipe the directory and add it again. For a sole member, run `quoratectl repair`",
@@ -67,11 +67,11 @@ pub enum Error {
 }
 
 impl Error {
-    /// True if files are damaged or missing for certain. A wrong `--wal-dir` looks much the same, so a missing file counts
-    /// only if others show that it was there.
-    pub fn is_damage(&self) -> bool {
+    /// True if files are corrupt or missing for certain. A wrong `--wal-dir` looks much the same, so a missing file
+    /// counts only if others show that it was there.
+    pub fn is_corrupt(&self) -> bool {
         match self {
-            Self::Damaged { .. } | Self::RolledBack { .. } => true,
+            Self::Corrupt { .. } | Self::RolledBack { .. } => true,
             Self::IdentityLost { path } => {
                 let has_log = || {
                     entries(&path.with_file_name("wal")).is_ok_and(|names| names.iter().any(|name| is_log_file(name)))

@@ -21,7 +21,7 @@ pub struct Record {
     /// The log existed once. If it is missing later, the start is refused and no new log is created.
     pub log_made: bool,
     pub origin: Origin,
-    /// The incarnations of the founders' data directories, if this member has asked for them before it founded.
+    /// The incarnations of the founders' data directories, if this member has requested them before it founded.
     pub founded_with: BTreeMap<u64, u64>,
     pub history: History,
 }
@@ -50,8 +50,8 @@ impl History {
 }
 
 /// How a member came into its cluster, and the members at that time. It is decided once: after a crash before the first
-/// log entry, the next start must not found another cluster because a flag or the other members' answers have changed.
-/// Once the first entry is applied, the replicated member table is used instead.
+/// log entry, the next start must not found another cluster because a flag or the other members' responses have
+/// changed. Once the first entry is applied, the replicated member table is used instead.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Origin {
     /// The founding members, including this one. Every founder has the same list.
@@ -136,11 +136,11 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
     let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
-    let damaged = |reason: String| Error::Damaged {
+    let corrupt = |reason: String| Error::Corrupt {
         path: path.to_path_buf(),
         reason,
     };
-    let Versioned { format } = serde_json::from_slice(&raw).map_err(|error| damaged(error.to_string()))?;
+    let Versioned { format } = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
     if format > FORMAT {
         return Err(Error::Newer {
             path: path.to_path_buf(),
@@ -160,8 +160,8 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
         base,
         forked_from,
         forcing,
-    } = serde_json::from_slice(&raw).map_err(|error| damaged(error.to_string()))?;
-    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| damaged(format!("{text:?}: {error}")));
+    } = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
+    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| corrupt(format!("{text:?}: {error}")));
     let mut founded_with = BTreeMap::new();
     for member in &members {
         if let Some(incarnation) = &member.incarnation {

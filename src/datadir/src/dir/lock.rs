@@ -1,4 +1,4 @@
-//! File locks. The kernel releases them when the process ends, even after a crash.
+//! File locks. The kernel releases them when the process exits, even after a crash.
 
 use super::{Error, permissions};
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
@@ -8,8 +8,8 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 /// How often a process that waits for a lock logs that.
-const NOTICE: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Takes a lock. Waits without limit, as etcd does, because the other process is usually the one that this one
 /// replaces.
@@ -17,7 +17,7 @@ pub(super) fn take(path: &Path, what: &'static str) -> Result<File, Error> {
     let flags = OFlags::CREATE | OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let file = rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR);
     let file = File::from(file.map_err(|error| Error::io("open lock file", path)(error.into()))?);
-    permissions::tighten_file(path)?;
+    permissions::restrict_file(path)?;
     let mut waited = Duration::ZERO;
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -25,11 +25,11 @@ pub(super) fn take(path: &Path, what: &'static str) -> Result<File, Error> {
             Err(rustix::io::Errno::WOULDBLOCK) => {}
             Err(error) => return Err(Error::io("lock", path)(error.into())),
         }
-        if waited.as_millis().is_multiple_of(NOTICE.as_millis()) {
+        if waited.as_millis().is_multiple_of(LOG_INTERVAL.as_millis()) {
             warn!(path = %path.display(), "{what} is locked by another process; waiting for it to end");
         }
-        std::thread::sleep(POLL);
-        waited += POLL;
+        std::thread::sleep(POLL_INTERVAL);
+        waited += POLL_INTERVAL;
     }
     if !waited.is_zero() {
         info!(path = %path.display(), waited = ?waited, "{what} is no longer locked by another process");

@@ -4,11 +4,11 @@
 //! A user can replace a file by owning its directory, or by writing to the directory if it has no sticky bit. Root can
 //! always do that. So there are two kinds of directories:
 //!
-//! * a *place* is given by the operator: the data directory and `--wal-dir`. It belongs to this process's user or to
-//!   root, as container volumes do: an `emptyDir` has mode 0777, one with `fsGroup` 2775. The mode of root's
-//!   directories can't be changed, so the log warns of what it allows;
-//! * a *made* directory is created by the member inside a place, with mode 0700. Owner and mode are checked again at
-//!   each start, so that a directory of another user in its place is refused.
+//! * a *configured* directory is given by the operator: the data directory and `--wal-dir`. It belongs to this
+//!   process's user or to root, as container volumes do: an `emptyDir` has mode 0777, one with `fsGroup` 2775. The mode
+//!   of root's directories can't be changed, so the log warns of what it allows;
+//! * a *created* directory is created by the member inside a configured one, with mode 0700. Owner and mode are checked
+//!   again at each start, so that a directory of another user in its place is refused.
 
 use super::{Error, entries};
 use rustix::fs::Access;
@@ -27,13 +27,14 @@ fn user() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
-/// Refuses a place that belongs neither to this user nor to root. It may not exist yet. Root may use every place.
-pub(super) fn check_place(path: &Path) -> Result<(), Error> {
+/// Refuses a configured directory that belongs neither to this user nor to root. It may not exist yet. Root may use
+/// every directory.
+pub(super) fn check_configured(path: &Path) -> Result<(), Error> {
     let may_write = || rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    check_place_for(user(), path, may_write)
+    check_configured_for(user(), path, may_write)
 }
 
-pub(super) fn check_place_for(user: u32, path: &Path, may_write: impl FnOnce() -> bool) -> Result<(), Error> {
+pub(super) fn check_configured_for(user: u32, path: &Path, may_write: impl FnOnce() -> bool) -> Result<(), Error> {
     match found(path, fs::metadata(path))? {
         // If this user can't write to root's directory, the refusal says which owner is needed. The first failing write
         // would not.
@@ -79,15 +80,15 @@ fn found(path: &Path, looked_up: io::Result<Metadata>) -> Result<Option<Metadata
 
 /// The two kinds of directories, see above.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dir {
-    Place,
-    Made,
+pub(super) enum DirKind {
+    Configured,
+    Created,
 }
 
 /// Creates a directory with mode 0700, or restricts an existing one that belongs to a member. It does if `known` is
 /// true or if `ours` accepts every name in it. Other directories, such as `/tmp`, keep their mode, and so do those of
 /// root.
-pub(super) fn make_dir(path: &Path, kind: Dir, known: bool, ours: impl Fn(&str) -> bool) -> Result<(), Error> {
+pub(super) fn create_dir(path: &Path, kind: DirKind, known: bool, ours: impl Fn(&str) -> bool) -> Result<(), Error> {
     let Some(found) = found(path, fs::metadata(path))? else {
         create_durably(path)?;
         // Some network file systems give all new files to one user, so check the owner.
@@ -114,7 +115,7 @@ pub(super) fn make_dir(path: &Path, kind: Dir, known: bool, ours: impl Fn(&str) 
             Ok(())
         }
         // Root without the needed capability gets this error, and so do file systems with fixed modes.
-        Err(error) if is_not_permitted(&error) && (kind == Dir::Place || mode & WRITTEN_BY_OTHERS == 0) => {
+        Err(error) if is_not_permitted(&error) && (kind == DirKind::Configured || mode & WRITTEN_BY_OTHERS == 0) => {
             warn!(path = %shown, mode = format_args!("{mode:o}"), %error, "other users can access this directory, and its mode can't be changed");
             warn_of_exchange(path, mode);
             Ok(())
@@ -149,14 +150,14 @@ fn create_durably(path: &Path) -> Result<(), Error> {
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made.map_err(Error::io("create directory", path))?,
+        created => created.map_err(Error::io("create directory", path))?,
     }
     let synced = File::open(above).and_then(|above| above.sync_all());
     synced.map_err(Error::io("sync directory", above))
 }
 
 /// Restricts a file to mode 0600. It may not exist yet.
-pub(super) fn tighten_file(path: &Path) -> Result<(), Error> {
+pub(super) fn restrict_file(path: &Path) -> Result<(), Error> {
     if !path.exists() {
         return Ok(());
     }

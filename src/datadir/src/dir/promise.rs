@@ -16,13 +16,13 @@ pub struct Promise {
     /// The random number of the data directory. The member keeps it when it gets data.
     pub incarnation: u64,
     /// The only list of founders with which this member founds a cluster.
-    pub list: Option<Promised>,
+    pub list: Option<PromisedFounders>,
     /// The cluster that has removed this member. It founds no other one, because all founders may have been replaced.
     pub belongs_to: Option<ClusterId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Promised {
+pub struct PromisedFounders {
     /// The id of the cluster that they found.
     pub cluster_id: String,
     /// In the form of `--initial-cluster`, for messages.
@@ -36,7 +36,7 @@ struct PromiseFile {
     format: u32,
     incarnation: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    founders: Option<Promised>,
+    founders: Option<PromisedFounders>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     belongs_to: Option<String>,
 }
@@ -45,11 +45,11 @@ pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
     let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
-    let damaged = |reason: String| Error::Damaged {
+    let corrupt = |reason: String| Error::Corrupt {
         path: path.to_path_buf(),
         reason,
     };
-    let file: PromiseFile = serde_json::from_slice(&raw).map_err(|error| damaged(error.to_string()))?;
+    let file: PromiseFile = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
     if file.format > FORMAT {
         return Err(Error::Newer {
             path: path.to_path_buf(),
@@ -57,7 +57,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
             known: FORMAT,
         });
     }
-    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| damaged(format!("{text:?}: {error}")));
+    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| corrupt(format!("{text:?}: {error}")));
     Ok(Some(Promise {
         incarnation: hex(&file.incarnation)?,
         list: file.founders,

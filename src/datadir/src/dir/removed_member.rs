@@ -1,4 +1,5 @@
-//! Moves the data of a removed member aside, so that its process can go on as a member without data. One copy is kept.
+//! Moves the data of a removed member aside, so that its process can continue as a member without data. One copy is
+//! kept.
 //!
 //! ```text
 //! the cluster removes the member ─► member/removed ─► next start: --wal-dir's files to <wal-dir>/removed.ID
@@ -17,55 +18,55 @@ use std::path::Path;
 use quorate_types::{ClusterId, MemberId};
 use tracing::warn;
 
-use super::{Error, Places, Promise, Record, atomic_file, entries, identity, is_log_file, lock, promise};
+use super::{Error, Paths, Promise, Record, atomic_file, entries, identity, is_log_file, lock, promise};
 
 /// The directories of the old data and of the new, empty member.
-pub(super) const KEPT: &str = "member.removed";
-pub(super) const NEXT: &str = "member.next";
+pub(super) const REMOVED_DIR: &str = "member.removed";
+pub(super) const NEXT_DIR: &str = "member.next";
 
 pub(crate) const MARK: &str = "removed";
 
-pub(super) fn mark(places: &Places, by: Option<ClusterId>) -> Result<(), Error> {
-    let path = places.member.join(MARK);
+pub(super) fn mark(paths: &Paths, by: Option<ClusterId>) -> Result<(), Error> {
+    let path = paths.member.join(MARK);
     let by = by.map(|cluster| cluster.to_string()).unwrap_or_default();
     atomic_file::replace(&path, by.as_bytes()).map_err(Error::io("write", &path))
 }
 
 /// The cluster that has removed this member. A member that did not know it could found another one.
-fn removed_by(places: &Places, record: Option<&Record>) -> Result<ClusterId, Error> {
+fn removed_by(paths: &Paths, record: Option<&Record>) -> Result<ClusterId, Error> {
     if let Some(record) = record {
         return Ok(record.cluster);
     }
-    let path = places.member.join(MARK);
+    let path = paths.member.join(MARK);
     let mark = fs::read_to_string(&path).map_err(Error::io("read", &path))?;
     let cluster = u64::from_str_radix(&mark, 16).map(ClusterId);
-    cluster.map_err(|error| Error::Damaged {
+    cluster.map_err(|error| Error::Corrupt {
         path,
         reason: format!("it names no cluster, and neither does identity.json: {error}"),
     })
 }
 
-pub(super) fn finish(places: &Places) -> Result<(), Error> {
-    let (kept, next) = (places.root.join(KEPT), places.root.join(NEXT));
-    let is_marked = || places.member.join(MARK).exists();
-    let is_half = || !places.member.exists() && next.exists();
+pub(super) fn finish(paths: &Paths) -> Result<(), Error> {
+    let (kept, next) = (paths.root.join(REMOVED_DIR), paths.root.join(NEXT_DIR));
+    let is_marked = || paths.member.join(MARK).exists();
+    let is_half = || !paths.member.exists() && next.exists();
     if !is_marked() && !is_half() {
         return Ok(());
     }
-    places.check()?;
-    let _lock = lock::take(&places.root.join("lock"), "data directory")?;
+    paths.check()?;
+    let _lock = lock::take(&paths.root.join("lock"), "data directory")?;
     if is_marked() {
-        let record = match identity::read(&places.identity) {
-            Err(error) if error.is_damage() => None,
+        let record = match identity::read(&paths.identity) {
+            Err(error) if error.is_corrupt() => None,
             read => read?,
         };
-        let belongs_to = Some(removed_by(places, record.as_ref())?);
-        if !places.wal.starts_with(&places.member) {
+        let belongs_to = Some(removed_by(paths, record.as_ref())?);
+        if !paths.wal.starts_with(&paths.member) {
             let member = record.as_ref().map_or(MemberId(0), |record| record.member);
-            move_log(&places.wal, member)?;
+            move_log(&paths.wal, member)?;
         }
         remove(&next)?;
-        make_dir(&next)?;
+        create_dir(&next)?;
         let promise = Promise {
             incarnation: rand::random(),
             list: None,
@@ -74,14 +75,14 @@ pub(super) fn finish(places: &Places) -> Result<(), Error> {
         promise::write(&next.join("promise.json"), &promise)?;
         remove(&kept)?;
         // Otherwise a power cut could leave neither directory, and the member would look new.
-        sync(&places.root)?;
-        rename(&places.member, &kept)?;
+        sync(&paths.root)?;
+        rename(&paths.member, &kept)?;
     }
     if is_half() {
-        rename(&next, &places.member)?;
+        rename(&next, &paths.member)?;
         warn!(path = %kept.display(), "the cluster has removed this member; its data is kept here");
     }
-    sync(&places.root)
+    sync(&paths.root)
 }
 
 /// Moves the log's files into a directory beside them, because `--wal-dir` may be a mounted volume and thus can't be
@@ -94,7 +95,7 @@ fn move_log(wal: &Path, member: MemberId) -> Result<(), Error> {
         remove(&wal.join(name))?;
     }
     if !names.contains(&ours) {
-        make_dir(&wal.join(&ours))?;
+        create_dir(&wal.join(&ours))?;
     }
     for name in names.iter().filter(|name| is_log_file(name)) {
         rename(&wal.join(name), &wal.join(&ours).join(name))?;
@@ -102,7 +103,7 @@ fn move_log(wal: &Path, member: MemberId) -> Result<(), Error> {
     sync(wal)
 }
 
-fn make_dir(path: &Path) -> Result<(), Error> {
+fn create_dir(path: &Path) -> Result<(), Error> {
     DirBuilder::new()
         .mode(0o700)
         .create(path)

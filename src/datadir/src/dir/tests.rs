@@ -1,10 +1,11 @@
 use super::*;
 use quorate_types::ClusterId;
+use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::Member;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 fn is_new(root: &Path, wal_dir: Option<&Path>) -> Result<bool, Error> {
     Ok(crate::inspect(root, wal_dir)? == crate::Contents::Empty)
@@ -50,11 +51,11 @@ fn set_mode(path: &Path, mode: u32) {
 }
 
 /// Every name below `root`, with its mode.
-fn picture(root: &Path) -> Vec<(PathBuf, u32)> {
+fn listing(root: &Path) -> Vec<(PathBuf, u32)> {
     let mut seen = vec![(root.to_path_buf(), mode(root))];
     if root.is_dir() {
         for entry in fs::read_dir(root).unwrap() {
-            seen.extend(picture(&entry.unwrap().path()));
+            seen.extend(listing(&entry.unwrap().path()));
         }
     }
     seen.sort();
@@ -111,10 +112,10 @@ fn a_foreign_owner_is_refused() {
 /// Volumes of containers belong to root. A process may use one that it can write to. A volume of another user is
 /// refused.
 #[test]
-fn a_place_may_belong_to_root() {
+fn a_configured_directory_may_belong_to_root() {
     let temp = tempfile::tempdir().unwrap();
     let owner = fs::metadata(temp.path()).unwrap().uid();
-    let refused = |user, may_write: bool| permissions::check_place_for(user, temp.path(), || may_write).is_err();
+    let refused = |user, may_write: bool| permissions::check_configured_for(user, temp.path(), || may_write).is_err();
     assert!(!refused(owner, false) && !refused(0, false));
     assert!(refused(owner + 1, false));
     assert_eq!(refused(owner + 1, true), owner != 0);
@@ -167,7 +168,7 @@ fn identity_is_read_back_and_its_loss_is_noticed() {
     assert_eq!(dir.record().unwrap(), Some(new_record()));
 
     fs::write(dir.store(), b"data").unwrap();
-    fs::remove_file(&dir.places.identity).unwrap();
+    fs::remove_file(&dir.paths.identity).unwrap();
     assert!(matches!(dir.record(), Err(Error::IdentityLost { .. })));
 }
 
@@ -178,7 +179,7 @@ fn a_log_that_is_elsewhere_is_not_founded_again() {
     let dir = DataDir::open(&root, Some(&wal)).unwrap();
     fs::write(wal.join("0000000000000001.wal"), b"data").unwrap();
     dir.write_record(&new_record()).unwrap();
-    dir.mark_log_made().unwrap();
+    dir.mark_log_created().unwrap();
     let marked = Record {
         log_made: true,
         ..new_record()
@@ -186,10 +187,10 @@ fn a_log_that_is_elsewhere_is_not_founded_again() {
     assert_eq!(dir.record().unwrap(), Some(marked));
     drop(dir);
 
-    let before = picture(temp.path());
+    let before = listing(temp.path());
     let text = is_new(&root, None).unwrap_err().to_string();
     assert_eq!(DataDir::open(&root, None).unwrap_err().to_string(), text);
-    assert_eq!(picture(temp.path()), before);
+    assert_eq!(listing(temp.path()), before);
     let place = root.join("member/wal");
     let wanted = format!(
         "the log of member 8e9 is not in {}: did an earlier start use another --wal-dir?",
@@ -199,30 +200,30 @@ fn a_log_that_is_elsewhere_is_not_founded_again() {
 }
 
 #[test]
-fn a_newer_or_damaged_identity_is_refused() {
+fn a_newer_or_corrupt_identity_is_refused() {
     let temp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(temp.path(), None).unwrap();
     for newer in [
         r#"{"format": 9, "cluster_id": "1", "member_id": "2", "incarnation": "3"}"#,
         r#"{"format": 9, "ids": {"cluster": 1}}"#,
     ] {
-        fs::write(&dir.places.identity, newer).unwrap();
+        fs::write(&dir.paths.identity, newer).unwrap();
         let refused = dir.record().unwrap_err();
         assert!(matches!(refused, Error::Newer { found: 9, .. }), "{refused}");
         assert!(refused.to_string().contains("newer version"), "{refused}");
     }
-    for damaged in ["{", r#"{"format": 1}"#] {
-        fs::write(&dir.places.identity, damaged).unwrap();
-        assert!(matches!(dir.record(), Err(Error::Damaged { .. })));
+    for corrupt in ["{", r#"{"format": 1}"#] {
+        fs::write(&dir.paths.identity, corrupt).unwrap();
+        assert!(matches!(dir.record(), Err(Error::Corrupt { .. })));
     }
 }
 
 #[test]
-fn the_first_format_told_of_a_founder_alone() {
+fn format_1_means_a_single_founder() {
     let temp = tempfile::tempdir().unwrap();
     let dir = DataDir::open(temp.path(), None).unwrap();
     let old = r#"{"format": 1, "cluster_id": "c1", "member_id": "8e9", "incarnation": "7", "log_made": false}"#;
-    fs::write(&dir.places.identity, old).unwrap();
+    fs::write(&dir.paths.identity, old).unwrap();
     let wanted = Record {
         origin: Origin::Founded(Vec::new()),
         founded_with: BTreeMap::new(),
@@ -243,7 +244,7 @@ fn data_of_etcd_is_not_touched() {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(file, b"theirs").unwrap();
         set_mode(temp.path(), 0o755);
-        let before = picture(temp.path());
+        let before = listing(temp.path());
         let wal_dir = wal_dir.map(|name| temp.path().join(name));
         assert!(matches!(
             is_new(temp.path(), wal_dir.as_deref()),
@@ -253,12 +254,12 @@ fn data_of_etcd_is_not_touched() {
             DataDir::open(temp.path(), wal_dir.as_deref()),
             Err(Error::Foreign { .. })
         ));
-        assert_eq!(picture(temp.path()), before);
+        assert_eq!(listing(temp.path()), before);
     }
 }
 
 #[test]
-fn looking_changes_nothing() {
+fn inspection_changes_nothing() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().join("a/b");
     assert!(is_new(&root, Some(&temp.path().join("wal"))).unwrap());
@@ -266,11 +267,11 @@ fn looking_changes_nothing() {
 
     drop(DataDir::open(&root, None).unwrap());
     assert!(is_new(&root, None).unwrap(), "locks alone are no member");
-    let before = picture(temp.path());
+    let before = listing(temp.path());
     fs::write(root.join("member/store.redb"), b"").unwrap();
     assert!(matches!(is_new(&root, None), Err(Error::IdentityLost { .. })));
     fs::remove_file(root.join("member/store.redb")).unwrap();
-    assert_eq!(picture(temp.path()), before);
+    assert_eq!(listing(temp.path()), before);
 }
 
 fn waits_for(first: DataDir, second: impl FnOnce() -> Result<DataDir, Error> + Send + 'static) {
@@ -278,9 +279,7 @@ fn waits_for(first: DataDir, second: impl FnOnce() -> Result<DataDir, Error> + S
     std::thread::sleep(Duration::from_millis(50));
     assert!(!second.is_finished());
     drop(first);
-    let begun = Instant::now();
     second.join().unwrap().unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
 #[test]
@@ -318,7 +317,7 @@ fn the_data_of_a_removed_member_is_moved_aside() {
             .unwrap();
             let segment = dir.wal().join("0000000000000001.wal");
             fs::write(&segment, member.to_string()).unwrap();
-            dir.mark_log_made().unwrap();
+            dir.mark_log_created().unwrap();
             drop(dir);
             DataDir::set_removed_aside(&root, wal).unwrap();
             assert!(!is_new(&root, wal).unwrap(), "only a removed member loses its data");

@@ -6,73 +6,74 @@ use quorate_store::{Applier, Store};
 use quorate_wal::RealDisk;
 use quorate_wal::check::{self, Report};
 
-use super::sole_member::{self, Sole, Unproven};
-use super::{Examined, Fault, Mend, Place, open_over, own_files};
-use crate::dir::{DOUBTED, Places, REMOVED, UNCHECKED};
+use super::sole_member::{self, SoleMember, Unproven};
+use super::{Fault, Findings, Fix, Location, open_on_overlay, own_files};
+use crate::dir::{Paths, QUARANTINED, REMOVED, UNVERIFIED};
 use crate::open::{check_gap, check_store, check_store_exists, required_entry};
 use crate::overlay::Overlay;
 use crate::owner::{Owner, files_of_root};
 use crate::{DataDir, Error, OpenError, Record};
 
-const FROM_ELSEWHERE: &str = "if other members have the data, remove this member, empty its data directory, and add it \
+const RESTORE_ADVICE: &str = "if other members have the data, remove this member, empty its data directory, and add it \
                               again. Otherwise restore a snapshot: `quoratectl snapshot restore`";
 
-/// A part of the directory, or a description of its damage.
+/// A part of the directory, or a description of its corruption.
 type Checked<T> = Result<T, String>;
 
-/// Reads all data of a member. Damage is a [`Fault`]. An error means that the data may be intact, but can't be read.
-pub fn examine(place: &Place) -> anyhow::Result<Examined> {
-    examine_places(&place.stopped()?)
+/// Reads all data of a member. Corruption is a [`Fault`]. An error means that the data may be intact, but can't be
+/// read.
+pub fn examine(location: &Location) -> anyhow::Result<Findings> {
+    examine_paths(&location.stopped()?)
 }
 
-pub(super) fn examine_places(places: &Places) -> anyhow::Result<Examined> {
-    let mut found = Examined::default();
-    found.check_owner(places)?;
-    if let Err(error) = places.refuse_unfinished_repair() {
-        found.fault(error, "finish it", Some(Mend::FinishNewLog));
+pub(super) fn examine_paths(paths: &Paths) -> anyhow::Result<Findings> {
+    let mut found = Findings::default();
+    found.check_owner(paths)?;
+    if let Err(error) = paths.refuse_unfinished_repair() {
+        found.fault(error, "finish it", Some(Fix::FinishNewLog));
         return Ok(found);
     }
-    let identity = read_identity(places)?;
+    let identity = read_identity(paths)?;
     if let Ok(record) = &identity {
-        found.check_small_files(places, record);
+        found.check_small_files(paths, record);
     }
-    let opened = read_store(places)?;
+    let opened = read_store(paths)?;
     let store = opened.as_ref().ok().and_then(Option::as_ref).map(|(store, _)| store);
     if let Some(store) = store {
         found.describe_store(store);
     }
     match identity {
-        Ok(record) => found.check_data(places, &record, opened.as_ref().map(|_| store).map_err(Clone::clone))?,
+        Ok(record) => found.check_data(paths, &record, opened.as_ref().map(|_| store).map_err(Clone::clone))?,
         Err(what) => {
-            let sole = sole_member::prove(places, store, None)?;
+            let sole = sole_member::prove(paths, store, None)?;
             found.identity_fault(what, sole);
             if let Err(what) = opened {
-                found.fault(what, FROM_ELSEWHERE, None);
+                found.fault(what, RESTORE_ADVICE, None);
             }
         }
     }
-    if found.faults.is_empty() && places.has_marker(UNCHECKED) {
+    if found.faults.is_empty() && paths.has_marker(UNVERIFIED) {
         let what = "an earlier read has found damage, and this check finds none";
-        found.fault(what, "forget it", Some(Mend::Unchecked));
+        found.fault(what, "forget it", Some(Fix::Unverified));
     }
     Ok(found)
 }
 
-fn read_identity(places: &Places) -> anyhow::Result<Checked<Record>> {
-    match places.identity() {
+fn read_identity(paths: &Paths) -> anyhow::Result<Checked<Record>> {
+    match paths.identity() {
         Ok(record) => Ok(Ok(record)),
-        Err(error) if error.is_damage() => Ok(Err(error.to_string())),
+        Err(error) if error.is_corrupt() => Ok(Err(error.to_string())),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Reads the whole store. `None` if there is no file.
-fn read_store(places: &Places) -> anyhow::Result<Checked<Option<(Store, Applier)>>> {
-    let path = &places.store;
+fn read_store(paths: &Paths) -> anyhow::Result<Checked<Option<(Store, Applier)>>> {
+    let path = &paths.store;
     if !path.try_exists()? {
         return Ok(Ok(None));
     }
-    let error = match open_over(Overlay::open(path)?, true) {
+    let error = match open_on_overlay(Overlay::open(path)?, true) {
         Ok(opened) => return Ok(Ok(Some(opened))),
         Err(error) => error,
     };
@@ -84,14 +85,14 @@ fn read_store(places: &Places) -> anyhow::Result<Checked<Option<(Store, Applier)
 }
 
 /// Reads the whole log, which must reach the last entry of `store`. `None` if the member has not created it yet.
-fn read_log(places: &Places, record: &Record, store: Option<&Store>) -> anyhow::Result<Checked<Option<Report>>> {
-    match places.require_log(record) {
+fn read_log(paths: &Paths, record: &Record, store: Option<&Store>) -> anyhow::Result<Checked<Option<Report>>> {
+    match paths.require_log(record) {
         Err(error @ Error::LogMissing { .. }) => return Ok(Err(error.to_string())),
         other => other?,
     }
     let error = match check::check_owned(
         &RealDisk,
-        &places.wal,
+        &paths.wal,
         record.incarnation,
         store.and_then(required_entry),
     ) {
@@ -102,90 +103,90 @@ fn read_log(places: &Places, record: &Record, store: Option<&Store>) -> anyhow::
         quorate_wal::Error::Damage { segment, offset, what } => {
             format!(
                 "{}: segment {segment} is damaged at offset {offset}: {what}",
-                places.wal.display()
+                paths.wal.display()
             )
         }
         other => other.to_string(),
     };
-    match OpenError::of_log(error, &places.wal, &places.root) {
+    match OpenError::of_log(error, &paths.wal, &paths.root) {
         OpenError::Corrupt(_) => Ok(Err(what)),
         error => Err(error.into()),
     }
 }
 
 /// Whether store and log name the same sole member, and `record` names another one.
-fn is_outvoted(places: &Places, record: &Record, store: &Store) -> anyhow::Result<bool> {
+fn is_outvoted(paths: &Paths, record: &Record, store: &Store) -> anyhow::Result<bool> {
     let Some((member, Some(incarnation))) = crate::open::sole_member(store) else {
         return Ok(false);
     };
     let differs =
         (store.cluster_id(), member, incarnation) != (Some(record.cluster), record.member, record.incarnation);
-    Ok(differs && check::owners(&RealDisk, &places.wal)? == BTreeSet::from([incarnation]))
+    Ok(differs && check::owners(&RealDisk, &paths.wal)? == BTreeSet::from([incarnation]))
 }
 
-impl Examined {
-    fn check_owner(&mut self, places: &Places) -> anyhow::Result<()> {
-        let Some(owner) = Owner::of(&places.member) else {
+impl Findings {
+    fn check_owner(&mut self, paths: &Paths) -> anyhow::Result<()> {
+        let Some(owner) = Owner::of(&paths.member) else {
             return Ok(());
         };
-        for path in own_files(places)? {
+        for path in own_files(paths)? {
             if let Some(file) = files_of_root(&path)?.first() {
                 let what = format!(
                     "{} belongs to root, so the member does not start as {owner}",
                     file.display()
                 );
-                self.fault(what, "give the member's files to that user", Some(Mend::Owner));
+                self.fault(what, "give the member's files to that user", Some(Fix::Owner));
                 break;
             }
         }
         Ok(())
     }
 
-    fn check_small_files(&mut self, places: &Places, record: &Record) {
+    fn check_small_files(&mut self, paths: &Paths, record: &Record) {
         self.fact("member", record.member);
         self.fact("cluster", record.cluster);
         // An identity of format 1 lists no members, and is older than the boot file.
-        let needs_boot = !record.origin.members().is_empty() || places.boot.exists();
-        if needs_boot && !DataDir::has_boot(&places.root) {
+        let needs_boot = !record.origin.members().is_empty() || paths.boot.exists();
+        if needs_boot && !DataDir::has_boot(&paths.root) {
             let what = "member/boot, the number of starts, is missing or damaged";
-            self.fault(what, "make it again", Some(Mend::Boot));
+            self.fault(what, "make it again", Some(Fix::Boot));
         }
-        if DataDir::is_rolled_back(&places.root) {
-            let path = places.root.clone();
-            self.fault(Error::RolledBack { path }, FROM_ELSEWHERE, None);
+        if DataDir::is_rolled_back(&paths.root) {
+            let path = paths.root.clone();
+            self.fault(Error::RolledBack { path }, RESTORE_ADVICE, None);
         }
-        if places.has_marker(DOUBTED) {
+        if paths.has_marker(QUARANTINED) {
             self.fact(
                 "quarantined",
                 "the data differ from the cluster's, so the member will fetch a copy",
             );
         }
-        if places.has_marker(REMOVED) {
+        if paths.has_marker(REMOVED) {
             self.fact("removed", "the cluster has removed this member");
         }
     }
 
     /// Checks that store and log belong to the identity and to each other.
-    fn check_data(&mut self, places: &Places, record: &Record, store: Checked<Option<&Store>>) -> anyhow::Result<()> {
+    fn check_data(&mut self, paths: &Paths, record: &Record, store: Checked<Option<&Store>>) -> anyhow::Result<()> {
         if let Ok(Some(store)) = store
-            && is_outvoted(places, record, store)?
+            && is_outvoted(paths, record, store)?
         {
             let what = format!(
                 "{} names another member than store and log do",
-                places.identity.display()
+                paths.identity.display()
             );
-            self.identity_fault(what, sole_member::prove(places, Some(store), None)?);
+            self.identity_fault(what, sole_member::prove(paths, Some(store), None)?);
             return Ok(());
         }
         let store = store.and_then(|store| {
             let checked = match store {
-                Some(store) => check_store(store, &places.store, record),
-                None => check_store_exists(&places.store, record),
+                Some(store) => check_store(store, &paths.store, record),
+                None => check_store_exists(&paths.store, record),
             };
             checked.map(|()| store).map_err(|mismatch| mismatch.to_string())
         });
         let usable = store.clone().ok().flatten();
-        let log = read_log(places, record, usable)?;
+        let log = read_log(paths, record, usable)?;
         let report = log.as_ref().ok().and_then(Option::as_ref);
         if let Some(report) = report {
             self.describe_log(report);
@@ -195,12 +196,12 @@ impl Examined {
         } else {
             let applied = usable.map_or(0, |store| store.durable().last.index);
             // Such a store is an old copy, so its members table proves nothing.
-            if let Err(gap) = check_gap(applied, &places.store, report.and_then(|log| log.purged), &places.wal) {
-                self.fault(gap, FROM_ELSEWHERE, None);
+            if let Err(gap) = check_gap(applied, &paths.store, report.and_then(|log| log.purged), &paths.wal) {
+                self.fault(gap, RESTORE_ADVICE, None);
             }
         }
         if let Err(what) = log {
-            self.log_fault(what, sole_member::prove(places, usable, Some(record))?);
+            self.log_fault(what, sole_member::prove(paths, usable, Some(record))?);
         }
         Ok(())
     }
@@ -210,26 +211,26 @@ impl Examined {
         if log.is_some_and(has_all) && !record.history.is_restored() {
             let remedy =
                 "the log has all writes since the beginning: put the store aside, and the next start makes it again";
-            self.fault(what, remedy, Some(Mend::StoreFromLog));
+            self.fault(what, remedy, Some(Fix::StoreFromLog));
         } else {
-            self.fault(what, FROM_ELSEWHERE, None);
+            self.fault(what, RESTORE_ADVICE, None);
         }
     }
 
-    fn identity_fault(&mut self, what: String, sole: Result<Sole, Unproven>) {
+    fn identity_fault(&mut self, what: String, sole: Result<SoleMember, Unproven>) {
         match sole {
-            Ok(Sole { identity, .. }) => {
+            Ok(SoleMember { identity, .. }) => {
                 let remedy = format!("write it again for {}, the only member in the store", identity.member);
-                self.fault(what, remedy, Some(Mend::Identity(Box::new(identity))));
+                self.fault(what, remedy, Some(Fix::Identity(Box::new(identity))));
             }
-            Err(reason) => self.fault(what, format!("{reason}: {FROM_ELSEWHERE}"), None),
+            Err(reason) => self.fault(what, format!("{reason}: {RESTORE_ADVICE}"), None),
         }
     }
 
-    fn log_fault(&mut self, what: String, sole: Result<Sole, Unproven>) {
+    fn log_fault(&mut self, what: String, sole: Result<SoleMember, Unproven>) {
         match sole {
-            Ok(Sole { log, .. }) => self.fault(what, log.describe(), Some(Mend::NewLog(log))),
-            Err(reason) => self.fault(what, format!("{reason}: {FROM_ELSEWHERE}"), None),
+            Ok(SoleMember { log, .. }) => self.fault(what, log.describe(), Some(Fix::NewLog(log))),
+            Err(reason) => self.fault(what, format!("{reason}: {RESTORE_ADVICE}"), None),
         }
     }
 
@@ -260,8 +261,8 @@ impl Examined {
         self.facts.push((name, value.to_string()));
     }
 
-    fn fault(&mut self, what: impl ToString, remedy: impl ToString, mend: Option<Mend>) {
+    fn fault(&mut self, what: impl ToString, remedy: impl ToString, fix: Option<Fix>) {
         let (what, remedy) = (what.to_string(), remedy.to_string());
-        self.faults.push(Fault { what, remedy, mend });
+        self.faults.push(Fault { what, remedy, fix });
     }
 }

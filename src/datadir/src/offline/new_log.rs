@@ -1,7 +1,7 @@
 //! Replaces the log of a sole member, and keeps the old files.
 //!
-//! The log's directory may be a mount point, so its files move one by one. A part of them could look like a whole, shorter
-//! log. So no member starts while `repairing/` exists, and the next repair continues from there:
+//! The log's directory may be a mount point, so its files move one by one. A part of them could look like a whole,
+//! shorter log. So no member starts while `repairing/` exists, and the next repair continues from there:
 //!
 //! ```text
 //! 1. write repairing.tmp/new/, create repairing.tmp/old/    an interruption leaves the old log as it was
@@ -19,7 +19,7 @@ use anyhow::Context;
 use quorate_raft::log_store::begin_after;
 use quorate_wal::{Entry, LogPos, RealDisk, Wal};
 
-use super::{keep, rename, sync_dir};
+use super::{move_to_backup, rename, sync_dir};
 use crate::Record;
 use crate::dir::{REPAIRING, entries, is_log_file};
 use crate::scratch::Scratch;
@@ -81,7 +81,7 @@ pub(super) fn finish(wal: &Path) -> anyhow::Result<Option<PathBuf>> {
             fs::remove_dir(&old).with_context(|| format!("remove {}", old.display()))?;
             sync_dir(&staging)?;
         } else {
-            kept = Some(keep(&old, wal, "log")?);
+            kept = Some(move_to_backup(&old, wal, "log")?);
         }
     }
     move_log(&staging.join("new"), wal)?;

@@ -4,7 +4,7 @@
 //! founders in `identity.json` prove nothing, because a cluster grows. The proof is the newest state that can be read:
 //!
 //! ```text
-//! store ── readable entries that follow it ──┤ damage ├── later readable entries
+//! store ── readable entries that follow it ──┤ corrupt ├─ later readable entries
 //! └──── applied in memory: one member ───────┘            none involves another member
 //! ```
 
@@ -16,8 +16,8 @@ use quorate_store::Store;
 use quorate_types::{Lineage, MemberId};
 use quorate_wal::{Entry, LogPos, RealDisk, check};
 
-use super::{NewLog, open_over};
-use crate::dir::Places;
+use super::{NewLog, open_on_overlay};
+use crate::dir::Paths;
 use crate::open::sole_member;
 use crate::overlay::Overlay;
 use crate::{History, Origin, Record};
@@ -26,7 +26,7 @@ use crate::{History, Origin, Record};
 const TRUNCATED_BYTES: u64 = 4096;
 
 /// The files with which a sole member can start again.
-pub(super) struct Sole {
+pub(super) struct SoleMember {
     pub identity: Record,
     pub log: NewLog,
 }
@@ -45,29 +45,29 @@ pub(super) enum Unproven {
 
 /// `store` has passed all checks. `record` is `None` if the identity is lost.
 pub(super) fn prove(
-    places: &Places,
+    paths: &Paths,
     store: Option<&Store>,
     record: Option<&Record>,
-) -> anyhow::Result<Result<Sole, Unproven>> {
-    if store.is_none() || places.store.metadata()?.len() <= TRUNCATED_BYTES {
+) -> anyhow::Result<Result<SoleMember, Unproven>> {
+    if store.is_none() || paths.store.metadata()?.len() <= TRUNCATED_BYTES {
         return Ok(Err(Unproven::NoStore));
     }
     let owners = match record {
         Some(record) => BTreeSet::from([record.incarnation]),
-        None => check::owners(&RealDisk, &places.wal)?,
+        None => check::owners(&RealDisk, &paths.wal)?,
     };
     if owners.len() > 1 {
         return Ok(Err(Unproven::OtherMember));
     }
     let incarnation = owners.first().copied();
 
-    let (newest, mut applier) = open_over(Overlay::open(&places.store)?, false)?;
+    let (newest, mut applier) = open_on_overlay(Overlay::open(&paths.store)?, false)?;
     let last = newest.durable().last;
     let applied = LogPos {
         term: last.term,
         index: last.index,
     };
-    let readable = check::salvage(&RealDisk, &places.wal, incarnation.unwrap_or(0), applied.index)?;
+    let readable = check::salvage(&RealDisk, &paths.wal, incarnation.unwrap_or(0), applied.index)?;
     let Some((entries, later)) = split_at_gap(applied, readable) else {
         return Ok(Err(Unproven::OtherHistory));
     };
@@ -88,7 +88,7 @@ pub(super) fn prove(
         revision: newest.revision().0,
         dropped: later.len(),
     };
-    Ok(Ok(Sole { identity, log }))
+    Ok(Ok(SoleMember { identity, log }))
 }
 
 /// The entries that follow `applied` without a gap, and the later ones. `None` if the terms contradict the store.

@@ -102,7 +102,7 @@ impl OpenError {
 
 impl From<crate::Error> for OpenError {
     fn from(error: crate::Error) -> Self {
-        Self::new(error.is_damage(), Cause::Directory(error))
+        Self::new(error.is_corrupt(), Cause::Directory(error))
     }
 }
 
@@ -123,12 +123,12 @@ mod tests {
 
     const DATA: &str = "/data";
 
-    fn is_damage(error: quorate_wal::Error) -> bool {
+    fn is_corrupt(error: quorate_wal::Error) -> bool {
         OpenError::of_log(error, Path::new(DATA), Path::new(DATA)).is_corrupt()
     }
 
     #[test]
-    fn only_bytes_that_have_changed_or_are_missing_are_damage() {
+    fn only_changed_or_missing_bytes_are_corruption() {
         let store = |error| OpenError::of_store(quorate_store::Error::Backend(error), Path::new(DATA)).is_corrupt();
         let disk = |kind: io::ErrorKind| backend::Error::Disk {
             doing: "read",
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_another_member_is_damage_only_within_the_data_directory() {
+    fn a_log_of_another_member_is_corruption_only_within_the_data_directory() {
         let segment = quorate_wal::SegmentId(1);
         let owner = |dir: &str| Owner {
             dir: dir.into(),
@@ -161,16 +161,16 @@ mod tests {
             found: 1,
             expected: 2,
         };
-        assert!(is_damage(owner("/data/member/wal")));
-        assert!(!is_damage(owner("/wal")));
-        assert!(!is_damage(NoSpace));
-        assert!(!is_damage(Version {
+        assert!(is_corrupt(owner("/data/member/wal")));
+        assert!(!is_corrupt(owner("/wal")));
+        assert!(!is_corrupt(NoSpace));
+        assert!(!is_corrupt(Version {
             segment,
             found: 9,
             supported: 1
         }));
         let source = Arc::new(io::Error::from_raw_os_error(5));
-        assert!(!is_damage(Io {
+        assert!(!is_corrupt(Io {
             doing: "read log segment",
             path: DATA.into(),
             source
@@ -179,7 +179,7 @@ mod tests {
 
     /// A setting that leads to the wrong place looks like lost files.
     #[test]
-    fn a_missing_file_is_damage_if_others_show_that_it_was_there() {
+    fn a_missing_file_is_corruption_if_others_show_that_it_was_there() {
         let temp = tempfile::tempdir().unwrap();
         let refusal =
             |wal_dir: Option<&Path>| OpenError::from(crate::inspect(temp.path(), wal_dir).unwrap_err()).is_corrupt();

@@ -31,7 +31,7 @@ pub struct Database {
     pub is_v3_left_out: bool,
 }
 
-/// What a database says about the cluster that wrote it. None of it is copied.
+/// Metadata of the cluster that wrote a database. None of it is copied.
 #[derive(Default)]
 pub struct OldCluster {
     /// The 4 of etcd 3.4; 0 if the database does not say.
@@ -71,13 +71,13 @@ impl OldCluster {
 impl Database {
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = Reader::open(path)?;
-        let mut seen = file.seen();
+        let mut visited = file.visited();
         let (mut revision, mut compacted, mut applied) = (1, -1, 0);
         let mut beside = Beside::default();
         let mut cluster = OldCluster::default();
-        for bucket in file.buckets(&mut seen)? {
+        for bucket in file.buckets(&mut visited)? {
             let is_auth = schema::AUTH.iter().any(|name| name.as_bytes() == bucket.name);
-            file.entries(&bucket, &mut seen, &mut |key, value| {
+            file.entries(&bucket, &mut visited, &mut |key, value| {
                 match (&*bucket.name, key) {
                     (b"key", key) => revision = revision.max(schema::parse_revision(key)?.0),
                     (b"meta", b"finishedCompactRev" | b"scheduledCompactRev") => {
@@ -87,8 +87,8 @@ impl Database {
                         applied = value.first_chunk().map_or(0, |index| u64::from_be_bytes(*index));
                     }
                     (b"lease", _) => {
-                        let lease =
-                            schema::Lease::decode(value).map_err(|error| FileError::Damaged(error.to_string()))?;
+                        let lease = schema::Lease::decode(value)
+                            .map_err(|error| FileError::CorruptDatabase(error.to_string()))?;
                         beside.leases.push(RestoredLease {
                             id: lease.id,
                             ttl_secs: lease.ttl_secs,
@@ -110,7 +110,7 @@ impl Database {
                 Ok::<_, FileError>(())
             })?;
         }
-        file.check_rest(seen)?;
+        file.check_free_pages(visited)?;
         Ok(Self {
             file,
             revision: revision.max(compacted),
@@ -127,8 +127,8 @@ impl Database {
         if let Some(name) = &self.cluster.corrupt {
             anyhow::bail!("the record {name} is corrupt");
         }
-        let mut seen = self.file.seen();
-        let buckets = self.file.buckets(&mut seen)?;
+        let mut visited = self.file.visited();
+        let buckets = self.file.buckets(&mut visited)?;
         // etcd's backup of v2 data has only this bucket.
         if matches!(&buckets[..], [only] if only.name == b"meta") {
             return Ok(());
@@ -136,7 +136,7 @@ impl Database {
         let keys = buckets.into_iter().find(|bucket| bucket.name == schema::KEY.as_bytes());
         self.file.entries(
             &keys.context("it has no bucket of keys")?,
-            &mut seen,
+            &mut visited,
             &mut |key, value| {
                 let (main, _, tombstone) = schema::parse_revision(key)?;
                 let fits = |pair: KeyValue| match pair.key.is_empty() {
@@ -178,12 +178,12 @@ impl Database {
         if self.is_v3_left_out {
             return Ok(());
         }
-        let mut seen = self.file.seen();
-        for bucket in self.file.buckets(&mut seen)? {
+        let mut visited = self.file.visited();
+        for bucket in self.file.buckets(&mut visited)? {
             if bucket.name != schema::KEY.as_bytes() {
                 continue;
             }
-            self.file.entries(&bucket, &mut seen, &mut |key, value| {
+            self.file.entries(&bucket, &mut visited, &mut |key, value| {
                 let (main, sub, tombstone) = schema::parse_revision(key)?;
                 let pair = KeyValue::decode(Bytes::copy_from_slice(value))?;
                 // An earlier restore with --bump-revision leaves a row without a key.

@@ -17,7 +17,7 @@ mod writes;
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use prost::Message;
 use quorate_etcdfile::wal::Log;
 use quorate_etcdfile::{raft, v3};
@@ -27,26 +27,26 @@ use quorate_store::{Applier, Store};
 use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::AlarmType;
 
-use self::apply_checks::Gate;
+use self::apply_checks::ApplyChecks;
 use self::files::Files;
-use self::writes::Writer;
+use self::writes::{ReplayError, Writer};
 use super::database::Database;
-use super::v2_store::Keys;
+use super::v2_store::V2Store;
 
-/// What the database of the member does not have.
-pub struct Rest {
+/// The state of an etcd member that is not in its database.
+pub struct EtcdMember {
     files: Files,
     log: Log,
     /// The last entry that the database has.
     applied: u64,
     /// As of `applied`.
-    gate: Gate,
-    keys: Keys,
-    /// What the user must know about the result.
+    checks: ApplyChecks,
+    keys: V2Store,
+    /// Warnings for the user about the result.
     pub warnings: Vec<String>,
 }
 
-impl Rest {
+impl EtcdMember {
     /// The returned database has the users and roles as of the end of the log.
     pub fn open(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(Database, Self)> {
         let mut files = Files::find(data_dir, wal_dir)?;
@@ -65,22 +65,22 @@ impl Rest {
                 database.cluster.members.insert(member.id, member);
             }
         }
-        let mut rest = Self {
-            gate: Gate::new(&database, minor)?,
+        let mut etcd = Self {
+            checks: ApplyChecks::new(&database, minor)?,
             applied: database.applied,
             files,
             log,
             keys,
             warnings: Vec::new(),
         };
-        rest.check_end(&database, is_backup)
-            .map_err(|error| rest.files.without_log(&error))?;
-        let gate = rest.replay_v3(|_, _, _| Ok(()))?;
-        rest.check_alarms(&gate)?;
-        database.cluster.member = rest.member();
-        database.beside.auth = gate.users.records();
-        database.beside.v2_users = rest.keys.users();
-        Ok((database, rest))
+        etcd.check_end(&database, is_backup)
+            .map_err(|error| etcd.files.without_log(&error))?;
+        let checks = etcd.replay_v3(|_, _, _| Ok(()))?;
+        etcd.check_alarms(&checks)?;
+        database.cluster.member = etcd.member();
+        database.beside.auth = checks.users.records();
+        database.beside.v2_users = etcd.keys.users();
+        Ok((database, etcd))
     }
 
     fn check_end(&mut self, database: &Database, is_backup: bool) -> Result<()> {
@@ -114,8 +114,8 @@ impl Rest {
         Ok(())
     }
 
-    fn check_alarms(&mut self, gate: &Gate) -> Result<()> {
-        for (kind, member) in &gate.alarms {
+    fn check_alarms(&mut self, checks: &ApplyChecks) -> Result<()> {
+        for (kind, member) in &checks.alarms {
             let text = format!("etcd's alarm {} for member {}", kind.as_str_name(), MemberId(*member));
             // Member 0: etcd could not tell which one is corrupt.
             ensure!(
@@ -157,51 +157,43 @@ impl Rest {
     /// Applies the writes that the database lacks and that etcd would execute. `at`: the last position of the store.
     pub fn apply(&self, store: &Store, applier: &mut Applier, at: Applied) -> Result<()> {
         let mut writer = Writer { store, applier, at };
-        self.replay_v3(|gate, header, write| writer.apply(gate, header, write))
+        self.replay_v3(|checks, header, write| writer.apply(checks, header, write))
             .map(drop)
     }
 
-    /// Calls `each` with the writes after the database's last entry. Returns the gate as of the end of the log.
-    fn replay_v3(&self, mut each: impl FnMut(&Gate, &v3::Header, v3::Write) -> Result<()>) -> Result<Gate> {
-        let mut gate = self.gate.clone();
+    /// Calls `each` with the writes after the database's last entry. Returns the checks as of the end of the log.
+    fn replay_v3(
+        &self,
+        mut each: impl FnMut(&ApplyChecks, &v3::Header, v3::Write) -> Result<(), ReplayError>,
+    ) -> Result<ApplyChecks> {
+        let mut checks = self.checks.clone();
         let mut replay = |entry: &raft::Entry| {
             if entry.kind != raft::REQUEST || raft::request(&entry.data)?.v2.is_some() {
                 return Ok(());
             }
             let request = v3::Request::decode(&entry.data[..])?;
-            gate.advance(&request)?;
+            checks.advance(&request).map_err(ReplayError::Unsupported)?;
             request
                 .write
-                .map_or(Ok(()), |write| each(&gate, &request.header, write))
+                .map_or(Ok(()), |write| each(&checks, &request.header, write))
         };
         for entry in self.log.entries(self.applied)? {
             let entry = entry?;
-            replay(&entry).map_err(|error| not_replayed(entry.index, error))?;
+            replay(&entry).map_err(|error| error.at_entry(entry.index))?;
         }
-        Ok(gate)
-    }
-}
-
-/// A plain restart is no remedy, because etcd 3.4 records a refused entry as applied only with the next snapshot or write.
-fn not_replayed(index: u64, error: anyhow::Error) -> anyhow::Error {
-    match error.is::<quorate_store::Error>() {
-        true => error.context(format!("apply log entry {index}")),
-        false => anyhow!(
-            "only etcd can replay log entry {index}: {error:#}. Start etcd on this directory with --snapshot-count=1, \
-             stop it with SIGTERM once it serves clients, and import again"
-        ),
+        Ok(checks)
     }
 }
 
 /// The v2 store as of the end of the log.
-fn replay_v2(files: &Files, log: &Log, database: &Database) -> Result<Keys> {
+fn replay_v2(files: &Files, log: &Log, database: &Database) -> Result<V2Store> {
     // etcd 3.7 has no v2 store, and starts without its snapshot files.
     if database.cluster.minor_version >= 7 && !log.snapshots.is_empty() {
-        return Ok(Keys::default());
+        return Ok(V2Store::default());
     }
     let (saved, mut keys) = match files.snapshot(log)? {
-        Some(saved) => (saved.index, Keys::of(&saved.store)?),
-        None => (0, Keys::default()),
+        Some(saved) => (saved.index, V2Store::of(&saved.store)?),
+        None => (0, V2Store::default()),
     };
     for entry in log.entries(saved)? {
         let entry = entry?;

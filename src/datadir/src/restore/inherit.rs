@@ -22,7 +22,7 @@ impl Settings {
         let member = old.members.get(&old.member);
         if new.name.is_empty() {
             let old_name = member.map(|member| &member.name[..]).filter(|name| !name.is_empty());
-            // All members are made from one directory, so its name does not say which of several this one is.
+            // All members are created from one directory, so its name does not say which of several this one is.
             let is_alone = |name: &&str| self.listed().all(|(listed, _)| listed == *name);
             new.name = old_name.filter(is_alone).unwrap_or(DEFAULT_NAME).to_owned();
         }

@@ -16,7 +16,7 @@ use crate::open::{self, Files};
 use crate::scratch::Scratch;
 use crate::{Contents, DataDir, Record, inspect};
 
-pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Result<Source> {
+pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::Result<Source> {
     if DataDir::is_in_use(data_dir) {
         bail!("a member is running with {}: stop it first", data_dir.display());
     }
@@ -29,9 +29,9 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Re
         ),
         Contents::Ready(record) | Contents::Removed(record) | Contents::Unverified(record) => record,
     };
-    let scratch = Scratch::new(&scratch_path(place))?;
-    let folder = scratch.path();
-    let copy = copy(data_dir, wal_dir, &record, folder)?;
+    let scratch = Scratch::new(&scratch_path(target))?;
+    let dir = scratch.path();
+    let copy = copy(data_dir, wal_dir, &record, dir)?;
     let opened = open::open(&copy, &record, open::Options::new(&copy));
     let Files {
         store,
@@ -44,7 +44,7 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Re
     })?;
     replay(&wal, &mut applier).context("apply the log")?;
     let last = applier.applied().unwrap_or_default();
-    let path = folder.join("db");
+    let path = dir.join("db");
     let mut out = BufWriter::new(fs::File::create(&path)?);
     write_to(&store, &mut out).with_context(|| format!("write {}", path.display()))?;
     out.flush()?;
@@ -66,18 +66,18 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, place: &Path) -> anyhow::Re
     Ok(Source {
         path,
         database,
-        rest: None,
+        etcd: None,
         v2: (tree.index() > 0).then_some(tree),
         scratch: Some(scratch),
         mark: format!("/{}/{}", last.term, last.index),
     })
 }
 
-/// Where the copy is made for a new data directory at `place`.
-pub fn scratch_path(place: &Path) -> PathBuf {
-    let mut name = place.file_name().unwrap_or_default().to_owned();
+/// Where the copy is made for a new data directory at `target`.
+pub fn scratch_path(target: &Path) -> PathBuf {
+    let mut name = target.file_name().unwrap_or_default().to_owned();
     name.push(".importing");
-    place.with_file_name(name)
+    target.with_file_name(name)
 }
 
 /// Copies identity, store and log into a new data directory.

@@ -1,5 +1,5 @@
-//! The v2 store of an etcd member: the keys of clients under `/1`, and under `/0` what the members write themselves. All
-//! of it shares one index, so the writes under `/0` count, too.
+//! The v2 store of an etcd member: the keys of clients under `/1`, and under `/0` what the members write themselves.
+//! All of it shares one index, so the writes under `/0` count, too.
 
 use anyhow::{Context, bail};
 use quorate_etcdfile::raft::{ConfChange, REMOVE_MEMBER, Request, UPDATE_MEMBER, V2Request};
@@ -22,12 +22,12 @@ const USERS: &[u8] = b"/2";
 const VERSION: &str = "/0/version";
 
 #[derive(Clone, Default)]
-pub struct Keys {
+pub struct V2Store {
     tree: Tree,
     members: BTreeMap<u64, StoredMember>,
 }
 
-impl Keys {
+impl V2Store {
     pub fn of(store: &Store) -> anyhow::Result<Self> {
         let mut tree = Tree::new(store.index);
         add_children(&mut tree, &mut Vec::new(), &store.root);
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_members_own_writes_count() {
-        let mut keys = Keys::default();
+        let mut keys = V2Store::default();
         let change = |kind: i32, member: u64, context: &str| {
             let context = context.as_bytes().to_vec();
             ConfChange { kind, member, context }.encode_to_vec()
@@ -289,13 +289,13 @@ mod tests {
         assert_eq!(keys.tree.index(), 7);
         let tree = keys.clone().of_clients().unwrap().unwrap();
         assert_eq!(tree.value(b"/a/b").as_deref(), Some(&b"1"[..]));
-        assert!(Keys::default().of_clients().unwrap().is_none());
+        assert!(V2Store::default().of_clients().unwrap().is_none());
         keys.v2(&put("/2/enabled", "true"));
         assert!(keys.users().is_empty(), "there is no user to log in as");
         keys.v2(&put("/2/users/root", "{}"));
         let users: Vec<_> = keys.users().into_iter().map(|record| record.name).collect();
         assert_eq!(users, ["enabled", "users/root"]);
-        let mut unused = Keys::default();
+        let mut unused = V2Store::default();
         unused.membership(&change(0, 0xab, "{}")).unwrap();
         unused.v2(&V2Request {
             dir: true,

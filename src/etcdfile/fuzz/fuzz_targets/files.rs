@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use libfuzzer_sys::fuzz_target;
 use quorate_etcdfile::snapshot::Status;
-use quorate_etcdfile::v2::Saved;
+use quorate_etcdfile::v2::RaftSnapshot;
 use quorate_etcdfile::wal::Log;
 
 fuzz_target!(|input: &[u8]| {
@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
         }
         _ => {
             write("0000000000000000-0000000000000000.snap");
-            drop(Saved::read(&dir, &Default::default()));
+            drop(RaftSnapshot::read(&dir, &Default::default()));
         }
     }
 });

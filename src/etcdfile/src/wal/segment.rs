@@ -7,7 +7,7 @@
 use prost::Message;
 use prost::encoding::decode_varint;
 
-use super::{ENTRY, STATE, SUM};
+use super::{CHECKSUM, ENTRY, STATE};
 use crate::raft::Record;
 
 /// Length of a frame's header. Frames are padded to a multiple of it.
@@ -15,8 +15,8 @@ pub const HEADER: usize = 8;
 /// A disk writes this many bytes atomically.
 const SECTOR: usize = 512;
 
-/// What a segment has at an offset.
-pub enum Found {
+/// The content of a segment at an offset.
+pub enum Scanned {
     Record(Frame),
     /// Only zeros follow.
     End,
@@ -33,15 +33,15 @@ pub struct Frame {
     pub end: usize,
 }
 
-/// `sum` is the checksum of the previous record, if there is one.
-pub fn read(segment: &[u8], offset: usize, sum: Option<u32>) -> Found {
+/// `checksum` is the checksum of the previous record, if there is one.
+pub fn read(segment: &[u8], offset: usize, checksum: Option<u32>) -> Scanned {
     match frame(segment, offset) {
-        Some(frame) if continues(&frame.record, sum) => Found::Record(frame),
-        _ if is_zero(&segment[offset..]) => Found::End,
-        _ if has_wrong_length(segment, offset, sum) => Found::Corrupt("has a wrong length"),
-        _ if !looks_torn(segment, offset) => Found::Corrupt("has a wrong checksum"),
-        _ if is_synced_after(segment, offset) => Found::Corrupt("is unreadable, and synced entries follow it"),
-        _ => Found::Torn,
+        Some(frame) if continues(&frame.record, checksum) => Scanned::Record(frame),
+        _ if is_zero(&segment[offset..]) => Scanned::End,
+        _ if has_wrong_length(segment, offset, checksum) => Scanned::Corrupt("has a wrong length"),
+        _ if !looks_torn(segment, offset) => Scanned::Corrupt("has a wrong checksum"),
+        _ if is_synced_after(segment, offset) => Scanned::Corrupt("is unreadable, and synced entries follow it"),
+        _ => Scanned::Torn,
     }
 }
 
@@ -60,10 +60,10 @@ fn frame(segment: &[u8], offset: usize) -> Option<Frame> {
     Some(Frame { record, len, end })
 }
 
-fn continues(record: &Record, sum: Option<u32>) -> bool {
+fn continues(record: &Record, checksum: Option<u32>) -> bool {
     match record.kind {
-        SUM => sum.is_none_or(|sum| sum == record.sum),
-        _ => crc32c::crc32c_append(sum.unwrap_or(0), &record.data) == record.sum,
+        CHECKSUM => checksum.is_none_or(|checksum| checksum == record.checksum),
+        _ => crc32c::crc32c_append(checksum.unwrap_or(0), &record.data) == record.checksum,
     }
 }
 
@@ -84,7 +84,7 @@ fn looks_torn(segment: &[u8], offset: usize) -> bool {
 }
 
 /// Whether an intact record follows a header that does not describe it.
-fn has_wrong_length(segment: &[u8], offset: usize, sum: Option<u32>) -> bool {
+fn has_wrong_length(segment: &[u8], offset: usize, checksum: Option<u32>) -> bool {
     let start = offset + HEADER;
     let Some(rest) = segment.get(start..) else { return false };
     // A crash can lose the sector that ends with the header, and keep the next one.
@@ -92,7 +92,7 @@ fn has_wrong_length(segment: &[u8], offset: usize, sum: Option<u32>) -> bool {
         return false;
     }
     let len = encoded_len(rest).filter(|len| len.next_multiple_of(HEADER) <= rest.len());
-    len.is_some_and(|len| Record::decode(&rest[..len]).is_ok_and(|record| continues(&record, sum)))
+    len.is_some_and(|len| Record::decode(&rest[..len]).is_ok_and(|record| continues(&record, checksum)))
 }
 
 /// The length of a record by its own encoding: three tags, followed by the kind, the checksum and the data's length.
@@ -107,18 +107,18 @@ fn encoded_len(record: &[u8]) -> Option<usize> {
 
 /// etcd writes entries, then its state, and then syncs. So a record after both proves that all before it was synced.
 fn is_synced_after(segment: &[u8], mut offset: usize) -> bool {
-    let (mut sum, mut has_entry, mut has_state) = (None, false, false);
+    let (mut checksum, mut has_entry, mut has_state) = (None, false, false);
     while offset < segment.len() {
         let Some(Frame { record, end, .. }) = frame(segment, offset) else {
             offset += HEADER;
             continue;
         };
-        if has_state && continues(&record, sum) {
+        if has_state && continues(&record, checksum) {
             return true;
         }
         has_entry |= record.kind == ENTRY;
         has_state |= has_entry && record.kind == STATE;
-        (sum, offset) = (Some(record.sum), end);
+        (checksum, offset) = (Some(record.checksum), end);
     }
     false
 }

@@ -1,4 +1,4 @@
-//! Makes sure that this member still leads, with questions to as few other members as possible.
+//! Makes sure that this member still leads, with requests to as few other members as possible.
 //!
 //! Each member knows the newest term in which it has voted. Suppose that at some moment after a read began, a quorum
 //! had voted in no later term than the leader's. Then no later leader had been elected before that read, because it
@@ -10,11 +10,11 @@
 //!   read at the leader:  leader ───── "and yours?" ──► a follower ── "of term 7" ──► leader
 //! ```
 //!
-//! In a cluster of five the leader asks two followers, and so on. If their answers don't suffice, openraft asks all
-//! voters.
+//! In a cluster of five the leader queries two followers, and so on. If their responses don't suffice, openraft queries
+//! all voters.
 
 use crate::handle::{RaftHandle, read_state};
-use crate::peer::{Answer, Lane, Network, Request};
+use crate::peer::{Lane, Network, Request, Response};
 use crate::types::{TypeConfig, position};
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{Fatal, RaftError};
@@ -26,14 +26,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// If a follower has not answered after this time, it may be slow, and all voters are asked.
+/// If a follower has not responded after this time, it may be slow, and all voters are queried.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) enum ReadIndexResult {
     Position(u64),
     /// No leader is known, or the leader could not make sure that it still leads.
-    Nothing,
-    Ended,
+    Unconfirmed,
+    Stopped,
 }
 
 /// The position of the last committed entry, if this member leads `term` and is a quorum together with `others`. Their
@@ -59,42 +59,42 @@ pub async fn committed(raft: &RaftHandle, term: u64, others: Vec<u64>) -> Result
     found.await
 }
 
-/// What the leader needs to ask the other voters.
+/// The handles with which the leader reaches the other voters.
 pub(super) struct Quorum {
     pub member: u64,
     pub raft: RaftHandle,
     pub network: Arc<dyn Network>,
-    /// The follower that is asked first. It changes after each round in which the first followers did not suffice.
-    pub turn: usize,
+    /// The follower that is queried first. It changes after each round in which the first followers did not suffice.
+    pub rotation: usize,
 }
 
 impl Quorum {
-    pub async fn ask(&mut self, term: u64) -> ReadIndexResult {
-        let asked = {
-            let mut some = pin!(self.ask_some(term));
+    pub async fn read_index(&mut self, term: u64) -> ReadIndexResult {
+        let result = {
+            let mut some = pin!(self.confirm_with_majority(term));
             match tokio::time::timeout(FOLLOWER_TIMEOUT, &mut some).await {
-                Ok(Some(asked)) => return asked,
-                Ok(None) => self.ask_all().await,
+                Ok(Some(result)) => return result,
+                Ok(None) => self.confirm_with_all().await,
                 Err(_) => tokio::select! {
-                    Some(asked) = some => asked,
-                    asked = self.ask_all() => asked,
+                    Some(result) = some => result,
+                    result = self.confirm_with_all() => result,
                 },
             }
         };
-        self.turn = self.turn.wrapping_add(1);
-        asked
+        self.rotation = self.rotation.wrapping_add(1);
+        result
     }
 
-    async fn ask_all(&self) -> ReadIndexResult {
+    async fn confirm_with_all(&self) -> ReadIndexResult {
         match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => ReadIndexResult::Position(position(linearizer.read_log_id().index())),
-            Err(RaftError::Fatal(_)) => ReadIndexResult::Ended,
-            Err(RaftError::APIError(_)) => ReadIndexResult::Nothing,
+            Err(RaftError::Fatal(_)) => ReadIndexResult::Stopped,
+            Err(RaftError::APIError(_)) => ReadIndexResult::Unconfirmed,
         }
     }
 
-    /// `None`: their answers don't suffice, and all voters have to be asked.
-    async fn ask_some(&self, term: u64) -> Option<ReadIndexResult> {
+    /// `None`: their responses don't suffice, and all voters have to be queried.
+    async fn confirm_with_majority(&self, term: u64) -> Option<ReadIndexResult> {
         let mut others: Vec<u64> = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -102,27 +102,27 @@ impl Quorum {
         };
         let needed = others.len() / 2;
         others.retain(|voter| *voter != self.member);
-        let first = self.turn % others.len().max(1);
+        let first = self.rotation % others.len().max(1);
         others.rotate_left(first);
         others.truncate(needed);
-        let asked: Vec<_> = others
+        let replies: Vec<_> = others
             .iter()
             .map(|to| {
                 let request = Request::ReadIndex(ReadIndex::default());
                 self.network.call(*to, Lane::Control, request)
             })
             .collect();
-        for answer in asked {
-            match answer.await {
-                Ok(Ok(Answer::ReadIndex(answer))) if answer.voted == term => {}
+        for reply in replies {
+            match reply.await {
+                Ok(Ok(Response::ReadIndex(response))) if response.voted == term => {}
                 #[cfg(feature = "planted")]
-                Ok(Ok(Answer::ReadIndex(_))) if planted::is(Bug::OtherVoteCounted) => {}
+                Ok(Ok(Response::ReadIndex(_))) if planted::is(Bug::OtherVoteCounted) => {}
                 _ => return None,
             }
         }
         match committed(&self.raft, term, others).await {
             Ok(upto) => upto.map(ReadIndexResult::Position),
-            Err(_) => Some(ReadIndexResult::Ended),
+            Err(_) => Some(ReadIndexResult::Stopped),
         }
     }
 }

@@ -5,7 +5,7 @@ const CLUSTER: u64 = 0xc1;
 fn own() -> Newcomer {
     Newcomer {
         incarnation: 10,
-        list: Some(List {
+        list: Some(FounderList {
             cluster: CLUSTER,
             own: 1,
             founders: [1, 2, 3].into(),
@@ -15,57 +15,57 @@ fn own() -> Newcomer {
     }
 }
 
-fn promise(incarnation: u64) -> Word {
+fn promise(incarnation: u64) -> PeerState {
     let cluster = CLUSTER;
-    Word::Promise { cluster, incarnation }
+    PeerState::Promise { cluster, incarnation }
 }
 
-fn founded(with: &[(u64, u64)], row: Option<Row>) -> Word {
-    Word::Member(Part {
+fn founded(with: &[(u64, u64)], row: Option<Row>) -> PeerState {
+    PeerState::Member(ClusterView {
         cluster: CLUSTER,
         founded_with: with.iter().copied().collect(),
         row,
     })
 }
 
-fn heard(said: [Result<Word, String>; 2]) -> Vec<Heard> {
-    let heard = |(said, founder)| Heard {
-        who: format!("m{founder}"),
+fn probes(state: [Result<PeerState, String>; 2]) -> Vec<Probe> {
+    let probes = |(state, founder)| Probe {
+        name: format!("m{founder}"),
         founder: Some(founder),
-        said,
+        state,
     };
-    said.into_iter().zip([2, 3]).map(heard).collect()
+    state.into_iter().zip([2, 3]).map(probes).collect()
 }
 
-fn waits(own: &Newcomer, said: [Result<Word, String>; 2]) -> String {
-    match decide(own, &heard(said)) {
+fn waits(own: &Newcomer, state: [Result<PeerState, String>; 2]) -> String {
+    match decide(own, &probes(state)) {
         Verdict::Wait(reasons) => reasons.join("\n"),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_member_founds_with_the_word_of_every_founder() {
+fn a_member_founds_with_the_consent_of_every_founder() {
     let all = Verdict::Found([(1, 10), (2, 20), (3, 30)].into());
-    assert_eq!(decide(&own(), &heard([Ok(promise(20)), Ok(promise(30))])), all);
-    // The second has founded already, so its word is that it did so with this member.
+    assert_eq!(decide(&own(), &probes([Ok(promise(20)), Ok(promise(30))])), all);
+    // The second has founded already, so it consents by having done so with this member.
     let second = founded(&[(1, 10), (2, 20), (3, 30)], None);
-    assert_eq!(decide(&own(), &heard([Ok(second.clone()), Ok(promise(30))])), all);
+    assert_eq!(decide(&own(), &probes([Ok(second.clone()), Ok(promise(30))])), all);
     // The third has lost its disk since.
-    assert_eq!(decide(&own(), &heard([Ok(second), Ok(promise(31))])), all);
+    assert_eq!(decide(&own(), &probes([Ok(second), Ok(promise(31))])), all);
 }
 
 #[test]
-fn a_member_waits_without_the_word_of_a_founder() {
+fn a_member_waits_without_the_consent_of_a_founder() {
     let silent = || Err("connection refused".to_owned());
     assert!(waits(&own(), [Ok(promise(20)), silent()]).starts_with("m3 does not answer: connection refused"));
-    let other = Word::Promise {
+    let other = PeerState::Promise {
         cluster: 0xc2,
         incarnation: 30,
     };
     assert!(waits(&own(), [Ok(promise(20)), Ok(other)]).contains("m3 wants to found cluster c2, and this one c1"));
-    assert!(waits(&own(), [Ok(Word::Waits), Ok(promise(30))]).contains("m2 has no data, and founds no cluster"));
-    // This member took part with another disk, and no quorum answers.
+    assert!(waits(&own(), [Ok(PeerState::Waits), Ok(promise(30))]).contains("m2 has no data, and founds no cluster"));
+    // This member took part with another disk, and no quorum responds.
     let before = founded(&[(1, 9), (2, 20), (3, 30)], None);
     assert!(waits(&own(), [Ok(promise(20)), Ok(before)]).contains("did not found it with this data directory"));
     assert!(waits(&own(), [Ok(promise(20)), Ok(founded(&[], None))]).contains("did not found it with this"));
@@ -79,8 +79,8 @@ fn a_member_joins_only_as_one_that_never_started() {
     };
     let silent = || Err("connection refused".to_owned());
     for fresh in [None, Some(10)] {
-        let verdict = decide(&own(), &heard([silent(), Ok(listed(fresh))]));
-        assert_eq!(verdict, Verdict::Join { heard: 1, member: 7 });
+        let verdict = decide(&own(), &probes([silent(), Ok(listed(fresh))]));
+        assert_eq!(verdict, Verdict::Join { probe: 1, member: 7 });
     }
     assert!(waits(&own(), [silent(), Ok(listed(Some(9)))]).contains("member 7 has served with another data directory"));
     let seen = waits(&own(), [Ok(listed(None)), Ok(listed(Some(9)))]);
@@ -99,11 +99,11 @@ fn a_member_joins_only_as_one_that_never_started() {
 
 /// A controller removes the member because of this, so it must not be said of an older moment.
 #[test]
-fn a_lost_disk_is_proven_by_all_who_answer_with_a_quorum() {
+fn a_disk_counts_as_lost_only_if_all_quorum_responses_agree() {
     let listed = |member, incarnation| Ok(founded(&[], Some(Row::Listed { member, incarnation })));
     let silent = || Err("connection refused".to_owned());
     let missing = || Ok(founded(&[], Some(Row::Missing)));
-    let lost = |said| lost(&own(), &heard(said)).map(|lost| (lost.cluster, lost.member));
+    let lost = |state| lost(&own(), &probes(state)).map(|lost| (lost.cluster, lost.member));
     assert_eq!(lost([listed(7, Some(9)), silent()]), Some((CLUSTER, 7)));
     assert_eq!(lost([listed(7, Some(9)), listed(7, Some(9))]), Some((CLUSTER, 7)));
     assert_eq!(lost([listed(7, Some(9)), Ok(founded(&[], None))]), Some((CLUSTER, 7)));
@@ -122,7 +122,7 @@ fn a_lost_disk_is_proven_by_all_who_answer_with_a_quorum() {
         expected: Some(0xc2),
         ..own()
     };
-    assert_eq!(super::lost(&other, &heard([listed(7, Some(9)), silent()])), None);
+    assert_eq!(super::lost(&other, &probes([listed(7, Some(9)), silent()])), None);
 }
 
 #[test]
@@ -141,27 +141,27 @@ fn a_member_that_expects_a_cluster_founds_none() {
             }),
         ))
     };
-    let joins = decide(&expects(CLUSTER), &heard([Ok(promise(20)), listed()]));
-    assert_eq!(joins, Verdict::Join { heard: 1, member: 7 });
+    let joins = decide(&expects(CLUSTER), &probes([Ok(promise(20)), listed()]));
+    assert_eq!(joins, Verdict::Join { probe: 1, member: 7 });
     assert!(waits(&expects(0xc2), [Ok(promise(20)), listed()]).contains("this one belongs to c2"));
 }
 
 #[test]
 fn a_list_of_one_agrees_with_itself() {
-    let alone = List {
+    let only_founder = FounderList {
         cluster: CLUSTER,
         own: 1,
         founders: [1].into(),
     };
     let own = Newcomer {
-        list: Some(alone),
+        list: Some(only_founder),
         ..own()
     };
     assert_eq!(decide(&own, &[]), Verdict::Found([(1, 10)].into()));
 }
 
 #[test]
-fn only_an_answer_with_the_given_number_of_names_is_a_list() {
-    assert!(is_whole(3, 3));
-    assert!(!is_whole(2, 3) && !is_whole(4, 3));
+fn only_a_dns_response_of_the_given_size_is_a_list() {
+    assert!(is_complete_list(3, 3));
+    assert!(!is_complete_list(2, 3) && !is_complete_list(4, 3));
 }

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A clock that the test advances, in milliseconds.
 #[derive(Clone, Default)]
-struct Manual(Arc<AtomicU64>);
+struct ManualClock(Arc<AtomicU64>);
 
-impl Manual {
+impl ManualClock {
     fn advance(&self, secs: u64) {
         self.advance_ms(secs * 1000);
     }
@@ -19,21 +19,21 @@ impl Manual {
     }
 }
 
-impl Clock for Manual {
+impl Clock for ManualClock {
     fn now(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
 }
 
-fn leading(leases: &[Known]) -> (Lessor, Manual) {
-    let clock = Manual::default();
+fn leading(leases: &[StoredLease]) -> (Lessor, ManualClock) {
+    let clock = ManualClock::default();
     let lessor = Lessor::new(Box::new(clock.clone()));
     lessor.lead(3, Duration::from_secs(1), || leases.to_vec());
     (lessor, clock)
 }
 
 #[test]
-fn a_lease_ends_after_its_ttl_and_is_named_once() {
+fn a_lease_expires_after_its_ttl_and_is_returned_once() {
     let (lessor, clock) = leading(&[]);
     lessor.granted(7, 5);
     clock.advance(4);
@@ -48,7 +48,7 @@ fn a_lease_ends_after_its_ttl_and_is_named_once() {
     clock.advance(1);
     assert_eq!(
         lessor.renew(7),
-        Renewal::Ending,
+        Renewal::Expired,
         "too late, even before the scan saw it"
     );
     assert_eq!(lessor.expired(10), Some((3, vec![7])));
@@ -77,12 +77,12 @@ fn renewal_gives_the_full_ttl_again() {
 #[test]
 fn a_new_leader_starts_from_what_was_replicated() {
     let (lessor, clock) = leading(&[
-        Known {
+        StoredLease {
             id: 1,
             ttl_secs: 10,
             remaining_secs: None,
         },
-        Known {
+        StoredLease {
             id: 2,
             ttl_secs: 1000,
             remaining_secs: Some(4),
@@ -97,7 +97,7 @@ fn a_new_leader_starts_from_what_was_replicated() {
     assert_eq!(lessor.expired(10), Some((3, vec![1])));
 }
 
-/// Leases that end together are returned in slices, because ending all at once would block apply (etcd#9360).
+/// Leases that expire together are returned in slices, because ending all at once would block apply (etcd#9360).
 #[test]
 fn expiry_comes_in_slices() {
     let (lessor, clock) = leading(&[]);
@@ -131,8 +131,8 @@ fn a_member_that_does_not_lead_keeps_nothing() {
 /// A leader that is suspended and leads again in the same term remembers the revocations that it has proposed, because
 /// they still take effect. Those of an earlier term do not.
 #[test]
-fn a_leader_that_goes_on_in_its_term_knows_what_is_on_its_way() {
-    let known = |id, ttl_secs| Known {
+fn a_resumed_leader_remembers_revocations_in_flight() {
+    let known = |id, ttl_secs| StoredLease {
         id,
         ttl_secs,
         remaining_secs: None,
@@ -148,7 +148,7 @@ fn a_leader_that_goes_on_in_its_term_knows_what_is_on_its_way() {
     clock.advance(60);
     let second = Duration::from_secs(1);
     lessor.lead(3, second, || vec![known(7, 5), known(8, 50)]);
-    assert_eq!(lessor.renew(7), Renewal::Ending);
+    assert_eq!(lessor.renew(7), Renewal::Expired);
     let left = lessor.time_to_live(7).unwrap().unwrap();
     assert_eq!(left.remaining_secs, 0, "it has ended");
     assert_eq!(
@@ -201,25 +201,25 @@ fn revoked_leases_leave_no_memory_behind() {
 
 /// The leases that a new leader finds must not all end at once, even if their owners don't renew them (etcd#9360).
 #[test]
-fn a_new_leader_spreads_the_ends_of_many_leases() {
-    let lease = |id| Known {
+fn a_new_leader_spreads_the_deadlines_of_many_leases() {
+    let lease = |id| StoredLease {
         id,
         ttl_secs: 10 + id % 2,
         remaining_secs: None,
     };
     let leases: Vec<_> = (0..3000).map(lease).collect();
     let (lessor, clock) = leading(&leases);
-    let mut ended = Vec::new();
+    let mut expired_ids = Vec::new();
     for step in 0..200 {
         if let Some((_, ids)) = lessor.expired(usize::MAX) {
-            ended.extend(ids.into_iter().map(|id| (step * 100, id)));
+            expired_ids.extend(ids.into_iter().map(|id| (step * 100, id)));
         }
         clock.advance_ms(100);
     }
-    assert_eq!(ended.len(), 3000);
-    for (at, id) in &ended {
+    assert_eq!(expired_ids.len(), 3000);
+    for (at, id) in &expired_ids {
         assert!(*at >= 1000 * (1 + 10 + id % 2), "lease {id} ended early, after {at} ms");
-        let within = ended
+        let within = expired_ids
             .iter()
             .filter(|(other, _)| (*at..at + 1000).contains(other))
             .count();
@@ -233,8 +233,8 @@ fn a_new_leader_spreads_the_ends_of_many_leases() {
 const PERIOD: u64 = CHECKPOINT_PERIOD.as_secs();
 
 /// Leases with the ids 1 to 3. The last one has a TTL of 1000 s and a remainder of 900 s.
-fn with_long_ones() -> (Lessor, Manual) {
-    let known = |id, ttl_secs, remaining_secs| Known {
+fn with_long_ones() -> (Lessor, ManualClock) {
+    let known = |id, ttl_secs, remaining_secs| StoredLease {
         id,
         ttl_secs,
         remaining_secs,
@@ -249,7 +249,7 @@ fn with_long_ones() -> (Lessor, Manual) {
 /// The remainder of a long lease is noted every period, rounded up. Short leases and leases that are renewed often have
 /// none.
 #[test]
-fn remainders_of_long_leases_are_noted() {
+fn remainders_of_long_leases_are_checkpointed() {
     let (lessor, clock) = with_long_ones();
     let left = |id, remaining_secs| Remainder { id, remaining_secs };
     lessor.granted(4, 1000);
@@ -266,19 +266,21 @@ fn remainders_of_long_leases_are_noted() {
     // The election has extended each lease by a second, and the remainder is rounded up.
     assert_eq!(lessor.checkpoints(10), Some((3, vec![left(2, 701), left(3, 601)])));
     assert_eq!(lessor.checkpoints(10), None, "each is named once");
-    lessor.noted(3, left(2, 701));
-    lessor.noted(3, left(3, 601));
+    lessor.checkpoint_applied(3, left(2, 701));
+    lessor.checkpoint_applied(3, left(3, 601));
     clock.advance_ms(1000 * PERIOD - 1);
     assert_eq!(lessor.checkpoints(10), Some((3, vec![left(4, 700)])));
-    lessor.noted(3, left(4, 700));
+    lessor.checkpoint_applied(3, left(4, 700));
     clock.advance_ms(1);
     assert_eq!(lessor.checkpoints(1), Some((3, vec![left(2, 401)])), "in slices");
     assert_eq!(lessor.checkpoints(1), Some((3, vec![left(3, 301)])));
     [left(2, 401), left(3, 301)]
         .into_iter()
-        .for_each(|left| lessor.noted(3, left));
+        .for_each(|left| lessor.checkpoint_applied(3, left));
     clock.advance(PERIOD);
-    let ids = |noted: Option<(u64, Vec<Remainder>)>| noted.map(|(_, noted)| noted.iter().map(|left| left.id).collect());
+    let ids = |checkpointed: Option<(u64, Vec<Remainder>)>| {
+        checkpointed.map(|(_, checkpointed)| checkpointed.iter().map(|left| left.id).collect())
+    };
     assert_eq!(ids(lessor.checkpoints(10)), Some(vec![4, 2, 3]));
     clock.advance(PERIOD);
     assert_eq!(
@@ -291,7 +293,7 @@ fn remainders_of_long_leases_are_noted() {
 /// A lease with a remainder is renewed only when the log has reset the remainder. Without a remainder a renewal needs
 /// no log entry.
 #[test]
-fn a_remainder_is_taken_back_before_a_renewal_counts() {
+fn a_remainder_is_reset_before_a_renewal_counts() {
     let (lessor, clock) = with_long_ones();
     let left = |id, remaining_secs| Remainder { id, remaining_secs };
     assert_eq!(
@@ -302,10 +304,14 @@ fn a_remainder_is_taken_back_before_a_renewal_counts() {
         }
     );
     assert_eq!(lessor.renew(3), Renewal::Reset { term: 3 });
-    assert_eq!(lessor.renew(3), Renewal::Settling, "once is enough");
-    lessor.noted(2, left(3, 0));
-    assert_eq!(lessor.renew(3), Renewal::Settling, "of another term: it did nothing");
-    lessor.noted(3, left(3, 0));
+    assert_eq!(lessor.renew(3), Renewal::CheckpointPending, "once is enough");
+    lessor.checkpoint_applied(2, left(3, 0));
+    assert_eq!(
+        lessor.renew(3),
+        Renewal::CheckpointPending,
+        "of another term: it did nothing"
+    );
+    lessor.checkpoint_applied(3, left(3, 0));
     assert_eq!(
         lessor.renew(3),
         Renewal::Renewed {
@@ -317,27 +323,27 @@ fn a_remainder_is_taken_back_before_a_renewal_counts() {
     assert_eq!(lessor.checkpoints(10).unwrap().1.len(), 2);
     assert_eq!(
         lessor.renew(3),
-        Renewal::Settling,
+        Renewal::CheckpointPending,
         "a reset now might be applied in the wrong order"
     );
-    lessor.unsettled(3, 3);
+    lessor.checkpoint_failed(3, 3);
     assert_eq!(
         lessor.renew(3),
         Renewal::Reset { term: 3 },
         "the log may have a remainder"
     );
-    lessor.unsettled(3, 3);
+    lessor.checkpoint_failed(3, 3);
     assert_eq!(lessor.renew(3), Renewal::Reset { term: 3 });
 }
 
 /// Revoked leases must not occupy memory in the list of remainders either.
 #[test]
-fn revoked_leases_leave_no_notes_behind() {
+fn revoked_leases_leave_the_checkpoint_queue() {
     let (lessor, _) = leading(&[]);
     for id in 0..20_000 {
         lessor.granted(id, 1000);
         lessor.revoked(id);
-        let queued = lessor.state.lock().as_ref().unwrap().notes.len();
+        let queued = lessor.state.lock().as_ref().unwrap().checkpoints.len();
         assert!(queued <= QUEUE_SLACK + 2, "{queued} entries for no lease");
     }
 }
@@ -361,7 +367,7 @@ fn clock_faults_never_expire_early() {
             assert!(!text.contains(clock), "{file} names {clock}");
         }
     }
-    // If the monotonic clock stops, leases live longer. If it jumps ahead, only leases whose time is over end.
+    // If the monotonic clock stops, leases live longer. If it jumps ahead, only leases whose time is over expire.
     let (lessor, clock) = leading(&[]);
     lessor.granted(7, 5);
     assert_eq!((lessor.is_due(), lessor.expired(10)), (None, None));

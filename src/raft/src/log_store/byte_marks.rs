@@ -10,13 +10,13 @@ const MARKS_MAX: usize = 4096;
 
 /// Marks a position about every [`MARK_BYTES`] of the log, as far as this process has appended it.
 #[derive(Default)]
-pub struct Marks {
+pub struct ByteMarks {
     /// Position, and payload bytes appended before it; both increase.
     marks: VecDeque<(u64, u64)>,
 }
 
-impl Marks {
-    pub fn note(&mut self, first: u64, before: u64) {
+impl ByteMarks {
+    pub fn record(&mut self, first: u64, before: u64) {
         // Drop the marks of truncated entries, which an earlier leader had appended here.
         while self.marks.back().is_some_and(|(position, _)| *position >= first) {
             self.marks.pop_back();
@@ -41,16 +41,16 @@ mod tests {
 
     #[test]
     fn bytes_behind_a_position_are_known_to_the_mark() {
-        let mut marks = Marks::default();
+        let mut marks = ByteMarks::default();
         for position in 1..=100 {
-            marks.note(position, (position - 1) * (MARK_BYTES / 2));
+            marks.record(position, (position - 1) * (MARK_BYTES / 2));
         }
         assert_eq!(marks.behind(0), 1);
         assert_eq!(marks.behind(MARK_BYTES * 10), 21);
         assert_eq!(marks.behind(MARK_BYTES * 10 + 1), 21);
         assert_eq!(marks.behind(u64::MAX), 99);
-        marks.note(50, MARK_BYTES * 60);
+        marks.record(50, MARK_BYTES * 60);
         assert_eq!(marks.behind(u64::MAX), 50, "truncated entries are forgotten");
-        assert_eq!(Marks::default().behind(5), 0);
+        assert_eq!(ByteMarks::default().behind(5), 0);
     }
 }

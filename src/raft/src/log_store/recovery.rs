@@ -15,7 +15,7 @@ use std::sync::mpsc;
 ///
 /// `applied`: the last entry in the store, which the log may lack after a snapshot. Returns the last entry of the log
 /// before. Blocks.
-pub fn make_alone(wal: &Wal, member: u64, applied: LogPos) -> io::Result<LogPos> {
+pub fn force_sole_voter(wal: &Wal, member: u64, applied: LogPos) -> io::Result<LogPos> {
     let (purged, last) = wal.state();
     let mut last = last.or(purged).unwrap_or(LogPos { term: 0, index: 0 });
     if last.index < applied.index {
@@ -31,8 +31,8 @@ pub fn make_alone(wal: &Wal, member: u64, applied: LogPos) -> io::Result<LogPos>
     Ok(last)
 }
 
-/// Fills a new log for a member that is the only voter. `entries` follow `applied`, the last entry in the store. The vote
-/// has the last term, because no entry may have a lower term than the one before it. Blocks.
+/// Fills a new log for a member that is the only voter. `entries` follow `applied`, the last entry in the store. The
+/// vote has the last term, because no entry may have a lower term than the one before it. Blocks.
 pub fn begin_after(wal: &Wal, member: u64, applied: LogPos, entries: &[quorate_wal::Entry]) -> io::Result<()> {
     if applied.index > 0 {
         finish(|done| wal.reset(applied, done))?;
@@ -52,9 +52,9 @@ pub fn begin_after(wal: &Wal, member: u64, applied: LogPos, entries: &[quorate_w
 }
 
 fn finish(call: impl FnOnce(quorate_wal::Done)) -> io::Result<()> {
-    let (tell, told) = mpsc::channel();
-    call(Box::new(move |result| drop(tell.send(result))));
-    match told.recv() {
+    let (sender, receiver) = mpsc::channel();
+    call(Box::new(move |result| drop(sender.send(result))));
+    match receiver.recv() {
         Ok(result) => result.map_err(io::Error::other),
         Err(_) => Err(io::Error::other("the log was closed before it could sync")),
     }

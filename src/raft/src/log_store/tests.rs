@@ -29,9 +29,9 @@ fn append(store: &LogStore, range: Range<u64>, bytes: usize) {
 }
 
 fn finish(call: impl FnOnce(quorate_wal::Done)) {
-    let (tell, told) = mpsc::channel();
-    call(Box::new(move |outcome| tell.send(outcome).unwrap()));
-    told.recv().unwrap().unwrap();
+    let (sender, receiver) = mpsc::channel();
+    call(Box::new(move |outcome| sender.send(outcome).unwrap()));
+    receiver.recv().unwrap().unwrap();
 }
 
 async fn read(store: &LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> (Vec<u64>, bool) {
@@ -74,7 +74,7 @@ async fn a_stream_that_ends_below_what_is_committed_is_an_error() {
 }
 
 #[tokio::test]
-async fn entries_that_go_while_they_are_streamed_are_an_error() {
+async fn entries_purged_during_a_stream_are_an_error() {
     let (_dir, store) = store();
     append(&store, 10..13, READ_BYTES / 2);
     let mut reader = store.clone();

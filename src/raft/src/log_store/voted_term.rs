@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The newest term in which this member has voted, or is about to.
 #[derive(Clone, Debug, Default)]
-pub struct Voted(Arc<AtomicU64>);
+pub struct VotedTerm(Arc<AtomicU64>);
 
-impl Voted {
+impl VotedTerm {
     /// Call this *before* another member can learn of the vote.
-    pub fn votes_in(&self, term: u64) {
+    pub fn record(&self, term: u64) {
         self.0.fetch_max(term, Ordering::SeqCst);
     }
 

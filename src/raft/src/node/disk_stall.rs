@@ -1,7 +1,7 @@
 //! Transfers leadership away when the leader's disk hangs, because such a leader can't acknowledge any write and blocks
 //! the whole cluster.
 
-use super::Parts;
+use super::Shared;
 use crate::log_store::LogStore;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use tracing::{error, warn};
 /// disk may take one.
 const STUCK_ELECTIONS: u32 = 2;
 
-pub(super) async fn run(parts: Arc<Parts>, log: LogStore, look_every: Duration) {
-    let mut looks = interval(look_every);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let bound = parts.election * STUCK_ELECTIONS;
+pub(super) async fn run(shared: Arc<Shared>, log: LogStore, check_interval: Duration) {
+    let mut ticks = interval(check_interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let bound = shared.election_timeout * STUCK_ELECTIONS;
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let stuck = log.stuck_for();
-        if stuck <= bound || !parts.leads() {
+        if stuck <= bound || !shared.leads() {
             continue;
         }
-        let own = parts.identity.member;
-        let others: Vec<u64> = parts.voters().into_iter().filter(|id| *id != own).collect();
+        let own = shared.identity.member;
+        let others: Vec<u64> = shared.voters().into_iter().filter(|id| *id != own).collect();
         if others.is_empty() {
             continue;
         }
@@ -31,9 +31,9 @@ pub(super) async fn run(parts: Arc<Parts>, log: LogStore, look_every: Duration) 
             stuck_ms = stuck.as_millis(),
             "the disk of the log hangs; transferring leadership"
         );
-        let given = timeout(parts.election * 2, parts.transfer_to_one_of(&others)).await;
-        parts.proposer.hold(false);
-        if given.is_err() {
+        let transferred = timeout(shared.election_timeout * 2, shared.transfer_to_one_of(&others)).await;
+        shared.proposer.set_paused(false);
+        if transferred.is_err() {
             error!(
                 stuck_ms = stuck.as_millis(),
                 "the disk of the log hangs, and no other voter took over leadership"

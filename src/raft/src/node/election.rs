@@ -1,16 +1,16 @@
 //! Decides when this member stands for election. openraft's own election timer is off: it draws one random timeout for
-//! everything, and starts the next campaign when that is over, even if the answers to the last one can't have arrived
+//! everything, and starts the next campaign when that is over, even if the responses to the last one can't have arrived
 //! yet.
 //!
 //! ```text
 //!   last message of a leader ─── 1 to 1¼ election timeouts ────► campaign
-//!   a vote given or asked for ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
+//!   a vote given or requested ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
 //! ```
 //!
-//! A campaign begins with a pre-vote: this member asks the others whether they would vote for it. While they hear a
-//! leader they refuse, and no term changes.
+//! A campaign begins with a pre-vote: this member asks the others whether they would vote for it. While they have
+//! contact with a leader they refuse, and no term changes.
 
-use super::Parts;
+use super::Shared;
 use crate::runtime::random_up_to;
 use crate::types::TypeConfig;
 use openraft::async_runtime::WatchReceiver;
@@ -24,16 +24,16 @@ use tokio::time::{Instant, sleep_until};
 
 /// After a restart, the first campaign waits for one to two times this long, at random, so that members that start
 /// together don't campaign together.
-const START_SPREAD: Duration = Duration::from_millis(20);
+const START_JITTER: Duration = Duration::from_millis(20);
 
 /// Campaigns while no member leads, until consensus ends. `founds`: this start creates the cluster, so its other
 /// members may not be running yet.
-pub(super) async fn run(parts: Arc<Parts>, founds: bool) {
-    let mut metrics = parts.raft.server_metrics();
-    let mut random = random_up_to(parts.election / 4);
+pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
+    let mut metrics = shared.raft.server_metrics();
+    let mut jitter = random_up_to(shared.election_timeout / 4);
     let first = match founds {
-        true => pause(parts.election, random),
-        false => START_SPREAD + random_up_to(START_SPREAD),
+        true => retry_delay(shared.election_timeout, jitter),
+        false => START_JITTER + random_up_to(START_JITTER),
     };
     let first = Instant::now() + first;
     loop {
@@ -42,9 +42,9 @@ pub(super) async fn run(parts: Arc<Parts>, founds: bool) {
             let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
             (voters, metrics.state.is_leader())
         };
-        let at = parts.next_campaign(&voters, random);
-        let alone = voters.iter().eq([&parts.identity.member]);
-        let at = if alone { at } else { at.max(Some(first)) };
+        let at = shared.next_campaign(&voters, jitter);
+        let is_only_voter = voters.iter().eq([&shared.identity.member]);
+        let at = if is_only_voter { at } else { at.max(Some(first)) };
         if leads || at.is_some_and(|at| at > Instant::now()) {
             tokio::select! {
                 biased;
@@ -54,35 +54,40 @@ pub(super) async fn run(parts: Arc<Parts>, founds: bool) {
             }
             continue;
         }
-        random = random_up_to(parts.election / 4);
-        if parts.campaign(!alone).await.is_err() {
+        jitter = random_up_to(shared.election_timeout / 4);
+        if shared.campaign(!is_only_voter).await.is_err() {
             return;
         }
     }
 }
 
 /// The shortest pause between two campaigns, without the measured time of an election.
-fn pause(election: Duration, random: Duration) -> Duration {
-    election * 3 / 8 + random
+fn retry_delay(election_timeout: Duration, jitter: Duration) -> Duration {
+    election_timeout * 3 / 8 + jitter
 }
 
-impl Parts {
+impl Shared {
     /// The earliest time of the next campaign. `None` if this member knows of no leader and no election.
-    fn next_campaign(&self, voters: &BTreeSet<u64>, random: Duration) -> Option<Instant> {
+    fn next_campaign(&self, voters: &BTreeSet<u64>, jitter: Duration) -> Option<Instant> {
         let own = self.identity.member;
-        let over = self.ballots.over_at(own, voters, pause(self.election, random));
+        let over = self
+            .timings
+            .next_campaign_at(own, voters, retry_delay(self.election_timeout, jitter));
         if voters.iter().eq([&own]) {
             // No other member can lead.
             return over;
         }
-        let heard = self.heard.lock().map(|heard| heard.at + self.election + random);
-        heard.max(over)
+        let last_contact = self
+            .last_contact
+            .lock()
+            .map(|last_contact| last_contact.at + self.election_timeout + jitter);
+        last_contact.max(over)
     }
 
-    async fn campaign(&self, ask_first: bool) -> Result<(), Fatal<TypeConfig>> {
-        self.ballots.ask();
+    async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
+        self.timings.campaign_started();
         #[cfg(feature = "planted")]
-        let ask_first = ask_first && !planted::is(Bug::NoPreVote);
-        self.raft.trigger().elect(ask_first).await
+        let pre_vote = pre_vote && !planted::is(Bug::NoPreVote);
+        self.raft.trigger().elect(pre_vote).await
     }
 }

@@ -1,53 +1,53 @@
 //! Hashes of members' data, to find members whose data differs.
 
-use super::{Node, Parts};
-use crate::peer::{Answer, Lane, PeerError, Request};
+use super::{Node, Shared};
+use crate::peer::{Lane, PeerError, Request, Response};
 use crate::runtime;
 use quorate_store::Error;
 use quorate_types::Error as Refused;
 use quorate_types::proto::quorate::peer::{HashAnswer, HashAsk, hash_answer::State};
 
 impl Node {
-    /// Asks another member for its hash of all data up to `revision`, and of all events of v2 keys up to `v2_index`. The
-    /// caller sets the time limit.
+    /// Asks another member for its hash of all data up to `revision`, and of all events of v2 keys up to `v2_index`.
+    /// The caller sets the time limit.
     pub async fn hash_of(&self, member: u64, revision: i64, v2_index: u64) -> Result<HashAnswer, PeerError> {
-        let ask = HashAsk {
+        let request = HashAsk {
             revision,
             v2_index,
             now: true,
         };
-        self.ask_hash(member, ask).await
+        self.request_hash(member, request).await
     }
 
     /// Asks another member for the hash that its compaction at `revision` computed, if it remembers that one.
     pub async fn compaction_hash_of(&self, member: u64, revision: i64) -> Result<HashAnswer, PeerError> {
-        let ask = HashAsk {
+        let request = HashAsk {
             revision,
             ..HashAsk::default()
         };
-        self.ask_hash(member, ask).await
+        self.request_hash(member, request).await
     }
 
-    async fn ask_hash(&self, member: u64, ask: HashAsk) -> Result<HashAnswer, PeerError> {
-        let ask = Request::Hash(ask);
-        match self.parts.network.call(member, Lane::Control, ask).await {
-            Ok(Ok(Answer::Hash(answer))) => Ok(answer),
+    async fn request_hash(&self, member: u64, request: HashAsk) -> Result<HashAnswer, PeerError> {
+        let request = Request::Hash(request);
+        match self.shared.network.call(member, Lane::Control, request).await {
+            Ok(Ok(Response::Hash(response))) => Ok(response),
             Ok(Err(error)) => Err(error),
             Ok(Ok(_)) | Err(_) => Err(PeerError::Lost { to: member }),
         }
     }
 }
 
-impl Parts {
+impl Shared {
     /// Computes this member's hash for a peer.
-    pub(crate) async fn hash(&self, ask: HashAsk) -> HashAnswer {
+    pub(crate) async fn hash(&self, request: HashAsk) -> HashAnswer {
         let HashAsk {
             revision,
             v2_index,
             now,
-        } = ask;
+        } = request;
         let v2_sum = self.store.v2(|keys| keys.history().sum_at(v2_index));
-        let turn = self.hashing.clone().lock_owned().await;
+        let guard = self.hashing.clone().lock_owned().await;
         let store = self.store.clone();
         let state = |state: State| HashAnswer {
             state: state as i32,
@@ -56,7 +56,7 @@ impl Parts {
         // The blocking task owns the lock. It runs to its end even if the peer disconnects, and no second one may run
         // beside it.
         let work = move || {
-            let _turn = turn;
+            let _guard = guard;
             if now {
                 store.hash_now(revision)
             } else {

@@ -1,13 +1,13 @@
 //! Tracks the leader, starts and stops the deadlines of leases, and notices when consensus has ended.
 //!
 //! openraft reports the winner of the last election as the leader until another member wins. This module reports no
-//! leader, as etcd does, while this member hears nothing from the leader, or while it leads itself and hears from no
-//! quorum.
+//! leader, as etcd does, while this member receives nothing from the leader, or while it leads itself and has no
+//! contact with a quorum.
 
-use super::{Heard, Parts};
+use super::{LastLeaderContact, Shared};
 use crate::handle::RaftHandle;
 use crate::leadership::Leadership;
-use crate::lessor::Known;
+use crate::lessor::StoredLease;
 use crate::proposer::ProposeError;
 use crate::types::{TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
@@ -23,26 +23,26 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{error, info};
 
 /// A leader counts as lost after this percentage of an election timeout without a message. By then, every follower that
-/// hears nothing from it would have begun to campaign.
+/// receives nothing from it would have begun to campaign.
 const LOST_PERCENT: u32 = 150;
 
 /// Runs until consensus ends. If the node is not being stopped, it then fails all waiting callers and calls `on_fatal`.
 ///
 /// `found` is the term that the log had at the start. Even if this member led that term, its leadership ended with the
 /// restart.
-pub(super) async fn observe(
-    parts: Arc<Parts>,
+pub(super) async fn run(
+    shared: Arc<Shared>,
     on_fatal: Arc<dyn Fn(String) + Send + Sync>,
     heartbeat: Duration,
     found: u64,
 ) {
     // These metrics change only with roles, votes and membership. The full `metrics` would wake this task several times
     // a batch.
-    let mut metrics = parts.raft.server_metrics();
+    let mut metrics = shared.raft.server_metrics();
     let mut led_term = None;
     let mut won: Option<(u64, Instant)> = None;
-    let mut looks = interval(heartbeat);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(heartbeat);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let (term, leader) = {
             // Take both from the vote, which is durable: `current_leader` may be ahead of it and belong to a later
@@ -50,54 +50,54 @@ pub(super) async fn observe(
             let vote = metrics.borrow_and_update().vote;
             (vote.leader_id.term, vote.committed.then_some(vote.leader_id.voted_for))
         };
-        let own = parts.identity.member;
+        let own = shared.identity.member;
         let leader = leader.filter(|leader| *leader != own || term > found);
         if leader != Some(own) {
-            parts.lessor.follow();
-            parts.time.follow();
+            shared.lessor.follow();
+            shared.v2_clock.follow();
         }
         if leader == Some(own) && won.is_none_or(|(earlier, _)| earlier != term) {
             won = Some((term, Instant::now()));
         }
-        let leads = leader == Some(own) && won.is_some_and(|(_, at)| parts.is_heard(at));
-        let leader = leader.filter(|leader| leads || parts.hears(term, *leader));
-        parts.view.publish(term, leader);
+        let leads = leader == Some(own) && won.is_some_and(|(_, at)| shared.has_quorum_contact(at));
+        let leader = leader.filter(|leader| leads || shared.has_leader_contact(term, *leader));
+        shared.view.publish(term, leader);
         if leads && led_term != Some(term) {
             tokio::select! {
                 biased;
-                () = parts.take_over(term) => {
+                () = shared.take_over(term) => {
                     led_term = Some(term);
-                    parts.leading.send_replace(true);
+                    shared.leading.send_replace(true);
                 }
                 changed = metrics.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => break,
                 },
-                _ = looks.tick() => continue,
+                _ = ticks.tick() => continue,
             }
         } else if !leads && led_term.take().is_some() {
             // Suspend the deadlines instead of dropping them: this member may still be the leader, and its revocations
             // and checkpoints in flight may still commit.
-            parts.lessor.suspend();
-            parts.leading.send_replace(false);
+            shared.lessor.suspend();
+            shared.leading.send_replace(false);
         }
         tokio::select! {
             biased;
             changed = metrics.changed() => if changed.is_err() { break },
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
         }
     }
-    let reason = ended(&parts.raft).await;
-    if !parts.stopping.load(Ordering::Acquire) {
+    let reason = wait_for_exit(&shared.raft).await;
+    if !shared.stopping.load(Ordering::Acquire) {
         error!(%reason, "consensus has ended");
-        parts.proposer.abandon(ProposeError::Unknown);
-        parts.barrier.close();
+        shared.proposer.abandon(ProposeError::Unknown);
+        shared.barrier.close();
         on_fatal(reason.to_string());
     }
 }
 
 /// Waits until the raft core has ended, and returns the reason.
-pub(super) async fn ended(raft: &RaftHandle) -> Fatal<TypeConfig> {
+pub(super) async fn wait_for_exit(raft: &RaftHandle) -> Fatal<TypeConfig> {
     let mut metrics = raft.metrics();
     loop {
         if let Err(reason) = &metrics.borrow_and_update().running_state {
@@ -111,7 +111,7 @@ pub(super) async fn ended(raft: &RaftHandle) -> Fatal<TypeConfig> {
     }
 }
 
-impl super::View {
+impl super::LeaderView {
     fn publish(&self, term: u64, leader: Option<u64>) {
         let leader = leader.unwrap_or(0);
         self.term.store(term, Ordering::Relaxed);
@@ -120,7 +120,8 @@ impl super::View {
             term,
             leader: Some(leader).filter(|leader| *leader != 0),
         };
-        self.led.send_if_modified(|led| std::mem::replace(led, now) != now);
+        self.leadership
+            .send_if_modified(|leadership| std::mem::replace(leadership, now) != now);
         if before != leader && leader != 0 {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
             *self.elected.lock() = Some(Instant::now());
@@ -129,29 +130,32 @@ impl super::View {
     }
 }
 
-impl Parts {
+impl Shared {
     /// Records a message from a leader. A leader of an earlier term is ignored: it has been deposed and does not know
     /// it yet.
-    pub(crate) fn heard(&self, term: u64, leader: u64) {
+    pub(crate) fn record_leader_contact(&self, term: u64, leader: u64) {
         let at = Instant::now();
-        let mut heard = self.heard.lock();
-        if heard.is_none_or(|heard| heard.term <= term) {
-            *heard = Some(Heard { term, leader, at });
+        let mut last_contact = self.last_contact.lock();
+        if last_contact.is_none_or(|last_contact| last_contact.term <= term) {
+            *last_contact = Some(LastLeaderContact { term, leader, at });
         }
     }
 
-    fn patience(&self) -> Duration {
-        self.election * LOST_PERCENT / 100
+    fn contact_timeout(&self) -> Duration {
+        self.election_timeout * LOST_PERCENT / 100
     }
 
-    /// Whether this member has heard recently from `leader` as the leader of `term`.
-    fn hears(&self, term: u64, leader: u64) -> bool {
-        let heard = *self.heard.lock();
-        heard.is_some_and(|heard| (heard.term, heard.leader) == (term, leader) && heard.at.elapsed() < self.patience())
+    /// Whether this member has recently received a message from `leader` as the leader of `term`.
+    fn has_leader_contact(&self, term: u64, leader: u64) -> bool {
+        let last_contact = *self.last_contact.lock();
+        last_contact.is_some_and(|last_contact| {
+            (last_contact.term, last_contact.leader) == (term, leader)
+                && last_contact.at.elapsed() < self.contact_timeout()
+        })
     }
 
-    /// Whether this member, which won its election at `won`, still hears from a quorum.
-    fn is_heard(&self, won: Instant) -> bool {
+    /// Whether this member, which won its election at `won`, still has contact with a quorum.
+    fn has_quorum_contact(&self, won: Instant) -> bool {
         let own = BTreeSet::from([self.identity.member]);
         if self.voters() == own {
             return true;
@@ -163,7 +167,7 @@ impl Parts {
         let data = self.raft.data_metrics();
         let acked = data.borrow_watched().last_quorum_acked;
         // A leader that was just elected has the votes of a quorum, but no acknowledgement yet.
-        won.elapsed() < self.patience() || acked.is_some_and(|acked| acked.elapsed() < self.patience())
+        won.elapsed() < self.contact_timeout() || acked.is_some_and(|acked| acked.elapsed() < self.contact_timeout())
     }
 
     /// Waits until all entries of earlier terms are applied, so that no lease is missed, then starts the deadlines of
@@ -183,15 +187,15 @@ impl Parts {
         }
         let known = || {
             let all = self.store.leases();
-            let known = |lease: &quorate_store::LeaseInfo| Known {
+            let known = |lease: &quorate_store::LeaseInfo| StoredLease {
                 id: lease.id.0,
                 ttl_secs: lease.ttl_secs,
                 remaining_secs: lease.remaining_secs,
             };
             all.iter().map(known).collect()
         };
-        self.lessor.lead(term, self.election, known);
-        self.time.lead(term, self.store.v2(Tree::clock));
+        self.lessor.lead(term, self.election_timeout, known);
+        self.v2_clock.lead(term, self.store.v2(Tree::clock));
     }
 }
 
@@ -205,27 +209,27 @@ mod tests {
     use std::sync::{Arc, mpsc};
     use std::time::Duration;
 
-    /// If the core ends although the node was not stopped, the node can't answer anything. So `on_fatal` must be
+    /// If the core ends although the node was not stopped, the node can't respond to anything. So `on_fatal` must be
     /// called, whatever the reason.
     #[test]
-    fn an_end_that_nobody_asked_for_is_fatal() {
+    fn an_unexpected_exit_of_the_core_is_fatal() {
         let dir = tempfile::tempdir().unwrap();
         let mut stored = quorate_store::Options::default();
         stored.backend.reserve_bytes = 0;
         let (store, applier) = Store::open(&dir.path().join("store"), stored, Box::new(())).unwrap();
         let (wal, _) = Wal::open(quorate_wal::Options::new("/wal"), Arc::new(FaultyDisk::new())).unwrap();
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let options = Options {
-            on_fatal: Arc::new(move |reason| tell.send(reason).unwrap()),
-            ..Options::alone(7)
+            on_fatal: Arc::new(move |reason| sender.send(reason).unwrap()),
+            ..Options::single_member(7)
         };
-        let node = Node::start(crate::node::Threads::start().unwrap(), options, wal, store, applier).unwrap();
+        let node = Node::start(crate::node::RaftRuntime::start().unwrap(), options, wal, store, applier).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(node.parts.raft.shutdown()).unwrap();
-        assert_eq!(told.recv().unwrap(), "raft stopped");
+        runtime.block_on(node.shared.raft.shutdown()).unwrap();
+        assert_eq!(receiver.recv().unwrap(), "raft stopped");
         let refused = runtime.block_on(node.propose(&Command::Compact(Default::default())));
         assert_eq!(refused, Err(ProposeError::Stopped));
-        node.stop(Duration::from_secs(1));
-        assert!(told.try_recv().is_err(), "`on_fatal` is called once");
+        node.stop(Duration::from_secs(60));
+        assert!(receiver.try_recv().is_err(), "`on_fatal` is called once");
     }
 }

@@ -1,11 +1,11 @@
 //! Transfers leadership: on request, and before the leader stops.
 //!
 //! openraft takes no writes and sends no heartbeats once a transfer has begun, so a target that can't take over costs
-//! an election timeout. The target is therefore a voter that has answered lately and has the whole log. Meanwhile
+//! an election timeout. The target is therefore a voter that has responded lately and has the whole log. Meanwhile
 //! writes wait in the proposer's queue; they are sent to the next leader.
 
-use super::{Node, Parts};
-use crate::leadership::Led;
+use super::{Node, Shared};
+use crate::leadership::LeadershipWatch;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tracing::{info, warn};
 const TARGET_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How often the target's progress is checked while it catches up.
-const POLL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why leadership was not transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,20 +33,20 @@ pub enum TransferError {
 impl Node {
     /// Transfers leadership to `target`, within `limit`. Returns at once if the target leads already.
     pub async fn transfer(&self, target: u64, limit: Duration) -> Result<(), TransferError> {
-        let parts = &self.parts;
-        if !parts.leads() {
+        let shared = &self.shared;
+        if !shared.leads() {
             return Err(TransferError::NotLeader);
         }
-        if target == parts.identity.member {
+        if target == shared.identity.member {
             return Ok(());
         }
-        if !parts.voters().contains(&target) {
+        if !shared.voters().contains(&target) {
             return Err(TransferError::BadTarget);
         }
-        let given = timeout(limit, parts.transfer_to_one_of(&[target])).await;
-        parts.proposer.hold(false);
-        // Another voter may have been elected because the target did not answer.
-        match given {
+        let transferred = timeout(limit, shared.transfer_to_one_of(&[target])).await;
+        shared.proposer.set_paused(false);
+        // Another voter may have been elected because the target did not respond.
+        match transferred {
             Ok(Some(leader)) if leader == target => Ok(()),
             _ => Err(TransferError::Timeout),
         }
@@ -54,30 +54,30 @@ impl Node {
 
     /// Transfers leadership to any voter that can take it, within `limit`. Returns true if this member no longer leads.
     /// Commands that arrive from now on wait for the next leader.
-    pub async fn hand_over(&self, limit: Duration) -> bool {
-        let parts = &self.parts;
-        let own = parts.identity.member;
-        let others: Vec<u64> = parts.voters().into_iter().filter(|id| *id != own).collect();
-        if !parts.leads() {
+    pub async fn step_down(&self, limit: Duration) -> bool {
+        let shared = &self.shared;
+        let own = shared.identity.member;
+        let others: Vec<u64> = shared.voters().into_iter().filter(|id| *id != own).collect();
+        if !shared.leads() {
             return true;
         }
         if others.is_empty() {
             return false;
         }
         // Add the time that the slowest voter needs, so that distant voters can take over too.
-        let slow = others.iter().map(|id| parts.ballots.takes_over_within(*id)).max();
-        let given = timeout(limit + slow.unwrap_or_default(), parts.transfer_to_one_of(&others))
+        let slow = others.iter().map(|id| shared.timings.takeover_time(*id)).max();
+        let transferred = timeout(limit + slow.unwrap_or_default(), shared.transfer_to_one_of(&others))
             .await
             .is_ok();
-        parts.proposer.hold(false);
-        if !given {
+        shared.proposer.set_paused(false);
+        if !transferred {
             warn!("no voter took over leadership in time");
         }
-        given
+        transferred
     }
 }
 
-impl Parts {
+impl Shared {
     pub(super) fn voters(&self) -> BTreeSet<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -88,40 +88,47 @@ impl Parts {
     /// leader if it is known.
     ///
     /// Writes wait only while a candidate is being tried. When no candidate can be tried, they are proposed as usual.
-    /// The caller must call [`Proposer::hold`](crate::proposer::Proposer::hold) with `false` afterwards, also when it
-    /// drops the future.
+    /// The caller must call [`Proposer::set_paused`](crate::proposer::Proposer::set_paused) with `false` afterwards,
+    /// also when it drops the future.
     pub(super) async fn transfer_to_one_of(&self, candidates: &[u64]) -> Option<u64> {
-        let mut led = self.view.led.subscribe();
+        let mut leadership = self.view.leadership.subscribe();
         let mut tried = BTreeSet::new();
         loop {
             let connected = self.network.connected(Duration::ZERO);
             let best = candidates
                 .iter()
                 .copied()
-                .filter(|id| !tried.contains(id) && connected.contains(id) && self.has_answered(*id, self.election))
+                .filter(|id| {
+                    !tried.contains(id) && connected.contains(id) && self.has_responded(*id, self.election_timeout)
+                })
                 .max_by_key(|id| self.matched(*id));
             let Some(target) = best else {
                 // No candidate is left to try: start over, because some may be reachable again.
                 tried.clear();
-                self.proposer.hold(false);
-                sleep(POLL).await;
+                self.proposer.set_paused(false);
+                sleep(POLL_INTERVAL).await;
                 if !self.leads() {
-                    return led.borrow().leader;
+                    return leadership.borrow().leader;
                 }
                 continue;
             };
             tried.insert(target);
-            self.proposer.hold(true);
-            let patience = TARGET_TIMEOUT + self.ballots.takes_over_within(target);
+            self.proposer.set_paused(true);
+            let target_timeout = TARGET_TIMEOUT + self.timings.takeover_time(target);
             let begun = Instant::now();
-            while self.last_log().is_some_and(|last| self.matched(target) < last) && begun.elapsed() < patience {
-                sleep(POLL).await;
+            while self.last_log().is_some_and(|last| self.matched(target) < last) && begun.elapsed() < target_timeout {
+                sleep(POLL_INTERVAL).await;
             }
             info!(target = format_args!("{target:x}"), "transferring leadership");
             if self.raft.trigger().transfer_leader(target).await.is_err() {
                 return None;
             }
-            if let Ok(leader) = timeout(patience, led_elsewhere(&mut led, self.identity.member)).await {
+            if let Ok(leader) = timeout(
+                target_timeout,
+                wait_for_other_leader(&mut leadership, self.identity.member),
+            )
+            .await
+            {
                 return leader;
             }
         }
@@ -129,8 +136,8 @@ impl Parts {
 }
 
 /// Returns when another member is known to lead.
-async fn led_elsewhere(led: &mut Led, own: u64) -> Option<u64> {
-    let elsewhere = led.wait_for(|now| now.leader.is_some_and(|leader| leader != own));
+async fn wait_for_other_leader(leadership: &mut LeadershipWatch, own: u64) -> Option<u64> {
+    let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != own));
     let leader = elsewhere.await.map(|now| now.leader);
     match leader {
         Ok(leader) => leader,

@@ -8,9 +8,9 @@
 //! whose revocation is in flight.
 //!
 //! A deposed leader can therefore do no harm. It still confirms its leadership before it proposes revocations, unless a
-//! quorum has answered it just now, so that its log does not grow by entries that the next leader must overwrite.
+//! quorum has responded to it just now, so that its log does not grow by entries that the next leader must overwrite.
 
-use super::Parts;
+use super::Shared;
 use quorate_store::command::{Command, Reply};
 use quorate_types::Error;
 use quorate_types::proto::quorate::LeaseRevoke;
@@ -20,42 +20,42 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::info;
 
 /// How often expired leases are searched for; etcd's period.
-const SCAN: Duration = Duration::from_millis(500);
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Leases revoked in one round of proposals. Puts that arrive meanwhile are proposed between two rounds.
-const SLICE: usize = 500;
+const LEASES_PER_SLICE: usize = 500;
 
 /// Pause after an alarm has forbidden a revocation, because each attempt adds an entry to the log; etcd's value.
-const FORBIDDEN: Duration = Duration::from_secs(3);
+const ALARM_BACKOFF: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(parts: Arc<Parts>) {
-    let mut scan = interval(SCAN);
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut scan = interval(SCAN_INTERVAL);
     scan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         scan.tick().await;
-        while let Some(term) = parts.lessor.is_due() {
-            if parts.confirm(term).await.is_err() {
+        while let Some(term) = shared.lessor.is_due() {
+            if shared.confirm_leadership(term).await.is_err() {
                 break;
             }
             // The leases were renewed meanwhile, or this member no longer leads.
-            let Some((term, ended)) = parts.lessor.expired(SLICE) else {
+            let Some((term, expired)) = shared.lessor.expired(LEASES_PER_SLICE) else {
                 break;
             };
-            let wanted = ended.len();
+            let due = expired.len();
             let Round {
                 revoked,
                 settled,
                 forbidden,
-            } = parts.revoke(term, ended).await;
+            } = shared.revoke(term, expired).await;
             if revoked > 0 {
                 info!(leases = revoked, "leases expired");
             }
             if forbidden {
-                sleep(FORBIDDEN).await;
+                sleep(ALARM_BACKOFF).await;
             }
             // Leave the rest to the next scan. Refusals come at once, so an immediate retry would only be refused
             // again.
-            if settled < wanted {
+            if settled < due {
                 break;
             }
         }
@@ -73,9 +73,9 @@ struct Round {
     forbidden: bool,
 }
 
-impl Parts {
+impl Shared {
     /// Proposes all revocations and waits for all outcomes. Leases without an outcome are given back to the lessor.
-    async fn revoke(&self, term: u64, ended: Vec<i64>) -> Round {
+    async fn revoke(&self, term: u64, expired: Vec<i64>) -> Round {
         let propose = |id: i64| {
             let revoke = LeaseRevoke {
                 id,
@@ -83,11 +83,11 @@ impl Parts {
             };
             (id, self.proposer.propose(&Command::LeaseRevoke(revoke)))
         };
-        let answers: Vec<_> = ended.into_iter().map(propose).collect();
+        let responses: Vec<_> = expired.into_iter().map(propose).collect();
         let mut round = Round::default();
-        for (id, answer) in answers {
-            let outcome = match answer {
-                Ok(answer) => answer.await.ok().and_then(Result::ok),
+        for (id, response) in responses {
+            let outcome = match response {
+                Ok(response) => response.await.ok().and_then(Result::ok),
                 Err(_) => None,
             };
             match outcome.map(|outcome| outcome.result) {

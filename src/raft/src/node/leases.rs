@@ -1,18 +1,18 @@
-//! Renewal and remaining time of leases. The leader answers from its deadlines, checked against the applied state.
-//! Clients can ask any member; one that does not lead asks the leader.
+//! Renewal and remaining time of leases. The leader responds from its deadlines, checked against the applied state.
+//! Clients can query any member; one that does not lead queries the leader.
 //!
 //! ```text
-//!   asked member ── applied position, id ──► leader ── applies as much ── lessor ── still leads? ──► answer
+//!   asked member ── applied position, id ──► leader ── applies as much ── lessor ── still leads? ──► response
 //!        └── "gone": waits until its own state says so ◄────────────────────────────────────────────┘
 //! ```
 //!
 //! An apply changes the store first, then notifies watchers, and updates the lessor last. In between, the lessor still
-//! has a lease whose revocation clients have seen already, or lacks one whose grant they have seen. So each answer of
+//! has a lease whose revocation clients have seen already, or lacks one whose grant they have seen. So each response of
 //! the lessor is checked against the store.
 
-use super::{Node, Parts};
+use super::{Node, Shared};
 use crate::lessor::{Renewal, TimeToLive};
-use crate::peer::{Answer, Lane, Request};
+use crate::peer::{Lane, Request, Response};
 use crate::runtime::watch;
 use crate::types::position;
 use openraft::async_runtime::WatchReceiver;
@@ -25,14 +25,15 @@ use tokio::time::timeout;
 /// Pause before the next attempt when no leader is known or the leader can't be reached.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time limit for the leader's answer. The leader may be paused, so after this time the then current leader is asked.
-const ANSWER: Duration = Duration::from_millis(500);
+/// Time limit for the leader's response. The leader may be paused, so after this time the then current leader is
+/// queried.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An undecided call tries again after the next apply, or after this time, because it may wait for something else than
 /// an apply.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a question about a lease has no answer.
+/// Why a request about a lease has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
     #[error("this member does not lead and keeps no deadlines")]
@@ -48,18 +49,18 @@ impl Node {
     /// If the lease has expired, this waits until its revocation is applied, so that `None` is true when it is
     /// returned.
     pub async fn renew(&self, id: i64) -> Result<Option<i64>, LeaseError> {
-        let here = || self.parts.renew_here(id);
-        self.ask_about(id, here, Request::LeaseRenew).await
+        let here = || self.shared.renew_here(id);
+        self.query_lease(id, here, Request::LeaseRenew).await
     }
 
     /// Returns the remaining time of a lease. `None`: the lease does not exist. The caller sets the time limit.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<TimeToLive>, LeaseError> {
-        let here = || self.parts.time_to_live_here(id);
-        self.ask_about(id, here, Request::LeaseTimeToLive).await
+        let here = || self.shared.time_to_live_here(id);
+        self.query_lease(id, here, Request::LeaseTimeToLive).await
     }
 
-    /// Asks this member, and the leader if that is another member, until one of them has an answer.
-    async fn ask_about<T, F>(
+    /// Queries this member, and the leader if that is another member, until one of them has a response.
+    async fn query_lease<T, F>(
         &self,
         id: i64,
         here: impl Fn() -> F,
@@ -69,101 +70,103 @@ impl Node {
         F: Future<Output = Result<Option<T>, LeaseError>>,
         T: FromLeader,
     {
-        let parts = &self.parts;
-        let mut led = self.led();
+        let shared = &self.shared;
+        let mut leadership = self.leadership();
         loop {
-            led.borrow_and_update();
+            leadership.borrow_and_update();
             match here().await {
                 Err(LeaseError::NotLeader) => {}
-                answer => return answer,
+                response => return response,
             }
-            let was_stored = parts.is_stored(id);
-            let applied = *parts.applied.borrow();
-            let asked = tokio::select! {
-                answer = timeout(ANSWER, self.ask_leader(request(LeaseAsk { id, applied }))) => answer.ok().flatten(),
+            let was_stored = shared.is_stored(id);
+            let applied = *shared.applied.borrow();
+            let reply = tokio::select! {
+                response = timeout(LEADER_TIMEOUT, self.call_leader(request(LeaseAsk { id, applied }))) => response.ok().flatten(),
                 // The new leader may be reachable.
-                changed = led.changed() => match changed {
+                changed = leadership.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return Err(LeaseError::Stopped),
                 },
             };
-            match asked {
-                Some(answer) if answer.state() == lease_answer::State::Alive => {
-                    // The leader had applied at least as much as this member at the time of the question. So if the
-                    // lease was removed here since then, it is gone, although the leader still had it.
-                    let went = was_stored && !parts.is_stored(id);
-                    return Ok((!went).then(|| T::from_leader(&answer)));
+            match reply {
+                Some(response) if response.state() == lease_answer::State::Alive => {
+                    // The leader had applied at least as much as this member at the time of the request. So if the
+                    // lease was removed here since then, it is revoked, although the leader still had it.
+                    let was_revoked = was_stored && !shared.is_stored(id);
+                    return Ok((!was_revoked).then(|| T::from_leader(&response)));
                 }
-                Some(answer) if answer.state() == lease_answer::State::Gone => {
-                    if !parts.is_stored(id) {
+                Some(response) if response.state() == lease_answer::State::Gone => {
+                    if !shared.is_stored(id) {
                         return Ok(None);
                     }
-                    parts.barrier.pass().await.map_err(|_| LeaseError::Stopped)?;
-                    if !parts.is_stored(id) {
+                    shared.barrier.pass().await.map_err(|_| LeaseError::Stopped)?;
+                    if !shared.is_stored(id) {
                         return Ok(None);
                     }
-                    // The lease is still stored after the barrier, so it was granted anew: ask again.
+                    // The lease is still stored after the barrier, so it was granted anew: retry.
                     continue;
                 }
                 _ => {}
             }
-            if matches!(timeout(RETRY_INTERVAL, led.changed()).await, Ok(Err(_))) {
+            if matches!(timeout(RETRY_INTERVAL, leadership.changed()).await, Ok(Err(_))) {
                 return Err(LeaseError::Stopped);
             }
         }
     }
 
-    /// `None`: no other member leads, or the leader did not answer.
-    async fn ask_leader(&self, request: Request) -> Option<LeaseAnswer> {
+    /// `None`: no other member leads, or the leader did not respond.
+    async fn call_leader(&self, request: Request) -> Option<LeaseAnswer> {
         let leader = self.leader().filter(|leader| *leader != self.member())?;
-        match self.parts.network.call(leader, Lane::Control, request).await {
-            Ok(Ok(Answer::Lease(answer))) => Some(answer),
+        match self.shared.network.call(leader, Lane::Control, request).await {
+            Ok(Ok(Response::Lease(response))) => Some(response),
             _ => None,
         }
     }
 }
 
-/// Reads the result of a call from the leader's answer about an existing lease.
+/// Reads the result of a call from the leader's response about an existing lease.
 trait FromLeader {
-    fn from_leader(answer: &LeaseAnswer) -> Self;
+    fn from_leader(response: &LeaseAnswer) -> Self;
 }
 
 /// Granted TTL in seconds.
 impl FromLeader for i64 {
-    fn from_leader(answer: &LeaseAnswer) -> Self {
-        answer.granted_secs
+    fn from_leader(response: &LeaseAnswer) -> Self {
+        response.granted_secs
     }
 }
 
 impl FromLeader for TimeToLive {
-    fn from_leader(answer: &LeaseAnswer) -> Self {
+    fn from_leader(response: &LeaseAnswer) -> Self {
         Self {
-            granted_secs: answer.granted_secs,
-            remaining_secs: answer.remaining_secs,
+            granted_secs: response.granted_secs,
+            remaining_secs: response.remaining_secs,
         }
     }
 }
 
-impl Parts {
-    /// Answers a peer's question. Waits until this member has applied as much as the peer, and gives up after
-    /// [`ANSWER`].
-    pub(crate) async fn asked<'s, T, F>(
+impl Shared {
+    /// Responds to a peer's request. Waits until this member has applied as much as the peer, and gives up after
+    /// [`LEADER_TIMEOUT`].
+    pub(crate) async fn serve_lease_request<'s, T, F>(
         &'s self,
-        ask: LeaseAsk,
+        query: LeaseAsk,
         here: impl FnOnce(&'s Self, i64) -> F,
     ) -> Result<Option<T>, LeaseError>
     where
         F: Future<Output = Result<Option<T>, LeaseError>>,
     {
-        let LeaseAsk { id, applied } = ask;
-        let answer = async {
+        let LeaseAsk { id, applied } = query;
+        let response = async {
             let mut own = self.applied.clone();
             own.wait_for(|own| *own >= applied)
                 .await
                 .map_err(|_| LeaseError::Stopped)?;
             here(self, id).await
         };
-        timeout(ANSWER, answer).await.unwrap_or(Err(LeaseError::NotLeader))
+        timeout(LEADER_TIMEOUT, response)
+            .await
+            .unwrap_or(Err(LeaseError::NotLeader))
     }
 
     /// [`Node::renew`], where this member leads.
@@ -173,21 +176,23 @@ impl Parts {
             applied.borrow_and_update();
             match self.lessor.renew(id) {
                 Renewal::Renewed { ttl_secs, term } => {
-                    self.confirm(term).await?;
+                    self.confirm_leadership(term).await?;
                     self.wait_committed_applied().await?;
                     return Ok(self.is_stored(id).then_some(ttl_secs));
                 }
                 Renewal::NotLeader => return Err(LeaseError::NotLeader),
                 Renewal::Unknown if !self.is_stored(id) => {
-                    if self.is_gone(id).await? {
+                    if self.is_missing_everywhere(id).await? {
                         return Ok(None);
                     }
                 }
                 Renewal::Reset { term } => {
-                    self.reset(term, id);
+                    self.reset_checkpoint(term, id);
                     wait_for_apply(&mut applied).await?;
                 }
-                Renewal::Unknown | Renewal::Ending | Renewal::Settling => wait_for_apply(&mut applied).await?,
+                Renewal::Unknown | Renewal::Expired | Renewal::CheckpointPending => {
+                    wait_for_apply(&mut applied).await?
+                }
             }
         }
     }
@@ -201,12 +206,12 @@ impl Parts {
             let left = self.lessor.time_to_live(id).map_err(|_| LeaseError::NotLeader)?;
             match (left, self.is_stored(id)) {
                 (_, false) => {
-                    if self.is_gone(id).await? {
+                    if self.is_missing_everywhere(id).await? {
                         return Ok(None);
                     }
                 }
                 (Some(left), true) => {
-                    self.confirm(term).await?;
+                    self.confirm_leadership(term).await?;
                     self.wait_committed_applied().await?;
                     return Ok(self.is_stored(id).then_some(left));
                 }
@@ -226,17 +231,17 @@ impl Parts {
         if *self.applied.borrow() >= committed {
             return Ok(());
         }
-        let (mut applied, mut led) = (self.applied.clone(), self.view.led.subscribe());
+        let (mut applied, mut leadership) = (self.applied.clone(), self.view.leadership.subscribe());
         tokio::select! {
             biased;
             applied = applied.wait_for(|applied| *applied >= committed) => applied.map(drop).map_err(|_| LeaseError::Stopped),
-            _ = led.changed() => Err(LeaseError::NotLeader),
+            _ = leadership.changed() => Err(LeaseError::NotLeader),
         }
     }
 
     /// Whether a lease that this member does not have is missing everywhere. Its grant may have been acknowledged by a
     /// member that has applied more, or in a term that this member does not know yet.
-    async fn is_gone(&self, id: i64) -> Result<bool, LeaseError> {
+    async fn is_missing_everywhere(&self, id: i64) -> Result<bool, LeaseError> {
         self.barrier.pass().await.map_err(|_| LeaseError::Stopped)?;
         Ok(!self.is_stored(id))
     }

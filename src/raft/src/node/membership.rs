@@ -18,7 +18,7 @@
 //!
 //! Every member keeps links to the members in the table and to those that are leaving.
 
-use super::{Node, Parts};
+use super::{Node, Shared};
 use crate::types::{Membership, position};
 use openraft::async_runtime::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
@@ -39,7 +39,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A learner that lacks at most this many entries has caught up, because those may be in flight.
-const CAUGHT_UP: u64 = 64;
+const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 /// Time limit of a step. After that, the next step is computed anew.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,37 +54,37 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Step = ChangeMembers<u64, EmptyNode>;
 
-pub(super) async fn run(parts: Arc<Parts>) {
-    let mut leading = parts.leading.subscribe();
-    let mut table = parts.members_changed.subscribe();
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut leading = shared.leading.subscribe();
+    let mut table = shared.members_changed.subscribe();
     loop {
-        parts.network.members_changed(&parts.nodes());
+        shared.network.members_changed(&shared.nodes());
         let leads = *leading.borrow_and_update();
-        if leads && parts.follow_table().await {
+        if leads && shared.reconcile().await {
             continue;
         }
         let pause = if leads { CHECK_INTERVAL } else { FOLLOWER_CHECK_INTERVAL };
-        let looked = async {
+        let woken = async {
             tokio::select! {
                 biased;
                 changed = table.changed() => changed.is_ok(),
                 changed = leading.changed() => changed.is_ok(),
             }
         };
-        if let Ok(false) = timeout(pause, looked).await {
+        if let Ok(false) = timeout(pause, woken).await {
             return;
         }
     }
 }
 
-impl Parts {
+impl Shared {
     /// Makes one step towards the table; returns true if another one may follow at once.
-    async fn follow_table(&self) -> bool {
+    async fn reconcile(&self) -> bool {
         let Some((step, retain)) = self.next_step() else {
             self.detect_sole_voter();
             return false;
         };
-        if self.store.is_removed(MemberId(self.identity.member)) && self.hand_over_and_leave().await {
+        if self.store.is_removed(MemberId(self.identity.member)) && self.transfer_before_removal().await {
             return false;
         }
         info!(%step, "changing raft's membership to match the members table");
@@ -100,16 +100,16 @@ impl Parts {
 
     /// Transfers leadership to a voter that stays; returns false if none takes over. Without a transfer, the others
     /// would notice only after an election timeout that they have no leader.
-    async fn hand_over_and_leave(&self) -> bool {
+    async fn transfer_before_removal(&self) -> bool {
         let stays = |id: &u64| self.store.member(MemberId(*id)).is_some();
         let candidates: Vec<u64> = self.voters().into_iter().filter(stays).collect();
         if candidates.is_empty() {
             return false;
         }
         info!("this leader is removed from the cluster; transferring leadership");
-        let given = timeout(LEADER_TRANSFER_TIMEOUT, self.transfer_to_one_of(&candidates)).await;
-        self.proposer.hold(false);
-        given.is_ok()
+        let transferred = timeout(LEADER_TRANSFER_TIMEOUT, self.transfer_to_one_of(&candidates)).await;
+        self.proposer.set_paused(false);
+        transferred.is_ok()
     }
 
     /// All voters and learners of raft's membership, as this member knows it. If the newest membership is not committed
@@ -123,7 +123,7 @@ impl Parts {
     }
 
     /// Whether raft's membership includes `member`, as far as this member knows.
-    pub(crate) fn is_counted(&self, member: u64) -> bool {
+    pub(crate) fn is_in_membership(&self, member: u64) -> bool {
         self.nodes().contains(&member)
     }
 
@@ -135,7 +135,7 @@ impl Parts {
     /// Waits until the committed membership of raft no longer includes `member`. A removed member may never see that in
     /// its own log, because the leader sends it no more entries. Its peers tell it by refusing its requests, see
     /// [`Node::leave`].
-    async fn gone(&self, member: u64) {
+    async fn wait_removed(&self, member: u64) {
         let mut left = self.left.subscribe();
         tokio::select! {
             biased;
@@ -166,17 +166,17 @@ impl Node {
     /// Waits until raft's membership no longer includes a removed member, so that the others can commit without it.
     /// Returns false if this takes longer than `limit`; then the member's process may still be needed.
     pub async fn wait_removed(&self, member: u64, limit: Duration) -> bool {
-        timeout(limit, self.parts.gone(member)).await.is_ok()
+        timeout(limit, self.shared.wait_removed(member)).await.is_ok()
     }
 
     /// Reports that this member has been removed and is about to exit. Callers of [`Node::wait_removed`] for this
     /// member then return.
     pub fn leave(&self) {
-        self.parts.left.send_replace(true);
+        self.shared.left.send_replace(true);
     }
 }
 
-impl Parts {
+impl Shared {
     /// The next step, and whether removed voters stay as learners.
     fn next_step(&self) -> Option<(Step, bool)> {
         // The members table is empty until the first command of the cluster is applied.
@@ -202,21 +202,23 @@ impl Parts {
 
     fn is_caught_up(&self, member: u64) -> bool {
         let Some(last) = self.last_log() else { return false };
-        self.has_answered(member, self.election) && self.matched(member).saturating_add(CAUGHT_UP) >= last
+        self.has_responded(member, self.election_timeout)
+            && self.matched(member).saturating_add(CAUGHT_UP_LAG_MAX) >= last
     }
 
     /// Lets this member serve reads without a barrier if it is the only voter of a committed membership.
     pub(super) fn detect_sole_voter(&self) {
-        if self.alone.is_alone() {
+        if self.sole_voter.is_active() {
             return;
         }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let settled = metrics.membership_config == metrics.committed_membership_config;
         let membership = metrics.membership_config.membership();
-        let alone = membership.get_joint_config().len() == 1 && membership.voter_ids().eq([self.identity.member]);
-        if let Some(found) = metrics.membership_config.log_id().filter(|_| settled && alone) {
-            self.alone.found_alone(position(found.index));
+        let is_only_voter =
+            membership.get_joint_config().len() == 1 && membership.voter_ids().eq([self.identity.member]);
+        if let Some(found) = metrics.membership_config.log_id().filter(|_| settled && is_only_voter) {
+            self.sole_voter.activate(position(found.index));
         }
     }
 }
@@ -229,20 +231,20 @@ fn next_step(
 ) -> Option<(Step, bool)> {
     let voters: BTreeSet<u64> = raft.voter_ids().collect();
     let configs = raft.get_joint_config();
-    if let [_, .., wanted] = &configs[..] {
+    if let [_, .., target] = &configs[..] {
         // An earlier leader began this change and left a joint configuration: finish it first.
-        return Some((Step::ReplaceAllVoters(wanted.clone()), false));
+        return Some((Step::ReplaceAllVoters(target.clone()), false));
     }
     let nodes: BTreeSet<u64> = raft.nodes().map(|(id, _)| *id).collect();
-    let gone: BTreeSet<u64> = nodes.iter().copied().filter(|id| !table.contains_key(id)).collect();
-    let gone_voters: BTreeSet<u64> = gone.intersection(&voters).copied().collect();
+    let removed: BTreeSet<u64> = nodes.iter().copied().filter(|id| !table.contains_key(id)).collect();
+    let removed_voters: BTreeSet<u64> = removed.intersection(&voters).copied().collect();
     // At least one voter must stay to commit the change.
-    if !gone_voters.is_empty() && gone_voters != voters {
-        return Some((Step::RemoveVoters(gone_voters), false));
+    if !removed_voters.is_empty() && removed_voters != voters {
+        return Some((Step::RemoveVoters(removed_voters), false));
     }
-    let gone_learners: BTreeSet<u64> = gone.difference(&voters).copied().collect();
-    if !gone_learners.is_empty() {
-        return Some((Step::RemoveNodes(gone_learners), false));
+    let removed_learners: BTreeSet<u64> = removed.difference(&voters).copied().collect();
+    if !removed_learners.is_empty() {
+        return Some((Step::RemoveNodes(removed_learners), false));
     }
     let new: BTreeMap<u64, EmptyNode> = table
         .keys()
@@ -258,7 +260,7 @@ fn next_step(
     ready.map(|(id, _)| (Step::AddVoterIds(BTreeSet::from([*id])), false))
 }
 
-impl Parts {
+impl Shared {
     /// Waits until this member is removed and raft's membership no longer includes it, or until [`REMOVAL_TIMEOUT`] is
     /// over. Then calls `on_removed`.
     pub(super) async fn watch_removal(self: Arc<Self>) {
@@ -270,7 +272,7 @@ impl Parts {
             }
         }
         // Peers report the removal as well, by refusing this member's requests: see `Service::admit`.
-        if timeout(REMOVAL_TIMEOUT, self.gone(own.0)).await.is_err() {
+        if timeout(REMOVAL_TIMEOUT, self.wait_removed(own.0)).await.is_err() {
             warn!("this member is removed from the cluster, but raft's membership still includes it; exiting anyway");
         }
         (self.on_removed)();
@@ -324,14 +326,14 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_from_the_table_is_dropped() {
-        let gone = table(&[1, 2], &[]);
+    fn a_member_removed_from_the_table_is_removed_from_raft() {
+        let removed = table(&[1, 2], &[]);
         assert_eq!(
-            step(&gone, &raft(&[&[1, 2, 3]], &[]), &[]).unwrap(),
+            step(&removed, &raft(&[&[1, 2, 3]], &[]), &[]).unwrap(),
             format!("{:?}", Step::RemoveVoters([3].into()))
         );
         assert_eq!(
-            step(&gone, &raft(&[&[1, 2]], &[3]), &[]).unwrap(),
+            step(&removed, &raft(&[&[1, 2]], &[3]), &[]).unwrap(),
             format!("{:?}", Step::RemoveNodes([3].into()))
         );
     }

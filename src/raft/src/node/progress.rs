@@ -1,7 +1,7 @@
 //! How far other members' logs are, as the leader sees it.
 
-use super::{Node, Parts};
-use crate::peer::{Answer, Lane, Request};
+use super::{Node, Shared};
+use crate::peer::{Lane, Request, Response};
 use crate::proposer::ProposeError;
 use crate::types::position;
 use openraft::async_runtime::{Instant, WatchReceiver};
@@ -18,14 +18,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 impl Node {
     /// Members that have been connected to this one for at least `since` without a break, and this member itself.
     pub fn connected(&self, since: Duration) -> BTreeSet<u64> {
-        let mut connected = self.parts.network.connected(since);
+        let mut connected = self.shared.network.connected(since);
         connected.insert(self.member());
         connected
     }
 
     /// Whether these members include a majority of the voters, of each half of a joint membership.
     pub fn is_quorum(&self, includes: impl Fn(u64) -> bool) -> bool {
-        let metrics = self.parts.raft.server_metrics();
+        let metrics = self.shared.raft.server_metrics();
         let membership = metrics.borrow_watched().membership_config.clone();
         let configs = membership.membership().get_joint_config();
         let has_majority =
@@ -46,39 +46,42 @@ impl Node {
     pub fn acknowledged_by(&self, member: u64) -> u64 {
         // Read first, so that it is not of a later term than the acknowledgement.
         let committed = self.status().committed;
-        self.parts.matched(member).min(committed)
+        self.shared.matched(member).min(committed)
     }
 
     /// Whether a learner's log is close enough to the leader's for a promotion. Works on every member. The caller sets
     /// the time limit.
     pub async fn is_in_sync(&self, learner: u64) -> Result<bool, ProposeError> {
-        let parts = &self.parts;
-        let mut led = self.led();
+        let shared = &self.shared;
+        let mut leadership = self.leadership();
         loop {
-            let leader = led.borrow_and_update().leader;
-            if let Some(known) = parts.is_in_sync_here(learner) {
+            let leader = leadership.borrow_and_update().leader;
+            if let Some(known) = shared.is_in_sync_here(learner) {
                 return Ok(known);
             }
             if let Some(leader) = leader {
-                let asked = parts
+                let reply = shared
                     .network
                     .call(leader, Lane::Control, Request::InSync(InSync { id: learner }));
-                if let Ok(Ok(Answer::InSync(answer))) = asked.await {
-                    match answer.state() {
+                if let Ok(Ok(Response::InSync(response))) = reply.await {
+                    match response.state() {
                         in_sync_answer::State::Yes => return Ok(true),
                         in_sync_answer::State::No => return Ok(false),
                         in_sync_answer::State::NotLeader => {}
                     }
                 }
             }
-            if matches!(tokio::time::timeout(RETRY_INTERVAL, led.changed()).await, Ok(Err(_))) {
+            if matches!(
+                tokio::time::timeout(RETRY_INTERVAL, leadership.changed()).await,
+                Ok(Err(_))
+            ) {
                 return Err(ProposeError::Stopped);
             }
         }
     }
 }
 
-impl Parts {
+impl Shared {
     /// `None`: this member does not lead.
     pub(crate) fn is_in_sync_here(&self, learner: u64) -> Option<bool> {
         let own = self.last_log()?;
@@ -103,8 +106,8 @@ impl Parts {
         matched.map_or(0, |id| position(id.index))
     }
 
-    /// Whether a member has answered a heartbeat of this leader within the last `within`.
-    pub(super) fn has_answered(&self, member: u64, within: Duration) -> bool {
+    /// Whether a member has responded to a heartbeat of this leader within the last `within`.
+    pub(super) fn has_responded(&self, member: u64, within: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heartbeat = metrics.heartbeat.as_ref();

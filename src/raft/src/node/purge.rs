@@ -2,10 +2,10 @@
 //! followers. The last commit does not count, so that the log still helps if the file falls back to the one
 //! before.
 
-use super::Parts;
+use super::Shared;
 use crate::log_store::LogStore;
 use crate::peer::Purge;
-use crate::peer::purge_holds::Holds;
+use crate::peer::purge_holds::PurgeHolds;
 use crate::types::position;
 use openraft::error::Fatal;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 
 /// Payload bytes after which the log is purged, however few entries they are.
-const BYTES: u64 = 64 << 20;
+const PURGE_AFTER_BYTES: u64 = 64 << 20;
 
 /// Payload bytes that a purge leaves at most, for followers that lag.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -27,10 +27,10 @@ pub(super) struct Schedule {
     /// Entries that a purge leaves for followers that lag.
     pub reserve: u64,
     /// Entries that must be kept for snapshots in transfer to peers.
-    pub holds: Holds,
+    pub holds: PurgeHolds,
 }
 
-pub(super) async fn run(parts: Arc<Parts>, log: LogStore, schedule: Schedule) {
+pub(super) async fn run(shared: Arc<Shared>, log: LogStore, schedule: Schedule) {
     let Schedule {
         every,
         entries,
@@ -42,35 +42,35 @@ pub(super) async fn run(parts: Arc<Parts>, log: LogStore, schedule: Schedule) {
     let mut purged_at = log.appended_bytes();
     loop {
         scan.tick().await;
-        let (purged, last) = parts.wal.state();
+        let (purged, last) = shared.wal.state();
         let purged = purged.map_or(0, |pos| pos.index);
         let long = last.is_some_and(|last| last.index.saturating_sub(purged) > entries);
-        let large = log.appended_bytes() - purged_at > BYTES;
+        let large = log.appended_bytes() - purged_at > PURGE_AFTER_BYTES;
         // On a full disk, new entries can only go into purged segments.
-        let short_of_space = !parts.proposer.log_grows();
-        let safe = parts.store.durable().last_but_one.index;
+        let short_of_space = !shared.proposer.log_grows();
+        let safe = shared.store.durable().last_but_one.index;
         // A single voter has no followers that need the reserve, and on a full disk the space is needed for writes. The
         // reserve is limited in bytes too, because entries may be large, and a peer that lacks more than that is better
         // served by a snapshot.
         let kept = safe
             .saturating_sub(reserve)
             .max(log.with_bytes_behind(RESERVE_BYTES).min(safe));
-        let wanted = if parts.alone.is_alone() || short_of_space {
+        let target = if shared.sole_voter.is_active() || short_of_space {
             safe
         } else {
             kept
         };
-        let held = holds.least().filter(|_| !short_of_space).unwrap_or(u64::MAX);
-        let upto = wanted.min(held);
+        let held = holds.lowest().filter(|_| !short_of_space).unwrap_or(u64::MAX);
+        let upto = target.min(held);
         if upto <= purged || !(long || large || short_of_space) {
             continue;
         }
-        match parts.purge(upto).await {
+        match shared.purge(upto).await {
             Ok(()) => {
                 purged_at = log.appended_bytes();
                 // Notify the streams only after openraft has the purge point: when a stream ends because of this,
                 // openraft purges at once.
-                holds.want(Purge {
+                holds.announce_purge(Purge {
                     upto,
                     last: last.map_or(0, |last| last.index),
                     is_urgent: short_of_space,
@@ -81,7 +81,7 @@ pub(super) async fn run(parts: Arc<Parts>, log: LogStore, schedule: Schedule) {
     }
 }
 
-impl Parts {
+impl Shared {
     async fn purge(&self, upto: u64) -> Result<(), Fatal<crate::types::TypeConfig>> {
         // openraft purges only what a snapshot covers, so let it name the last durable commit first.
         self.raft.trigger().snapshot().await?;

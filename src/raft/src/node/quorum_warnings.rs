@@ -3,10 +3,10 @@
 //! | problem | logged after |
 //! |---|---|
 //! | too few voters are connected | half an election timeout |
-//! | voters answer the leader too late or never | three election timeouts, because slow disks and links may recover |
+//! | voters respond to the leader too late or never | three election timeouts, because slow disks and links may recover |
 //! | voters are connected and none leads | three election timeouts, because an election takes one or two |
 
-use super::Parts;
+use super::Shared;
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,55 +15,55 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 /// Checks per election timeout.
-const LOOKS: u32 = 4;
+const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// A problem that lasts is logged again after this time.
-const REPEAT: Duration = Duration::from_secs(30);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trouble {
+enum Problem {
     Disconnected,
     Late,
     Leaderless,
 }
 
-impl Trouble {
+impl Problem {
     /// The problem is logged once this many more checks have found one than have not.
-    fn patience(self) -> u32 {
+    fn threshold(self) -> u32 {
         match self {
-            Self::Disconnected => LOOKS / 2,
-            Self::Late | Self::Leaderless => 3 * LOOKS,
+            Self::Disconnected => CHECKS_PER_TIMEOUT / 2,
+            Self::Late | Self::Leaderless => 3 * CHECKS_PER_TIMEOUT,
         }
     }
 }
 
 /// The results of the checks so far.
 #[derive(Default)]
-struct Findings {
+struct CheckHistory {
     bad: u32,
     good: u32,
     since: Option<Instant>,
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Line {
-    Trouble(Trouble),
+enum LogEvent {
+    Problem(Problem),
     /// Writes work again, after this time.
-    Back(Duration),
+    Recovered(Duration),
 }
 
-impl Findings {
-    fn note(&mut self, found: Option<Trouble>) -> Option<Line> {
+impl CheckHistory {
+    fn record(&mut self, found: Option<Problem>) -> Option<LogEvent> {
         let now = Instant::now();
-        let Some(trouble) = found else {
+        let Some(problem) = found else {
             self.good += 1;
             self.bad = self.bad.saturating_sub(1);
-            return match self.told {
-                Some(_) if self.good >= LOOKS => {
+            return match self.logged_at {
+                Some(_) if self.good >= CHECKS_PER_TIMEOUT => {
                     let since = self.since.unwrap_or(now);
                     *self = Self::default();
-                    Some(Line::Back(now - since))
+                    Some(LogEvent::Recovered(now - since))
                 }
                 None if self.bad == 0 => {
                     self.since = None;
@@ -73,28 +73,28 @@ impl Findings {
             };
         };
         self.good = 0;
-        self.bad = (self.bad + 1).min(3 * LOOKS);
+        self.bad = (self.bad + 1).min(3 * CHECKS_PER_TIMEOUT);
         self.since.get_or_insert(now);
-        let is_news = self.told.is_none_or(|at| at.elapsed() >= REPEAT);
-        (is_news && self.bad >= trouble.patience()).then(|| {
-            self.told = Some(now);
-            Line::Trouble(trouble)
+        let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL);
+        (is_due && self.bad >= problem.threshold()).then(|| {
+            self.logged_at = Some(now);
+            LogEvent::Problem(problem)
         })
     }
 }
 
-/// `lease`: how long a leader accepts writes after the last answer of a quorum.
-pub(super) async fn run(parts: Arc<Parts>, lease: Duration) {
-    let mut looks = interval(parts.election / LOOKS);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut findings = Findings::default();
+/// `lease`: how long a leader accepts writes after the last response of a quorum.
+pub(super) async fn run(shared: Arc<Shared>, lease: Duration) {
+    let mut ticks = interval(shared.election_timeout / CHECKS_PER_TIMEOUT);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut history = CheckHistory::default();
     loop {
-        looks.tick().await;
-        match findings.note(parts.trouble(lease)) {
-            Some(Line::Trouble(trouble)) => parts.tell(trouble),
-            Some(Line::Back(after)) => info!(
+        ticks.tick().await;
+        match history.record(shared.problem(lease)) {
+            Some(LogEvent::Problem(problem)) => shared.log_problem(problem),
+            Some(LogEvent::Recovered(after)) => info!(
                 after_ms = after.as_millis(),
-                leader = format_args!("{:x}", parts.view.leader().unwrap_or(0)),
+                leader = format_args!("{:x}", shared.view.leader().unwrap_or(0)),
                 "quorum is back: writes go through again"
             ),
             None => {}
@@ -102,8 +102,8 @@ pub(super) async fn run(parts: Arc<Parts>, lease: Duration) {
     }
 }
 
-impl Parts {
-    fn trouble(&self, lease: Duration) -> Option<Trouble> {
+impl Shared {
+    fn problem(&self, lease: Duration) -> Option<Problem> {
         let voters = self.voters();
         let own = self.identity.member;
         // A member that knows of no voters yet has nothing to report, and a single voter needs no others.
@@ -111,40 +111,40 @@ impl Parts {
             return None;
         }
         let connected = self.network.connected(Duration::ZERO);
-        let there = voters.iter().filter(|id| **id == own || connected.contains(id)).count();
-        if there <= voters.len() / 2 {
-            return Some(Trouble::Disconnected);
+        let reachable = voters.iter().filter(|id| **id == own || connected.contains(id)).count();
+        if reachable <= voters.len() / 2 {
+            return Some(Problem::Disconnected);
         }
-        if self.lacks_answers(lease) {
-            return Some(Trouble::Late);
+        if self.is_lease_expired(lease) {
+            return Some(Problem::Late);
         }
-        self.view.leader().is_none().then_some(Trouble::Leaderless)
+        self.view.leader().is_none().then_some(Problem::Leaderless)
     }
 
-    /// Whether this member leads, and the last answer of a quorum is too old for it to accept writes.
-    fn lacks_answers(&self, lease: Duration) -> bool {
+    /// Whether this member leads, and the last response of a quorum is too old for it to accept writes.
+    fn is_lease_expired(&self, lease: Duration) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.replication.is_some() && metrics.last_quorum_acked.is_none_or(|at| at.elapsed() > lease)
     }
 
-    fn tell(&self, trouble: Trouble) {
+    fn log_problem(&self, problem: Problem) {
         let voters = self.voters();
         let needed = voters.len() / 2 + 1;
         let states = self.states_of(&voters);
-        match trouble {
-            Trouble::Disconnected => warn!(
+        match problem {
+            Problem::Disconnected => warn!(
                 voters = states,
                 needed, "quorum is lost: writes and linearizable reads wait until enough voters can be reached"
             ),
-            Trouble::Late => warn!(
+            Problem::Late => warn!(
                 voters = states,
                 needed,
-                election_timeout_ms = self.election.as_millis(),
+                election_timeout_ms = self.election_timeout.as_millis(),
                 "no write can commit: most voters answer this leader too late or not at all; if round trips are that \
                  long, raise --heartbeat-interval to one and --election-timeout to ten of them"
             ),
-            Trouble::Leaderless => warn!(
+            Problem::Leaderless => warn!(
                 voters = states,
                 needed, "no leader is elected: writes and linearizable reads wait, though enough voters can be reached"
             ),
@@ -157,18 +157,20 @@ impl Parts {
         let connected = self.network.connected(Duration::ZERO);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let answered = |id: &u64| metrics.heartbeat.as_ref()?.get(id).cloned().flatten();
+        let last_response = |id: &u64| metrics.heartbeat.as_ref()?.get(id).cloned().flatten();
         let members = self.store.members();
         let states = voters.iter().map(|id| {
             let name = members
                 .iter()
                 .find(|member| member.id == *id)
                 .map(|member| &member.name[..]);
-            let state = match (answered(id), self.ballots.answer_of(*id)) {
+            let state = match (last_response(id), self.timings.latency_of(*id)) {
                 _ if *id == own => "this member".to_owned(),
                 _ if !connected.contains(id) => "no connection".to_owned(),
                 (None, _) => "connected".to_owned(),
-                (Some(at), _) if at.elapsed() > self.election => format!("silent for {} ms", at.elapsed().as_millis()),
+                (Some(at), _) if at.elapsed() > self.election_timeout => {
+                    format!("silent for {} ms", at.elapsed().as_millis())
+                }
                 (Some(_), took) => format!("answers after {} ms", took.unwrap_or_default().as_millis()),
             };
             format!("{} ({id:x}): {state}", name.unwrap_or_default())
@@ -181,44 +183,50 @@ impl Parts {
 mod tests {
     use super::*;
 
-    const LOOK: Duration = Duration::from_millis(250);
+    const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-    async fn looks(findings: &mut Findings, found: Option<Trouble>, times: u32) -> Vec<Line> {
+    async fn run_checks(history: &mut CheckHistory, found: Option<Problem>, times: u32) -> Vec<LogEvent> {
         let mut lines = Vec::new();
         for _ in 0..times {
-            lines.extend(findings.note(found));
-            tokio::time::sleep(LOOK).await;
+            lines.extend(history.record(found));
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
         lines
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_quorum_is_told_soon_again_and_when_it_is_back() {
-        let mut findings = Findings::default();
-        let lost = Some(Trouble::Disconnected);
-        assert_eq!(looks(&mut findings, lost, 1).await, []);
+    async fn a_lost_quorum_is_logged_repeatedly_and_its_recovery_once() {
+        let mut history = CheckHistory::default();
+        let lost = Some(Problem::Disconnected);
+        assert_eq!(run_checks(&mut history, lost, 1).await, []);
         assert_eq!(
-            looks(&mut findings, lost, 100).await,
-            [Line::Trouble(Trouble::Disconnected)]
+            run_checks(&mut history, lost, 100).await,
+            [LogEvent::Problem(Problem::Disconnected)]
         );
         assert_eq!(
-            looks(&mut findings, lost, 100).await,
-            [Line::Trouble(Trouble::Disconnected)]
+            run_checks(&mut history, lost, 100).await,
+            [LogEvent::Problem(Problem::Disconnected)]
         );
         // The connections are there again, an election is under way.
-        assert_eq!(looks(&mut findings, Some(Trouble::Leaderless), 4).await, []);
-        assert_eq!(looks(&mut findings, None, 10).await, [Line::Back(LOOK * 208)]);
-        assert_eq!(looks(&mut findings, None, 100).await, []);
+        assert_eq!(run_checks(&mut history, Some(Problem::Leaderless), 4).await, []);
+        assert_eq!(
+            run_checks(&mut history, None, 10).await,
+            [LogEvent::Recovered(CHECK_INTERVAL * 208)]
+        );
+        assert_eq!(run_checks(&mut history, None, 100).await, []);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_election_is_no_trouble() {
-        let mut findings = Findings::default();
+    async fn an_ordinary_election_is_not_logged() {
+        let mut history = CheckHistory::default();
         for _ in 0..10 {
-            assert_eq!(looks(&mut findings, Some(Trouble::Leaderless), 3 * LOOKS - 1).await, []);
-            assert_eq!(looks(&mut findings, None, 3 * LOOKS).await, []);
+            assert_eq!(
+                run_checks(&mut history, Some(Problem::Leaderless), 3 * CHECKS_PER_TIMEOUT - 1).await,
+                []
+            );
+            assert_eq!(run_checks(&mut history, None, 3 * CHECKS_PER_TIMEOUT).await, []);
         }
-        let lines = looks(&mut findings, Some(Trouble::Leaderless), 3 * LOOKS).await;
-        assert_eq!(lines, [Line::Trouble(Trouble::Leaderless)]);
+        let lines = run_checks(&mut history, Some(Problem::Leaderless), 3 * CHECKS_PER_TIMEOUT).await;
+        assert_eq!(lines, [LogEvent::Problem(Problem::Leaderless)]);
     }
 }

@@ -1,12 +1,12 @@
 //! Gives a member whose data differ a copy of the leader's.
 //!
 //! openraft believes that equal positions mean equal data, so it would neither send nor install such a copy. The member
-//! therefore asks for it, and the leader sends it as it sends any snapshot. The member's log has all entries after the
+//! therefore requests it, and the leader sends it as it sends any snapshot. The member's log has all entries after the
 //! copy, so its next start opens the copy and applies them. It keeps its log and its vote, and it votes meanwhile.
 
-use super::{Node, Parts};
-use crate::peer::purge_holds::Hold;
-use crate::peer::{Answer, Lane, PeerError, Request};
+use super::{Node, Shared};
+use crate::peer::purge_holds::PurgeHold;
+use crate::peer::{Lane, PeerError, Request, Response};
 use crate::runtime;
 use crate::snapshot::fresh_snapshot;
 use crate::types::{LogId, position};
@@ -26,15 +26,15 @@ use tracing::warn;
 /// How long the leader may take until its transfer begins. It commits its store first.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why there is no copy. The caller may ask again.
+/// Why there is no copy. The caller may retry.
 #[derive(Debug, thiserror::Error)]
-pub enum CopyError {
+pub enum ResyncError {
     #[error("no other member leads")]
     NoLeader,
     #[error("the leader runs an older version, which sends no copies: upgrade it first")]
     OldLeader,
     #[error("the leader's own data are in doubt")]
-    InDoubt,
+    LeaderQuarantined,
     #[error("the transfer did not begin in time")]
     NotStarted,
     #[error("the transfer failed")]
@@ -43,9 +43,9 @@ pub enum CopyError {
     Peer(#[from] PeerError),
 }
 
-/// What a member that asked for a copy gets.
+/// The result of [`Node::resync`].
 #[derive(Debug)]
-pub enum Copied {
+pub enum Resync {
     /// The copy, to be left for the next start with [`Received::leave_for_next_start`].
     Ready(Box<Received>),
     /// The copy was newer than this member's log, so openraft has installed it.
@@ -54,55 +54,55 @@ pub enum Copied {
 
 /// The member that waits for a copy, until a transfer begins.
 #[derive(Default)]
-pub(crate) struct Wanted(Mutex<Option<oneshot::Sender<Copied>>>);
+pub(crate) struct ResyncRequest(Mutex<Option<oneshot::Sender<Resync>>>);
 
-/// A transfer of the copy that this member has asked for. Dropping it tells the waiting caller that it failed.
-pub(crate) struct Expected {
-    to: oneshot::Sender<Copied>,
+/// A transfer of the copy that this member has requested. Dropping it tells the waiting caller that it failed.
+pub(crate) struct ResyncTransfer {
+    to: oneshot::Sender<Resync>,
     /// Keeps the log entries after the copy.
-    _hold: Hold,
+    _hold: PurgeHold,
 }
 
-impl Expected {
-    pub fn tell(self, copied: Copied) {
+impl ResyncTransfer {
+    pub fn complete(self, copied: Resync) {
         let _ = self.to.send(copied);
     }
 }
 
 impl Node {
     /// Whether this member's data may differ from the cluster's. Then it sends no copies to others.
-    pub fn is_in_doubt(&self) -> bool {
-        self.parts.in_doubt.load(Ordering::Acquire)
+    pub fn is_quarantined(&self) -> bool {
+        self.shared.quarantined.load(Ordering::Acquire)
     }
 
-    pub fn doubt(&self) {
-        self.parts.in_doubt.store(true, Ordering::Release);
+    pub fn quarantine(&self) {
+        self.shared.quarantined.store(true, Ordering::Release);
     }
 
-    /// Asks the leader for a copy of its data, and waits until it has arrived.
-    pub async fn fresh_copy(&self) -> Result<Copied, CopyError> {
-        let parts = &self.parts;
-        let leader = self.leader().filter(|leader| *leader != parts.identity.member);
-        let leader = leader.ok_or(CopyError::NoLeader)?;
-        if !parts.levels.has_reported(leader, COPIES_SENT) {
-            return Err(CopyError::OldLeader);
+    /// Requests a copy of the leader's data, and waits until it has arrived.
+    pub async fn resync(&self) -> Result<Resync, ResyncError> {
+        let shared = &self.shared;
+        let leader = self.leader().filter(|leader| *leader != shared.identity.member);
+        let leader = leader.ok_or(ResyncError::NoLeader)?;
+        if !shared.levels.has_reported(leader, COPIES_SENT) {
+            return Err(ResyncError::OldLeader);
         }
         let (to, mut copied) = oneshot::channel();
-        *parts.wanted.0.lock() = Some(to);
-        let answer = parts.network.call(leader, Lane::Control, Request::Copy(CopyAsk {}));
-        let state = match answer.await.unwrap_or(Err(PeerError::Lost { to: leader }))? {
-            Answer::Copy(answer) => answer.state(),
+        *shared.resync_request.0.lock() = Some(to);
+        let response = shared.network.call(leader, Lane::Control, Request::Copy(CopyAsk {}));
+        let state = match response.await.unwrap_or(Err(PeerError::Lost { to: leader }))? {
+            Response::Copy(response) => response.state(),
             _ => return Err(PeerError::Lost { to: leader }.into()),
         };
         match state {
             State::Sending => {}
-            State::NotLeader => return Err(CopyError::NoLeader),
-            State::InDoubt => return Err(CopyError::InDoubt),
+            State::NotLeader => return Err(ResyncError::NoLeader),
+            State::InDoubt => return Err(ResyncError::LeaderQuarantined),
         }
         loop {
             match timeout(START_TIMEOUT, &mut copied).await {
-                Ok(copied) => return copied.map_err(|_| CopyError::Failed),
-                Err(_) if parts.wanted.0.lock().take().is_some() => return Err(CopyError::NotStarted),
+                Ok(copied) => return copied.map_err(|_| ResyncError::Failed),
+                Err(_) if shared.resync_request.0.lock().take().is_some() => return Err(ResyncError::NotStarted),
                 // The transfer has begun, and fails by itself if it makes no progress.
                 Err(_) => {}
             }
@@ -110,12 +110,12 @@ impl Node {
     }
 }
 
-impl Parts {
-    /// Starts to send a copy to a member that asked for one.
+impl Shared {
+    /// Starts to send a copy to a member that requested one.
     pub(crate) fn send_copy(self: &Arc<Self>, to: u64) -> CopyAnswer {
         let state = match () {
             () if !self.leads() => State::NotLeader,
-            () if self.in_doubt.load(Ordering::Acquire) => State::InDoubt,
+            () if self.quarantined.load(Ordering::Acquire) => State::InDoubt,
             () => {
                 runtime::spawn(self.clone().copy_to(to));
                 State::Sending
@@ -137,13 +137,13 @@ impl Parts {
     }
 
     /// The caller that waits for this snapshot, if there is one. `last` is the last entry in the snapshot.
-    pub(crate) fn expected(&self, last: LogId) -> Option<Expected> {
-        let to = self.wanted.0.lock().take()?;
+    pub(crate) fn take_resync_request(&self, last: LogId) -> Option<ResyncTransfer> {
+        let to = self.resync_request.0.lock().take()?;
         let _hold = self.holds.hold(position(last.index));
-        Some(Expected { to, _hold })
+        Some(ResyncTransfer { to, _hold })
     }
 
-    /// Whether this member's log goes on after the entry, so that a start with data up to it loses nothing.
+    /// Whether this member's log continues after the entry, so that a start with data up to it loses nothing.
     pub(crate) fn log_continues(&self, last: LogId) -> bool {
         let index = position(last.index);
         let (purged, _) = self.wal.state();

@@ -1,10 +1,10 @@
 //! Handles peers' requests.
 
-use super::resync::{Copied, Expected};
-use super::{LeaseError, Parts};
+use super::resync::{Resync, ResyncTransfer};
+use super::{LeaseError, Shared};
 use crate::lessor::TimeToLive;
 use crate::peer::message::{self, Malformed};
-use crate::peer::{Answer, PROTOCOL, Reason, Request};
+use crate::peer::{PROTOCOL, Reason, Request, Response};
 use crate::snapshot::received_snapshot;
 use crate::types::{Entry, TypeConfig, Vote, position};
 use openraft::EntryPayload;
@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The answer to a refused request: a reason and a text.
+/// The response to a refused request: a reason and a text.
 pub type Refusal = pb::Refused;
 
 pub(crate) fn refusal(reason: Reason, text: impl Into<String>) -> Refusal {
@@ -36,21 +36,21 @@ fn malformed(error: &Malformed) -> Refusal {
 /// Handles peers' requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
-    parts: Arc<Parts>,
+    shared: Arc<Shared>,
 }
 
 impl Service {
-    pub(crate) fn new(parts: Arc<Parts>) -> Self {
-        Self { parts }
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared }
     }
 
-    /// The answer to a hello that was admitted.
-    pub fn welcome(&self) -> Answer {
-        Answer::Welcome(pb::Welcome {
+    /// The response to a hello that was admitted.
+    pub fn welcome(&self) -> Response {
+        Response::Welcome(pb::Welcome {
             protocol: PROTOCOL,
-            incarnation: self.parts.identity.incarnation,
-            now: Some(self.parts.clocks.now()),
-            level: self.parts.levels.own(),
+            incarnation: self.shared.identity.incarnation,
+            now: Some(self.shared.clocks.now()),
+            level: self.shared.levels.own(),
         })
     }
 
@@ -60,10 +60,10 @@ impl Service {
         self.check_sender(hello, false)
     }
 
-    /// `is_request`: the sender has gone on after the welcome, so its data directory counts from now on. A hello alone
-    /// may come from a member of an earlier cluster with the same ids, which would lock its successor out.
+    /// `is_request`: the sender has continued after the welcome, so its data directory counts from now on. A hello
+    /// alone may come from a member of an earlier cluster with the same ids, which would lock its successor out.
     fn check_sender(&self, hello: &pb::Hello, is_request: bool) -> Result<(), Refusal> {
-        let own = &self.parts.identity;
+        let own = &self.shared.identity;
         if hello.protocol != PROTOCOL {
             let text = format!("speaks peer protocol {}, this member speaks {PROTOCOL}", hello.protocol);
             return Err(refusal(Reason::OtherProtocol, text));
@@ -78,18 +78,18 @@ impl Service {
             let text = format!("this is member {found} and not member {meant}: check the peer URL");
             return Err(refusal(Reason::WrongMember, text));
         }
-        if let Some(text) = self.parts.levels.refusal(hello.from, hello.level) {
+        if let Some(text) = self.shared.levels.refusal(hello.from, hello.level) {
             return Err(refusal(Reason::OlderVersion, text));
         }
         let from = MemberId(hello.from);
-        let standing = self.parts.store.standing(from);
+        let status = self.shared.store.standing(from);
         // The incarnation in the members table, or else the first one that this member has seen.
-        let known = || standing.incarnation.or_else(|| self.parts.seen.get(hello.from));
-        if standing.is_removed {
+        let known = || status.incarnation.or_else(|| self.shared.seen.get(hello.from));
+        if status.is_removed {
             // A removed member may still be a raft voter. Accept its requests if its data was not wiped, because its
             // vote may be needed to commit its own removal.
             let is_leaving =
-                known().is_none_or(|known| known == hello.incarnation) && self.parts.is_counted(hello.from);
+                known().is_none_or(|known| known == hello.incarnation) && self.shared.is_in_membership(hello.from);
             #[cfg(feature = "planted")]
             let is_leaving = is_leaving && !planted::is(Bug::RemovedCutOff);
             if is_leaving {
@@ -100,19 +100,19 @@ impl Service {
                 format!("member {from} has been removed from the cluster"),
             ));
         }
-        let is_known = standing.is_member || own.known.contains(&hello.from);
+        let is_known = status.is_member || own.known.contains(&hello.from);
         // Only the leader can tell that the sender is not a member. The members table of another member may be older
         // than the sender's membership, and the sender may be the leader or candidate from which it would learn of
         // that. etcd's members decide alike.
-        if hello.from == own.member || !is_known && self.parts.leads() {
+        if hello.from == own.member || !is_known && self.shared.leads() {
             return Err(refusal(
                 Reason::UnknownMember,
                 format!("member {from} is not known here"),
             ));
         }
         let known = known().unwrap_or(hello.incarnation);
-        if is_request && is_known && standing.incarnation.is_none() {
-            self.parts.seen.note(hello.from, hello.incarnation);
+        if is_request && is_known && status.incarnation.is_none() {
+            self.shared.seen.note(hello.from, hello.incarnation);
         }
         #[cfg(feature = "planted")]
         let known = if planted::is(Bug::WipedCounted) {
@@ -131,33 +131,33 @@ impl Service {
     }
 
     /// Tells a peer that this member is alive.
-    pub fn pong(&self) -> Answer {
-        Answer::Pong(pb::Pong {
-            now: Some(self.parts.clocks.now()),
+    pub fn pong(&self) -> Response {
+        Response::Pong(pb::Pong {
+            now: Some(self.shared.clocks.now()),
         })
     }
 
     /// Handles a request. An append enters openraft's queue when the future is first polled. So the caller must first
     /// poll the futures in the order of the requests.
-    pub async fn handle(&self, from: &pb::Hello, request: Request) -> Answer {
-        let inside = self.parts.request_gate.try_read();
+    pub async fn handle(&self, from: &pb::Hello, request: Request) -> Response {
+        let inside = self.shared.request_gate.try_read();
         // Check `stopping` as well: if a request in progress never ends, the stopping node gives up its write lock, and
         // consensus ends all the same.
-        if inside.is_err() || self.parts.stopping.load(Ordering::Acquire) {
-            return Answer::Refused(refusal(Reason::NotReady, "this member is stopping"));
+        if inside.is_err() || self.shared.stopping.load(Ordering::Acquire) {
+            return Response::Refused(refusal(Reason::NotReady, "this member is stopping"));
         }
         if let Err(refused) = self.check_sender(from, true) {
-            return Answer::Refused(refused);
+            return Response::Refused(refused);
         }
-        self.parts.levels.report(from.from, from.level);
-        match self.answer(from, request).await {
-            Ok(answer) => answer,
-            Err(refused) => Answer::Refused(refused),
+        self.shared.levels.report(from.from, from.level);
+        match self.dispatch(from, request).await {
+            Ok(response) => response,
+            Err(refused) => Response::Refused(refused),
         }
     }
 
-    async fn answer(&self, from: &pb::Hello, request: Request) -> Result<Answer, Refusal> {
-        let raft = &self.parts.raft;
+    async fn dispatch(&self, from: &pb::Hello, request: Request) -> Result<Response, Refusal> {
+        let raft = &self.shared.raft;
         let ended = |_| refusal(Reason::NotReady, "consensus has ended here");
         Ok(match request {
             Request::Hello(_) => return Err(refusal(Reason::Malformed, "a second hello")),
@@ -165,37 +165,38 @@ impl Service {
             Request::Append(append) => {
                 let request = message::get_append(append).map_err(|error| malformed(&error))?;
                 self.check_append(from, &request)?;
-                // Record the leader's message before openraft handles it. Otherwise `observe` could see the new leader
-                // first, and take it for one that this member has not heard from.
-                self.parts.heard(request.vote.leader_id.term, from.from);
-                let answer = self.parts.append(request).await.map_err(ended)?;
-                Answer::Append(message::put_append_answer(&answer))
+                // Record the leader's message before openraft handles it. Otherwise `leader_tracking` could see the new
+                // leader first, and take it for one that this member has had no contact with.
+                self.shared
+                    .record_leader_contact(request.vote.leader_id.term, from.from);
+                let response = self.shared.append(request).await.map_err(ended)?;
+                Response::Append(message::put_append_response(&response))
             }
             Request::Vote(request) => {
                 let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
                 check_candidate(from, &request.vote)?;
-                let answer = raft.vote(request).await.map_err(ended)?;
-                Answer::Vote(message::put_vote_answer(&answer))
+                let response = raft.vote(request).await.map_err(ended)?;
+                Response::Vote(message::put_vote_response(&response))
             }
             Request::PreVote(request) => {
                 let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
                 check_candidate(from, &request.vote)?;
-                let answer = raft.pre_vote(request).await.map_err(ended)?;
-                if answer.vote_granted {
-                    self.parts.ballots.promise(from.from);
+                let response = raft.pre_vote(request).await.map_err(ended)?;
+                if response.vote_granted {
+                    self.shared.timings.record_pre_vote(from.from);
                 }
-                Answer::PreVote(message::put_vote_answer(&answer))
+                Response::PreVote(message::put_vote_response(&response))
             }
             Request::Transfer(request) => {
                 let request = message::get_transfer(request).map_err(|error| malformed(&error))?;
                 check_candidate(from, request.from_leader())?;
-                let answer = raft
+                let response = raft
                     .handle_transfer_leader(request)
                     .await
                     .map_err(|_| refusal(Reason::NotReady, "consensus has ended here"))?;
-                Answer::Transfer(pb::TransferAnswer {
-                    accepted: answer.is_ok(),
-                    reason: answer.err().map(|error| error.to_string()).unwrap_or_default(),
+                Response::Transfer(pb::TransferAnswer {
+                    accepted: response.is_ok(),
+                    reason: response.err().map(|error| error.to_string()).unwrap_or_default(),
                 })
             }
             Request::Forward(forward) => {
@@ -203,59 +204,65 @@ impl Service {
                 if batch.origin().member != from.from || batch.origin().boot != from.boot {
                     return Err(refusal(Reason::Malformed, "a batch of another origin"));
                 }
-                let fate = if self.parts.leads() {
-                    let proposer = self.parts.proposer.clone();
+                let fate = if self.shared.leads() {
+                    let proposer = self.shared.proposer.clone();
                     proposer
                         .accept(raft.clone(), batch, forward.grows_store, forward.since)
                         .await
                 } else {
                     Fate::NotLeader
                 };
-                Answer::Forward(pb::ForwardAnswer { fate: fate as i32 })
+                Response::Forward(pb::ForwardAnswer { fate: fate as i32 })
             }
-            Request::Reach(_) => Answer::Reach(self.parts.reach(from.from)),
-            Request::Hash(ask) => Answer::Hash(self.parts.hash(ask).await),
-            Request::Leave(_) => Answer::Leave(self.parts.leave_of(from.from)),
-            Request::Copy(_) => Answer::Copy(self.parts.send_copy(from.from)),
-            Request::ReadIndex(ask) => {
-                let index = if self.parts.leads() {
-                    self.parts
+            Request::Reach(_) => Response::Reach(self.shared.reach(from.from)),
+            Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
+            Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),
+            Request::Copy(_) => Response::Copy(self.shared.send_copy(from.from)),
+            Request::ReadIndex(query) => {
+                let index = if self.shared.leads() {
+                    self.shared
                         .barrier
-                        .index_for(raft, from.from, ask.voted)
+                        .index_for(raft, from.from, query.voted)
                         .await
                         .unwrap_or(0)
                 } else {
                     0
                 };
-                let voted = self.parts.voted.term();
-                Answer::ReadIndex(pb::ReadIndexAnswer { index, voted })
+                let voted = self.shared.voted.term();
+                Response::ReadIndex(pb::ReadIndexAnswer { index, voted })
             }
-            Request::LeaseRenew(ask) => {
-                let renewed = self.parts.asked(ask, |parts, id| parts.renew_here(id)).await;
+            Request::LeaseRenew(query) => {
+                let renewed = self
+                    .shared
+                    .serve_lease_request(query, |shared, id| shared.renew_here(id))
+                    .await;
                 let full = |secs: i64| TimeToLive {
                     granted_secs: secs,
                     remaining_secs: secs,
                 };
-                Answer::Lease(lease_answer(renewed.map(|renewed| renewed.map(full))))
+                Response::Lease(lease_response(renewed.map(|renewed| renewed.map(full))))
             }
-            Request::LeaseTimeToLive(ask) => {
-                let left = self.parts.asked(ask, |parts, id| parts.time_to_live_here(id)).await;
-                Answer::Lease(lease_answer(left))
+            Request::LeaseTimeToLive(query) => {
+                let left = self
+                    .shared
+                    .serve_lease_request(query, |shared, id| shared.time_to_live_here(id))
+                    .await;
+                Response::Lease(lease_response(left))
             }
-            Request::InSync(ask) => {
-                let state = match self.parts.is_in_sync_here(ask.id) {
+            Request::InSync(query) => {
+                let state = match self.shared.is_in_sync_here(query.id) {
                     None => in_sync_answer::State::NotLeader,
                     Some(true) => in_sync_answer::State::Yes,
                     Some(false) => in_sync_answer::State::No,
                 };
-                Answer::InSync(pb::InSyncAnswer { state: state as i32 })
+                Response::InSync(pb::InSyncAnswer { state: state as i32 })
             }
         })
     }
 
     /// Refuses entries that this member can't apply. It could not remove them from its log again.
     fn check_levels(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
-        let own = self.parts.levels.own();
+        let own = self.shared.levels.own();
         let level = |entry: &Entry| match &entry.payload {
             EntryPayload::Normal(batch) => batch.level(),
             _ => 0,
@@ -274,12 +281,12 @@ impl Service {
     fn check_append(&self, from: &pb::Hello, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
         check_candidate(from, &request.vote)?;
         self.check_levels(request)?;
-        let (Some(first), Some(committed)) = (request.entries.first(), self.parts.wal.committed()) else {
+        let (Some(first), Some(committed)) = (request.entries.first(), self.shared.wal.committed()) else {
             return Ok(());
         };
         // The sender was deposed and does not know it yet. Its uncommitted entries may differ from those here, and
-        // openraft's answer tells it of the newer vote.
-        if request.vote < self.parts.raft.server_metrics().borrow_watched().vote {
+        // openraft's response tells it of the newer vote.
+        if request.vote < self.shared.raft.server_metrics().borrow_watched().vote {
             return Ok(());
         }
         let known = position(first.log_id.index)..committed.index.saturating_add(1);
@@ -288,7 +295,7 @@ impl Service {
         }
         // These entries are committed here already and were sent again. Purged ones can't be compared, and openraft
         // ignores them.
-        let (purged, _) = self.parts.wal.state();
+        let (purged, _) = self.shared.wal.state();
         let known = known.start.max(purged.map_or(0, |purged| purged.index) + 1)..known.end;
         if known.is_empty() {
             return Ok(());
@@ -299,7 +306,7 @@ impl Service {
             .map(|entry| (position(entry.log_id.index), entry.log_id.leader_id.term))
             .collect();
         let here = self
-            .parts
+            .shared
             .wal
             .read(known, COMPARED_BYTES)
             .map_err(|error| refusal(Reason::NotReady, format!("the log can't be read: {error}")))?;
@@ -344,16 +351,16 @@ impl Service {
             }));
         }
         Ok(IncomingSnapshot {
-            expected: self.parts.expected(last),
-            parts: self.parts.clone(),
+            resync: self.shared.take_resync_request(last),
+            shared: self.shared.clone(),
             vote,
             last,
         })
     }
 }
 
-/// The answer about a lease: its remaining time, or that it is gone, or that this member can't tell.
-fn lease_answer(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseAnswer {
+/// The response about a lease: its remaining time, or that it does not exist, or that this member can't tell.
+fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseAnswer {
     use pb::lease_answer::State;
     let (state, left) = match left {
         Ok(Some(left)) => (State::Alive, Some(left)),
@@ -381,11 +388,11 @@ fn check_candidate(from: &pb::Hello, vote: &Vote) -> Result<(), Refusal> {
 /// A snapshot that a peer wants to send. Receiving it writes and syncs files, so call [`IncomingSnapshot::begin`], and
 /// push and finish the data, off the async threads.
 pub struct IncomingSnapshot {
-    parts: Arc<Parts>,
+    shared: Arc<Shared>,
     vote: Vote,
     last: crate::types::LogId,
-    /// Set if this member has asked for it.
-    expected: Option<Expected>,
+    /// Set if this member has requested it.
+    resync: Option<ResyncTransfer>,
 }
 
 impl IncomingSnapshot {
@@ -396,7 +403,7 @@ impl IncomingSnapshot {
 
     /// Starts to receive the data. `None`: another snapshot is being received, or a defragmentation has to end first.
     pub fn begin(&self) -> Result<Option<Incoming>, Refusal> {
-        match self.parts.store.receive() {
+        match self.shared.store.receive() {
             Ok(incoming) => Ok(Some(incoming)),
             Err(quorate_store::Error::Receiving | quorate_store::Error::Defragmenting) => Ok(None),
             Err(error) => Err(refusal(
@@ -408,26 +415,26 @@ impl IncomingSnapshot {
 
     /// Installs the received snapshot, and returns this member's vote for the sender.
     pub async fn install(mut self, received: Received) -> Result<pb::Vote, Refusal> {
-        let expected = self.expected.take();
-        if let Some(expected) = expected {
-            return self.hand_over(expected, received).await;
+        let resync = self.resync.take();
+        if let Some(resync) = resync {
+            return self.deliver_resync(resync, received).await;
         }
         self.install_in_place(received).await
     }
 
-    /// Gives the snapshot to the caller that has asked for it. openraft would ignore it, because it believes that this
+    /// Gives the snapshot to the caller that has requested it. openraft would ignore it, because it believes that this
     /// member has the same data already. Only a snapshot that is newer than this member's log is for openraft.
-    async fn hand_over(self, expected: Expected, received: Received) -> Result<pb::Vote, Refusal> {
+    async fn deliver_resync(self, resync: ResyncTransfer, received: Received) -> Result<pb::Vote, Refusal> {
         let applied = received.applied();
         if (applied.index, applied.term) == (position(self.last.index), self.last.leader_id.term)
-            && self.parts.log_continues(self.last)
+            && self.shared.log_continues(self.last)
         {
             let vote = message::put_vote(&self.vote);
-            expected.tell(Copied::Ready(Box::new(received)));
+            resync.complete(Resync::Ready(Box::new(received)));
             return Ok(vote);
         }
         let installed = self.install_in_place(received).await?;
-        expected.tell(Copied::Installed);
+        resync.complete(Resync::Installed);
         Ok(installed)
     }
 
@@ -438,7 +445,7 @@ impl IncomingSnapshot {
             return Err(refusal(Reason::Malformed, "the snapshot does not match its head"));
         }
         // openraft panics on a snapshot that contradicts committed entries. No correct member sends one.
-        if let Some(committed) = self.parts.wal.committed() {
+        if let Some(committed) = self.shared.wal.committed() {
             let (index, term) = (position(self.last.index), self.last.leader_id.term);
             let newer = (term, index) > (committed.term, committed.index);
             if newer && index <= committed.index {
@@ -449,7 +456,7 @@ impl IncomingSnapshot {
                 return Err(refusal(Reason::Malformed, text));
             }
         }
-        let installed = self.parts.raft.install_full_snapshot(self.vote, snapshot).await;
+        let installed = self.shared.raft.install_full_snapshot(self.vote, snapshot).await;
         match installed {
             Ok(response) => Ok(message::put_vote(&response.vote)),
             Err(_) => Err(refusal(Reason::NotReady, "consensus has ended here")),

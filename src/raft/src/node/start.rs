@@ -1,9 +1,9 @@
 //! Starts a node: opens its parts in order, and recovers from the log and the store.
 
-use super::leader_tracking::{ended, observe};
+use super::leader_tracking::{self, wait_for_exit};
 use super::{
-    Identity, Node, Options, Parts, View, disk_stall, election, lease_checkpoints, lease_expiry, membership, purge,
-    quorum_warnings, unreachable_leader, v2_ticks,
+    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election, lease_checkpoints, lease_expiry, membership,
+    purge, quorum_warnings, unreachable_leader, v2_ticks,
 };
 use crate::barrier::{self, Barrier};
 use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
@@ -11,13 +11,13 @@ use crate::levels::Levels;
 use crate::log_space::LogSpace;
 use crate::log_store::{self, LogStore};
 use crate::peer::NoPeers;
-use crate::peer::incarnations::Seen;
+use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::network::Peers;
-use crate::peer::purge_holds::Holds;
+use crate::peer::purge_holds::PurgeHolds;
 use crate::proposer::{self, Proposer, ProposerId};
 use crate::runtime::{self, watch};
 use crate::state_machine::{Listeners, StateMachine};
-use crate::v2_clock::Time;
+use crate::v2_clock::V2Clock;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -53,13 +53,13 @@ impl StartError {
 
 /// The tokio runtime for consensus and peer connections, separate from the one for client requests.
 #[derive(Debug)]
-pub struct Threads {
+pub struct RaftRuntime {
     /// `None` once [`Node::stop`] has taken it.
     runtime: Option<Runtime>,
     handle: Handle,
 }
 
-impl Threads {
+impl RaftRuntime {
     pub fn start() -> Result<Self, StartError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(THREADS)
@@ -83,7 +83,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for RaftRuntime {
     fn drop(&mut self) {
         // Dropping a runtime waits for its threads, which panics in an async context. This call does not wait.
         if let Some(runtime) = self.runtime.take() {
@@ -94,16 +94,16 @@ impl Drop for Threads {
 
 impl Options {
     /// Options for a new cluster with a single member, with the server's defaults.
-    pub fn alone(member: u64) -> Self {
+    pub fn single_member(member: u64) -> Self {
         Self {
-            identity: Identity {
+            identity: NodeIdentity {
                 member,
                 boot: 1,
-                ..Identity::default()
+                ..NodeIdentity::default()
             },
             founders: BTreeSet::from([member]),
             heartbeat: Duration::from_millis(100),
-            election: Duration::from_millis(1000),
+            election_timeout: Duration::from_millis(1000),
             snapshot_count: 10_000,
             catchup_entries: 5_000,
             observer: Arc::new(()),
@@ -112,7 +112,7 @@ impl Options {
             on_fatal: Arc::new(|_| {}),
             on_removed: Arc::new(|| {}),
             network: Arc::new(NoPeers),
-            seen: Seen::default(),
+            seen: SeenIncarnations::default(),
             clock: Arc::new(Monotonic::default()),
             clocks: Arc::default(),
             queued_bytes: proposer::QUEUED_BYTES,
@@ -125,7 +125,7 @@ impl Options {
 impl Node {
     /// Runs [`Node::launch`] on `threads`, which then belong to the node. Blocks.
     pub fn start(
-        threads: Threads,
+        threads: RaftRuntime,
         options: Options,
         wal: Wal,
         store: Store,
@@ -146,21 +146,21 @@ impl Node {
         let Options {
             identity,
             founders,
-            election,
+            election_timeout,
             ..
         } = options;
         let member = identity.member;
-        let whose = ProposerId {
+        let id = ProposerId {
             member,
             boot: identity.boot,
         };
-        let time = Arc::new(Time::new(options.clock.clone()));
+        let v2_clock = Arc::new(V2Clock::new(options.clock.clone()));
         let levels = Arc::new(Levels::new(store.clone(), options.level));
         let proposer = Arc::new(Proposer::new(
-            whose,
+            id,
             LogSpace::of(wal.clone()),
             options.clocks.clone(),
-            time.clone(),
+            v2_clock.clone(),
             options.queued_bytes,
         ));
         let checkpoint_period = options.lease_checkpoint_period;
@@ -168,14 +168,14 @@ impl Node {
         let lessor = Arc::new(Lessor::with_checkpoints(clock, checkpoint_period));
         let members_changed = watch::Sender::new(());
         let (applied_tx, applied) = watch::channel(applier.applied().map_or(0, |applied| applied.index));
-        let log = LogStore::new(wal.clone()).reading(options.read_bytes);
+        let log = LogStore::new(wal.clone()).with_read_bytes(options.read_bytes);
         let found = log.vote().map_err(StartError::raft)?;
-        let barrier = Arc::new(Barrier::new(log.alone(), options.clocks.life()));
+        let barrier = Arc::new(Barrier::new(log.sole_voter(), options.clocks.proposal_ttl()));
         let listeners = Listeners {
             proposer: proposer.clone(),
             lessor: lessor.clone(),
-            time: time.clone(),
-            alone: log.alone(),
+            v2_clock: v2_clock.clone(),
+            sole_voter: log.sole_voter(),
             observer: options.observer.clone(),
             applied: applied_tx,
             members_changed: members_changed.clone(),
@@ -184,19 +184,19 @@ impl Node {
         let mut machine = StateMachine::new(applier, store.clone(), listeners);
         machine.replay(log.clone()).await.map_err(StartError::raft)?;
         let network = options.network.clone();
-        let holds = Holds::default();
+        let holds = PurgeHolds::default();
         let peers = Peers {
             network: network.clone(),
             holds: holds.clone(),
             member,
-            ballots: log.ballots(),
+            timings: log.timings(),
             log: log.clone(),
             levels: levels.clone(),
         };
         let raft = Raft::new(member, config, peers, log.clone(), machine)
             .await
             .map_err(StartError::raft)?;
-        let parts = Arc::new(Parts {
+        let shared = Arc::new(Shared {
             raft: raft.clone(),
             wal,
             store,
@@ -204,24 +204,24 @@ impl Node {
             proposer: proposer.clone(),
             barrier: barrier.clone(),
             voted: log.voted(),
-            alone: log.alone(),
+            sole_voter: log.sole_voter(),
             lessor,
             network: network.clone(),
             clocks: options.clocks,
-            time,
+            v2_clock,
             levels,
-            ballots: log.ballots(),
+            timings: log.timings(),
             flushed: log.flushed(),
             seen: options.seen,
             hashing: Arc::default(),
             holds: holds.clone(),
-            wanted: Default::default(),
-            leaves: Default::default(),
-            in_doubt: AtomicBool::new(false),
-            heard: Mutex::default(),
+            resync_request: Default::default(),
+            stop_requests: Default::default(),
+            quarantined: AtomicBool::new(false),
+            last_contact: Mutex::default(),
             applied: applied.clone(),
-            election,
-            view: View::default(),
+            election_timeout,
+            view: LeaderView::default(),
             leading: watch::Sender::new(false),
             members_changed,
             left: watch::Sender::new(false),
@@ -229,10 +229,10 @@ impl Node {
             request_gate: RwLock::default(),
             on_removed: options.on_removed,
         });
-        let led = parts.view.led.subscribe();
+        let leadership = shared.view.leadership.subscribe();
         let mut tasks = vec![
-            runtime::spawn(observe(
-                parts.clone(),
+            runtime::spawn(leader_tracking::run(
+                shared.clone(),
                 options.on_fatal,
                 options.heartbeat,
                 found.map_or(0, |vote| vote.leader_id.term),
@@ -240,31 +240,34 @@ impl Node {
             runtime::spawn(proposer.run(proposer::RaftLinks {
                 raft: raft.clone(),
                 network: network.clone(),
-                led: led.clone(),
+                leadership: leadership.clone(),
             })),
             runtime::spawn(barrier.run(
-                barrier::RaftLinks::new(member, raft, network, log.voted(), led),
+                barrier::RaftLinks::new(member, raft, network, log.voted(), leadership),
                 applied,
             )),
         ];
-        let is_new = !parts.raft.is_initialized().await.map_err(StartError::raft)?;
-        tasks.push(runtime::spawn(election::run(parts.clone(), is_new)));
+        let is_new = !shared.raft.is_initialized().await.map_err(StartError::raft)?;
+        tasks.push(runtime::spawn(election::run(shared.clone(), is_new)));
         // The campaign task must run already, because a single voter waits here until it leads.
-        parts.found_or_recover(is_new, founders).await?;
-        tasks.push(runtime::spawn(lease_expiry::run(parts.clone())));
-        tasks.push(runtime::spawn(v2_ticks::run(parts.clone())));
-        tasks.push(runtime::spawn(lease_checkpoints::run(parts.clone(), checkpoint_period)));
-        tasks.push(runtime::spawn(membership::run(parts.clone())));
-        tasks.push(runtime::spawn(parts.clone().watch_removal()));
+        shared.found_or_recover(is_new, founders).await?;
+        tasks.push(runtime::spawn(lease_expiry::run(shared.clone())));
+        tasks.push(runtime::spawn(v2_ticks::run(shared.clone())));
+        tasks.push(runtime::spawn(lease_checkpoints::run(
+            shared.clone(),
+            checkpoint_period,
+        )));
+        tasks.push(runtime::spawn(membership::run(shared.clone())));
+        tasks.push(runtime::spawn(shared.clone().watch_removal()));
         tasks.push(runtime::spawn(disk_stall::run(
-            parts.clone(),
+            shared.clone(),
             log.clone(),
             options.heartbeat,
         )));
-        tasks.push(runtime::spawn(unreachable_leader::run(parts.clone())));
+        tasks.push(runtime::spawn(unreachable_leader::run(shared.clone())));
         tasks.push(runtime::spawn(quorum_warnings::run(
-            parts.clone(),
-            lease(options.election),
+            shared.clone(),
+            lease(options.election_timeout),
         )));
         let schedule = purge::Schedule {
             every: options.purge_interval,
@@ -272,24 +275,24 @@ impl Node {
             reserve: options.catchup_entries,
             holds,
         };
-        tasks.push(runtime::spawn(purge::run(parts.clone(), log, schedule)));
+        tasks.push(runtime::spawn(purge::run(shared.clone(), log, schedule)));
         Ok(Arc::new(Self {
             threads: Mutex::default(),
             tasks: Mutex::new(tasks),
-            parts,
+            shared,
         }))
     }
 }
 
-impl Parts {
+impl Shared {
     async fn found_or_recover(&self, is_new: bool, founders: BTreeSet<u64>) -> Result<(), StartError> {
         let voters = if is_new { founders } else { self.voters_found() };
-        let alone = voters.iter().eq([&self.identity.member]);
+        let is_only_voter = voters.iter().eq([&self.identity.member]);
         if is_new && !voters.is_empty() {
             let founders: BTreeMap<u64, EmptyNode> = voters.into_iter().map(|id| (id, EmptyNode::new())).collect();
             self.raft.initialize(founders).await.map_err(StartError::raft)?;
         }
-        if !alone {
+        if !is_only_voter {
             return Ok(());
         }
         // Leadership is not restored from the last run. Every entry found in the log is proven to be committed only
@@ -299,7 +302,7 @@ impl Parts {
             biased;
             // This can't fail, because `self` owns the sender.
             _ = leading.wait_for(|leading| *leading) => {}
-            reason = ended(&self.raft) => return Err(StartError::raft(reason)),
+            reason = wait_for_exit(&self.raft) => return Err(StartError::raft(reason)),
         }
         self.detect_sole_voter();
         Ok(())
@@ -313,19 +316,19 @@ impl Parts {
 }
 
 /// The leader's lease. For this long after a message of the leader, no member votes for another candidate. A leader
-/// that has had no answer from a quorum for this long takes no more writes. A heartbeat is sent only when the previous
-/// one is answered, so two round trips and a heartbeat interval must fit in. The lease is shorter than an election
-/// timeout, so that the others may already vote for the first follower that campaigns (see `election`).
-fn lease(election: Duration) -> Duration {
-    election * 15 / 16
+/// that has had no response from a quorum for this long takes no more writes. A heartbeat is sent only when the
+/// previous one is acknowledged, so two round trips and a heartbeat interval must fit in. The lease is shorter than an
+/// election timeout, so that the others may already vote for the first follower that campaigns (see `election`).
+fn lease(election_timeout: Duration) -> Duration {
+    election_timeout * 15 / 16
 }
 
 fn raft_config(options: &Options) -> Result<Config, StartError> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let lease = millis(lease(options.election));
-    // openraft's own campaigns are off, so this is only its time limit for the answer to a vote, which `runtime` makes
-    // longer, and for the sync of the log before a leadership transfer.
-    let least = millis(options.election * 3 / 8).max(millis(options.heartbeat) + 1);
+    let lease = millis(lease(options.election_timeout));
+    // openraft's own campaigns are off, so this is only its time limit for the response to a vote, which `runtime`
+    // makes longer, and for the sync of the log before a leadership transfer.
+    let least = millis(options.election_timeout * 3 / 8).max(millis(options.heartbeat) + 1);
     let config = Config {
         cluster_name: "quorate".to_owned(),
         heartbeat_interval: millis(options.heartbeat),

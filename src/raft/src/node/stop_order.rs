@@ -1,11 +1,11 @@
 //! Lets voters stop one after another, so that those that stay keep the quorum.
 //!
-//! A stopping voter asks the leader again and again, and goes on serving until it may leave. A leader that has to stop
-//! itself transfers leadership first, and then asks like the others. If all voters are stopping, it leaves last, because a
-//! new leader would not know which of them have left.
+//! A stopping voter polls the leader, and keeps serving until it may leave. A leader that has to stop itself transfers
+//! leadership first, and then polls like the others. If all voters are stopping, it leaves last, because a new leader
+//! would not know which of them have left.
 
-use super::{Node, Parts};
-use crate::peer::{Answer, Lane, Request};
+use super::{Node, Shared};
+use crate::peer::{Lane, Request, Response};
 use parking_lot::Mutex;
 use quorate_store::command::LEAVES_GRANTED;
 use quorate_types::proto::quorate::peer::{LeaveAnswer, LeaveAsk, leave_answer::State};
@@ -13,43 +13,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A voter that has not asked for this long has stopped, or has changed its mind.
-const ASKING: Duration = Duration::from_secs(2);
+/// A voter that has not polled for this long has stopped, or has changed its mind.
+const REQUEST_TTL: Duration = Duration::from_secs(2);
 
 /// A voter with a leave that is connected after this time did not stop, or is back.
-const LEAVING: Duration = Duration::from_secs(5);
+const GRANT_TTL: Duration = Duration::from_secs(5);
 
 /// A voter that has left and is not back after this time has failed to start, and no longer counts as stopping.
-const LEFT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A new leader does not know which leaves the one before it has granted. After this time, those voters have stopped.
-const SETTLED: Duration = Duration::from_secs(2);
+const NEW_LEADER_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a leader waits for another voter to take over.
-const HAND_OVER: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The voters that have asked for leave, as this member knows while it leads.
+/// The voters that have requested to stop, as this member knows while it leads.
 #[derive(Default)]
-pub(crate) struct Leaves(Mutex<BTreeMap<u64, Leave>>);
+pub(crate) struct StopRequests(Mutex<BTreeMap<u64, StopRequest>>);
 
 #[derive(Clone, Copy)]
-struct Leave {
-    asked: Instant,
+struct StopRequest {
+    requested_at: Instant,
     is_granted: bool,
 }
 
-/// Whether `member` may leave.
+/// The state of all voters, by which the leader decides whether one may stop.
 #[derive(Debug, Default)]
-struct Standing {
+struct VoterStates {
     voters: BTreeSet<u64>,
     /// Voters that the leader reaches, itself included.
     connected: BTreeSet<u64>,
-    /// Voters that have asked for leave, granted or not, and those that have left.
-    asking: BTreeSet<u64>,
+    /// Voters that have requested to stop, granted or not, and those that have left.
+    stopping: BTreeSet<u64>,
     granted: BTreeSet<u64>,
 }
 
-impl Standing {
+impl VoterStates {
     fn may_leave(&self, member: u64) -> bool {
         if !self.voters.contains(&member) {
             return true;
@@ -61,39 +61,39 @@ impl Standing {
             .count();
         // If all are stopping, none has to wait for the others. One that has failed is not stopping: it may come back,
         // and then needs the others.
-        let stops = |id: &u64| *id == member || self.asking.contains(id);
+        let stops = |id: &u64| *id == member || self.stopping.contains(id);
         stays > self.voters.len() / 2 || self.voters.iter().all(stops)
     }
 }
 
 impl Node {
-    /// Whether this member may stop without costing the cluster its quorum. The caller asks again until it may.
+    /// Whether this member may stop without costing the cluster its quorum. The caller retries until it may.
     pub async fn may_leave(&self) -> bool {
-        let parts = &self.parts;
-        let own = parts.identity.member;
+        let shared = &self.shared;
+        let own = shared.identity.member;
         let Some(leader) = self.leader() else { return false };
         if leader == own {
-            if parts.decide_leave(own) == State::Wait {
+            if shared.decide_leave(own) == State::Wait {
                 return false;
             }
-            let staying: Vec<u64> = parts.staying().into_iter().collect();
+            let staying: Vec<u64> = shared.staying().into_iter().collect();
             if !staying.is_empty() {
-                parts.leave_lead_to(&staying).await;
+                shared.transfer_before_stop(&staying).await;
             }
-            // A member that leads now is asked next time.
-            return staying.is_empty() && parts.leads_alone();
+            // A member that leads now is queried next time.
+            return staying.is_empty() && shared.is_last_voter();
         }
-        if !parts.levels.has_reported(leader, LEAVES_GRANTED) {
+        if !shared.levels.has_reported(leader, LEAVES_GRANTED) {
             return true;
         }
-        let asked = parts.network.call(leader, Lane::Control, Request::Leave(LeaveAsk {}));
-        matches!(asked.await, Ok(Ok(Answer::Leave(answer))) if answer.state() == State::Granted)
+        let reply = shared.network.call(leader, Lane::Control, Request::Leave(LeaveAsk {}));
+        matches!(reply.await, Ok(Ok(Response::Leave(response))) if response.state() == State::Granted)
     }
 }
 
-impl Parts {
+impl Shared {
     /// Decides on the request of a voter that wants to stop.
-    pub(crate) fn leave_of(&self, member: u64) -> LeaveAnswer {
+    pub(crate) fn handle_stop_request(&self, member: u64) -> LeaveAnswer {
         let state = match self.leads() {
             true => self.decide_leave(member),
             false => State::NotLeader,
@@ -102,50 +102,61 @@ impl Parts {
     }
 
     fn decide_leave(&self, member: u64) -> State {
-        let mut leaves = self.leaves.0.lock();
+        let mut stop_requests = self.stop_requests.0.lock();
         let connected = self.connected();
-        leaves.retain(|id, leave| {
+        stop_requests.retain(|id, leave| {
             let counts_for = match (leave.is_granted, connected.contains(id)) {
-                (false, _) => ASKING,
-                (true, true) => LEAVING,
-                (true, false) => LEFT,
+                (false, _) => REQUEST_TTL,
+                (true, true) => GRANT_TTL,
+                (true, false) => RESTART_TIMEOUT,
             };
-            leave.asked.elapsed() < counts_for
+            leave.requested_at.elapsed() < counts_for
         });
-        let asked = Instant::now();
-        let leave = leaves.entry(member).or_insert(Leave {
-            asked,
+        let requested_at = Instant::now();
+        let leave = stop_requests.entry(member).or_insert(StopRequest {
+            requested_at,
             is_granted: false,
         });
-        leave.asked = asked;
+        leave.requested_at = requested_at;
         let was_granted = leave.is_granted;
-        let standing = self.standing(&leaves);
-        let is_settled = self.view.elected.lock().is_some_and(|at| at.elapsed() >= SETTLED);
-        let is_granted = was_granted || (is_settled || standing.voters.len() == 1) && standing.may_leave(member);
-        leaves.insert(member, Leave { asked, is_granted });
+        let voter_states = self.voter_states(&stop_requests);
+        let is_settled = self
+            .view
+            .elected
+            .lock()
+            .is_some_and(|at| at.elapsed() >= NEW_LEADER_DELAY);
+        let is_granted =
+            was_granted || (is_settled || voter_states.voters.len() == 1) && voter_states.may_leave(member);
+        stop_requests.insert(
+            member,
+            StopRequest {
+                requested_at,
+                is_granted,
+            },
+        );
         if is_granted { State::Granted } else { State::Wait }
     }
 
-    fn standing(&self, leaves: &BTreeMap<u64, Leave>) -> Standing {
-        let granted = leaves.iter().filter(|(_, leave)| leave.is_granted);
-        Standing {
+    fn voter_states(&self, stop_requests: &BTreeMap<u64, StopRequest>) -> VoterStates {
+        let granted = stop_requests.iter().filter(|(_, leave)| leave.is_granted);
+        VoterStates {
             voters: self.voters(),
             connected: self.connected(),
-            asking: leaves.keys().copied().collect(),
+            stopping: stop_requests.keys().copied().collect(),
             granted: granted.map(|(id, _)| *id).collect(),
         }
     }
 
-    /// Connected voters that have not asked for leave.
+    /// Connected voters that have not requested to stop.
     fn staying(&self) -> BTreeSet<u64> {
-        let Standing {
+        let VoterStates {
             voters,
             connected,
-            asking,
+            stopping,
             ..
-        } = self.standing(&self.leaves.0.lock());
+        } = self.voter_states(&self.stop_requests.0.lock());
         let here = voters.intersection(&connected).copied();
-        here.filter(|id| !asking.contains(id)).collect()
+        here.filter(|id| !stopping.contains(id)).collect()
     }
 
     /// The members that this one reaches, itself included.
@@ -156,16 +167,16 @@ impl Parts {
     }
 
     /// Whether no other voter is connected any more.
-    fn leads_alone(&self) -> bool {
+    fn is_last_voter(&self) -> bool {
         self.voters()
             .intersection(&self.connected())
             .eq([&self.identity.member])
     }
 
     /// Transfers leadership to one of these voters, if one takes over in time.
-    async fn leave_lead_to(&self, staying: &[u64]) {
-        let _ = tokio::time::timeout(HAND_OVER, self.transfer_to_one_of(staying)).await;
-        self.proposer.hold(false);
+    async fn transfer_before_stop(&self, staying: &[u64]) {
+        let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_to_one_of(staying)).await;
+        self.proposer.set_paused(false);
     }
 }
 
@@ -173,38 +184,41 @@ impl Parts {
 mod tests {
     use super::*;
 
-    fn standing(voters: u64, connected: &[u64], asking: &[u64], granted: &[u64]) -> Standing {
+    fn voter_states(voters: u64, connected: &[u64], stopping: &[u64], granted: &[u64]) -> VoterStates {
         let set = |ids: &[u64]| ids.iter().copied().collect();
-        Standing {
+        VoterStates {
             voters: (1..=voters).collect(),
             connected: set(connected),
-            asking: set(asking),
+            stopping: set(stopping),
             granted: set(granted),
         }
     }
 
     #[test]
     fn a_quorum_stays() {
-        assert!(standing(3, &[1, 2, 3], &[3], &[]).may_leave(3));
+        assert!(voter_states(3, &[1, 2, 3], &[3], &[]).may_leave(3));
         assert!(
-            !standing(3, &[1, 2, 3], &[2, 3], &[3]).may_leave(2),
+            !voter_states(3, &[1, 2, 3], &[2, 3], &[3]).may_leave(2),
             "one has a leave already"
         );
-        assert!(!standing(3, &[1, 2], &[2], &[]).may_leave(2), "one is down");
-        assert!(!standing(2, &[1, 2], &[2], &[]).may_leave(2), "both are needed");
-        assert!(standing(5, &[1, 2, 3, 4, 5], &[4, 5], &[5]).may_leave(4));
-        assert!(!standing(5, &[1, 2, 3, 4, 5], &[3, 4, 5], &[4, 5]).may_leave(3));
+        assert!(!voter_states(3, &[1, 2], &[2], &[]).may_leave(2), "one is down");
+        assert!(!voter_states(2, &[1, 2], &[2], &[]).may_leave(2), "both are needed");
+        assert!(voter_states(5, &[1, 2, 3, 4, 5], &[4, 5], &[5]).may_leave(4));
+        assert!(!voter_states(5, &[1, 2, 3, 4, 5], &[3, 4, 5], &[4, 5]).may_leave(3));
     }
 
     #[test]
     fn none_waits_if_all_stop_or_if_it_does_not_count() {
-        assert!(standing(1, &[1], &[1], &[]).may_leave(1));
-        assert!(standing(3, &[1, 2, 3], &[1, 2, 3], &[3]).may_leave(2));
+        assert!(voter_states(1, &[1], &[1], &[]).may_leave(1));
+        assert!(voter_states(3, &[1, 2, 3], &[1, 2, 3], &[3]).may_leave(2));
         assert!(
-            standing(3, &[1, 2], &[1, 2, 3], &[3]).may_leave(1),
+            voter_states(3, &[1, 2], &[1, 2, 3], &[3]).may_leave(1),
             "the third has left"
         );
-        assert!(!standing(3, &[1, 2], &[1, 2], &[]).may_leave(1), "the third has failed");
-        assert!(standing(3, &[1, 2, 3], &[4], &[]).may_leave(4), "a learner");
+        assert!(
+            !voter_states(3, &[1, 2], &[1, 2], &[]).may_leave(1),
+            "the third has failed"
+        );
+        assert!(voter_states(3, &[1, 2, 3], &[4], &[]).may_leave(4), "a learner");
     }
 }

@@ -12,8 +12,8 @@
 //! This happens only if a majority of the voters has not been connected to the leader for an election timeout. Only a
 //! voter that is connected to a quorum can take over; otherwise as many members would be cut off afterwards.
 
-use super::Parts;
-use crate::peer::{Answer, Lane, Request};
+use super::Shared;
+use crate::peer::{Lane, Request, Response};
 use futures_util::future::join_all;
 use quorate_types::proto::quorate::peer::{Reach, ReachAnswer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,27 +26,27 @@ use tracing::{error, warn};
 /// keep moving.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(30);
 
-pub(super) async fn run(parts: Arc<Parts>) {
-    let bound = parts.election;
-    let mut looks = interval(bound / 2);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+pub(super) async fn run(shared: Arc<Shared>) {
+    let bound = shared.election_timeout;
+    let mut ticks = interval(bound / 2);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut cut_off = CutOff::default();
     loop {
-        looks.tick().await;
-        let voters = parts.voters();
-        if !parts.leads() || voters.len() < 2 {
+        ticks.tick().await;
+        let voters = shared.voters();
+        if !shared.leads() || voters.len() < 2 {
             cut_off = CutOff::default();
             continue;
         }
-        let answers = parts.ask_reach(&voters, bound / 2).await;
-        let candidates = cut_off.candidates(voters.len(), &answers, bound);
-        if candidates.is_empty() || !parts.leads() {
+        let responses = shared.probe_voters(&voters, bound / 2).await;
+        let candidates = cut_off.candidates(voters.len(), &responses, bound);
+        if candidates.is_empty() || !shared.leads() {
             continue;
         }
         warn!("most voters can't connect to this leader; transferring leadership");
-        let given = timeout(bound * 2, parts.transfer_to_one_of(&candidates)).await;
-        parts.proposer.hold(false);
-        if given.is_err() {
+        let transferred = timeout(bound * 2, shared.transfer_to_one_of(&candidates)).await;
+        shared.proposer.set_paused(false);
+        if transferred.is_err() {
             error!("most voters can't connect to this leader, and no other voter took over leadership");
         }
         cut_off = CutOff::default();
@@ -54,17 +54,17 @@ pub(super) async fn run(parts: Arc<Parts>) {
     }
 }
 
-/// Voters that answer this member but have no connection to it, and since when.
+/// Voters that respond to this member but have no connection to it, and since when.
 #[derive(Default)]
 struct CutOff(BTreeMap<u64, Instant>);
 
 impl CutOff {
-    /// Records the voters' answers. If more than half of all `voters` have been cut off for `bound`, returns those that
-    /// could lead instead.
-    fn candidates(&mut self, voters: usize, answers: &BTreeMap<u64, ReachAnswer>, bound: Duration) -> Vec<u64> {
+    /// Records the voters' responses. If more than half of all `voters` have been cut off for `bound`, returns those
+    /// that could lead instead.
+    fn candidates(&mut self, voters: usize, responses: &BTreeMap<u64, ReachAnswer>, bound: Duration) -> Vec<u64> {
         self.0
-            .retain(|id, _| answers.get(id).is_some_and(|answer| !answer.asker));
-        for (id, _) in answers.iter().filter(|(_, answer)| !answer.asker) {
+            .retain(|id, _| responses.get(id).is_some_and(|response| !response.asker));
+        for (id, _) in responses.iter().filter(|(_, response)| !response.asker) {
             self.0.entry(*id).or_insert_with(Instant::now);
         }
         let long: Vec<u64> = self
@@ -75,25 +75,25 @@ impl CutOff {
         if long.len() <= voters / 2 {
             return Vec::new();
         }
-        let could_lead = |id: &u64| answers.get(id).is_some_and(|answer| answer.quorum);
+        let could_lead = |id: &u64| responses.get(id).is_some_and(|response| response.quorum);
         long.into_iter().filter(could_lead).collect()
     }
 }
 
-impl Parts {
-    /// Asks the other voters which connections they have. Those that don't answer in time are left out.
-    async fn ask_reach(&self, voters: &BTreeSet<u64>, patience: Duration) -> BTreeMap<u64, ReachAnswer> {
+impl Shared {
+    /// Asks the other voters which connections they have. Those that don't respond in time are left out.
+    async fn probe_voters(&self, voters: &BTreeSet<u64>, limit: Duration) -> BTreeMap<u64, ReachAnswer> {
         let others = voters.iter().copied().filter(|id| *id != self.identity.member);
-        let asked = others.map(|id| {
-            let answer = self.network.call(id, Lane::Control, Request::Reach(Reach {}));
+        let probes = others.map(|id| {
+            let response = self.network.call(id, Lane::Control, Request::Reach(Reach {}));
             async move {
-                match timeout(patience, answer).await {
-                    Ok(Ok(Ok(Answer::Reach(answer)))) => Some((id, answer)),
+                match timeout(limit, response).await {
+                    Ok(Ok(Ok(Response::Reach(response)))) => Some((id, response)),
                     _ => None,
                 }
             }
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     /// Tells a leader whether this member is connected to it, and to a quorum.
@@ -114,7 +114,7 @@ mod tests {
 
     const BOUND: Duration = Duration::from_secs(1);
 
-    fn answers<const N: usize>(all: [(u64, bool, bool); N]) -> BTreeMap<u64, ReachAnswer> {
+    fn responses<const N: usize>(all: [(u64, bool, bool); N]) -> BTreeMap<u64, ReachAnswer> {
         all.map(|(id, asker, quorum)| (id, ReachAnswer { asker, quorum }))
             .into()
     }
@@ -122,7 +122,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn most_voters_must_be_cut_off_for_a_while() {
         let mut cut_off = CutOff::default();
-        let both = answers([(2, false, true), (3, false, false)]);
+        let both = responses([(2, false, true), (3, false, false)]);
         assert!(cut_off.candidates(3, &both, BOUND).is_empty());
         sleep(BOUND / 2).await;
         assert!(cut_off.candidates(3, &both, BOUND).is_empty());
@@ -132,12 +132,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_that_comes_back_or_no_answer_begins_anew() {
+    async fn a_restored_link_or_a_missing_response_resets_the_timer() {
         let mut cut_off = CutOff::default();
-        let both = answers([(2, false, true), (3, false, true)]);
+        let both = responses([(2, false, true), (3, false, true)]);
         for better in [
-            answers([(2, false, true), (3, true, true)]),
-            answers([(2, false, true)]),
+            responses([(2, false, true), (3, true, true)]),
+            responses([(2, false, true)]),
         ] {
             cut_off.candidates(3, &both, BOUND);
             sleep(BOUND).await;

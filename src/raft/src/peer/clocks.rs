@@ -28,8 +28,8 @@ pub struct Clocks {
     boot: u64,
     began: Instant,
     /// The maximum lifetime of a proposal. Readings are kept for that long.
-    life: Duration,
-    heard: Mutex<BTreeMap<u64, VecDeque<Reading>>>,
+    proposal_ttl: Duration,
+    peers: Mutex<BTreeMap<u64, VecDeque<Reading>>>,
 }
 
 #[derive(Clone, Copy)]
@@ -46,18 +46,18 @@ impl Default for Clocks {
 }
 
 impl Clocks {
-    pub fn new(boot: u64, life: Duration) -> Self {
+    pub fn new(boot: u64, proposal_ttl: Duration) -> Self {
         Self {
             boot,
             began: Instant::now(),
-            life,
-            heard: Mutex::default(),
+            proposal_ttl,
+            peers: Mutex::default(),
         }
     }
 
     /// How long a proposal may live after its first command arrived.
-    pub fn life(&self) -> Duration {
-        self.life
+    pub fn proposal_ttl(&self) -> Duration {
+        self.proposal_ttl
     }
 
     /// This member's time, as it is sent to peers.
@@ -69,35 +69,39 @@ impl Clocks {
     }
 
     /// Records a reading of a peer's clock. Members of the first release send none.
-    pub fn heard(&self, peer: u64, now: Option<Moment>) {
+    pub fn record(&self, peer: u64, now: Option<Moment>) {
         let Some(of) = now else { return };
         let reading = Reading { at: Instant::now(), of };
-        let mut heard = self.heard.lock();
-        let readings = heard.entry(peer).or_default();
+        let mut peers = self.peers.lock();
+        let readings = peers.entry(peer).or_default();
         // The peer was restarted, and its clock began anew.
         if readings.back().is_some_and(|last| last.of.boot != of.boot) {
             readings.clear();
         }
-        let is_soon = |last: &Reading| last.at.elapsed() < self.life / READINGS;
+        let is_soon = |last: &Reading| last.at.elapsed() < self.proposal_ttl / READINGS;
         if readings.back().is_some_and(is_soon) {
             return;
         }
         readings.push_back(reading);
-        // Keep the last reading that is older than `life`: commands that arrived soon after it may still be queued.
-        while readings.get(1).is_some_and(|second| second.at.elapsed() > self.life) {
+        // Keep the last reading that is older than `proposal_ttl`: commands that arrived soon after it may still be
+        // queued.
+        while readings
+            .get(1)
+            .is_some_and(|second| second.at.elapsed() > self.proposal_ttl)
+        {
             readings.pop_front();
         }
     }
 
     /// Converts an arrival time here to the clock of `peer`. `None`: that clock is not known.
-    pub fn date(&self, peer: u64, came_in: Instant) -> Option<Moment> {
-        let heard = self.heard.lock();
-        let readings = heard.get(&peer)?;
+    pub fn date(&self, peer: u64, arrived_at: Instant) -> Option<Moment> {
+        let peers = self.peers.lock();
+        let readings = peers.get(&peer)?;
         // Use the last reading before the arrival. A later one may follow a pause that this member's clock did not
         // notice. It is used only if there is no earlier one, because the peer's clock was not known then.
-        let before = readings.iter().rev().find(|reading| reading.at <= came_in);
+        let before = readings.iter().rev().find(|reading| reading.at <= arrived_at);
         let Reading { at, of } = before.or(readings.front()).copied()?;
-        let since = millis(came_in.saturating_duration_since(at)) - millis(at.saturating_duration_since(came_in));
+        let since = millis(arrived_at.saturating_duration_since(at)) - millis(at.saturating_duration_since(arrived_at));
         Some(Moment {
             boot: of.boot,
             millis: of.millis.saturating_add(since),
@@ -121,7 +125,7 @@ mod tests {
     use super::*;
     use tokio::time::{advance, sleep};
 
-    const LIFE: Duration = Duration::from_secs(7);
+    const PROPOSAL_TTL: Duration = Duration::from_secs(7);
     const LEADER: u64 = 2;
 
     fn secs(secs: f64) -> Duration {
@@ -129,42 +133,42 @@ mod tests {
     }
 
     /// Reads the leader's clock every half a second, for this long.
-    async fn in_touch(follower: &Clocks, leader: &Clocks, long: Duration) {
+    async fn exchange_pings(follower: &Clocks, leader: &Clocks, long: Duration) {
         for _ in 0..long.as_millis() / 500 {
-            follower.heard(LEADER, Some(leader.now()));
+            follower.record(LEADER, Some(leader.now()));
             sleep(secs(0.5)).await;
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_is_as_old_as_its_first_command() {
-        let (follower, leader) = (Clocks::new(3, LIFE), Clocks::new(9, LIFE));
-        in_touch(&follower, &leader, secs(20.0)).await;
-        let came_in = Instant::now();
-        in_touch(&follower, &leader, secs(3.0)).await;
-        let date = follower.date(LEADER, came_in).unwrap();
+        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
+        exchange_pings(&follower, &leader, secs(20.0)).await;
+        let arrived_at = Instant::now();
+        exchange_pings(&follower, &leader, secs(3.0)).await;
+        let date = follower.date(LEADER, arrived_at).unwrap();
         assert_eq!(leader.age(date), Some(secs(3.0)));
         // Cut off for an hour, with a command that arrived a second before the connection is back.
         advance(secs(3600.0)).await;
-        let came_in = Instant::now();
+        let arrived_at = Instant::now();
         advance(secs(1.0)).await;
-        follower.heard(LEADER, Some(leader.now()));
-        assert_eq!(leader.age(follower.date(LEADER, came_in).unwrap()), Some(secs(1.0)));
+        follower.record(LEADER, Some(leader.now()));
+        assert_eq!(leader.age(follower.date(LEADER, arrived_at).unwrap()), Some(secs(1.0)));
     }
 
     /// The clock of a paused virtual machine stands still with it.
     #[tokio::test(start_paused = true)]
     async fn a_pause_that_the_member_does_not_notice_counts() {
-        let (follower, leader) = (Clocks::new(3, LIFE), Clocks::new(9, LIFE));
-        in_touch(&follower, &leader, secs(2.0)).await;
-        let came_in = Instant::now();
+        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
+        exchange_pings(&follower, &leader, secs(2.0)).await;
+        let arrived_at = Instant::now();
         let after_an_hour = Moment {
             millis: leader.now().millis + 3_600_000,
             ..leader.now()
         };
         sleep(secs(1.0)).await;
-        follower.heard(LEADER, Some(after_an_hour));
-        let date = follower.date(LEADER, came_in).unwrap();
+        follower.record(LEADER, Some(after_an_hour));
+        let date = follower.date(LEADER, arrived_at).unwrap();
         assert!(after_an_hour.millis - date.millis >= 3_600_000, "{date:?}");
         // A command that arrives now is young.
         let date = follower.date(LEADER, Instant::now()).unwrap();
@@ -173,18 +177,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_began_again_dates_nothing_of_before() {
-        let (follower, leader) = (Clocks::new(3, LIFE), Clocks::new(9, LIFE));
+        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
         assert_eq!(follower.date(LEADER, Instant::now()), None, "never heard of");
-        follower.heard(LEADER, None);
+        follower.record(LEADER, None);
         assert_eq!(follower.date(LEADER, Instant::now()), None, "it sends no time");
-        let came_in = Instant::now();
-        in_touch(&follower, &leader, secs(1.0)).await;
-        let date = follower.date(LEADER, came_in).unwrap();
+        let arrived_at = Instant::now();
+        exchange_pings(&follower, &leader, secs(1.0)).await;
+        let date = follower.date(LEADER, arrived_at).unwrap();
         assert_eq!(leader.age(date), Some(secs(1.0)), "counted back from the first reading");
-        let restarted = Clocks::new(10, LIFE);
+        let restarted = Clocks::new(10, PROPOSAL_TTL);
         assert_eq!(restarted.age(date), None);
-        follower.heard(LEADER, Some(restarted.now()));
-        let date = follower.date(LEADER, came_in).unwrap();
+        follower.record(LEADER, Some(restarted.now()));
+        let date = follower.date(LEADER, arrived_at).unwrap();
         assert_eq!((date.boot, restarted.age(date)), (10, Some(secs(1.0))));
     }
 }

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 /// Cheap to clone; clones are the same list.
 #[derive(Clone, Debug, Default)]
-pub struct Seen(Arc<Mutex<BTreeMap<u64, u64>>>);
+pub struct SeenIncarnations(Arc<Mutex<BTreeMap<u64, u64>>>);
 
-impl Seen {
+impl SeenIncarnations {
     pub fn get(&self, member: u64) -> Option<u64> {
         self.0.lock().get(&member).copied()
     }
 
-    /// Notes a member's data directory, unless another one was noted earlier. Returns the one that counts.
+    /// Records a member's data directory, unless another one was noted earlier. Returns the one that counts.
     pub fn note(&self, member: u64, incarnation: u64) -> u64 {
         *self.0.lock().entry(member).or_insert(incarnation)
     }
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn the_first_directory_counts_until_one_is_published() {
-        let seen = Seen::default();
+        let seen = SeenIncarnations::default();
         assert!(seen.accepts(None, 1, 10));
         assert!(!seen.accepts(None, 1, 11), "the member lost its disk");
         assert!(seen.accepts(None, 1, 10) && seen.accepts(None, 2, 11));

@@ -23,8 +23,8 @@ pub enum Malformed {
     Term(u64),
     #[error("index {0} is out of bounds")]
     Index(u64),
-    #[error("found entry {found}, expected entry {wanted}")]
-    Gap { wanted: u64, found: u64 },
+    #[error("found entry {found}, expected entry {expected}")]
+    Gap { expected: u64, found: u64 },
     #[error("entry {index} is of term {term}, after one of term {before}")]
     TermFalls { index: u64, term: u64, before: u64 },
     #[error("entry {index} is of term {term}, later than its leader's {leader}")]
@@ -112,10 +112,10 @@ pub fn get_append(append: pb::Append) -> Result<AppendEntriesRequest<TypeConfig>
             term: entry.term,
             index: entry.index,
         })?;
-        let (wanted, term_before) = before.map_or((0, 0), |id| (id.index + 1, id.leader_id.term));
-        if id.index != wanted {
+        let (expected, term_before) = before.map_or((0, 0), |id| (id.index + 1, id.leader_id.term));
+        if id.index != expected {
             return Err(Malformed::Gap {
-                wanted: position(wanted),
+                expected: position(expected),
                 found: entry.index,
             });
         }
@@ -148,9 +148,9 @@ pub fn get_append(append: pb::Append) -> Result<AppendEntriesRequest<TypeConfig>
     })
 }
 
-pub fn put_append_answer(answer: &AppendEntriesResponse<TypeConfig>) -> pb::AppendAnswer {
+pub fn put_append_response(response: &AppendEntriesResponse<TypeConfig>) -> pb::AppendAnswer {
     use pb::append_answer::Result as Wire;
-    let result = match answer {
+    let result = match response {
         AppendEntriesResponse::Success => Wire::Stored(true),
         AppendEntriesResponse::PartialSuccess(upto) => match upto {
             Some(upto) => Wire::Partly(put_log_id(upto)),
@@ -162,9 +162,9 @@ pub fn put_append_answer(answer: &AppendEntriesResponse<TypeConfig>) -> pb::Appe
     pb::AppendAnswer { result: Some(result) }
 }
 
-pub fn get_append_answer(answer: pb::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
+pub fn get_append_response(response: pb::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
     use pb::append_answer::Result as Wire;
-    Ok(match answer.result.ok_or(Malformed::Missing("result"))? {
+    Ok(match response.result.ok_or(Malformed::Missing("result"))? {
         Wire::Stored(true) => AppendEntriesResponse::Success,
         Wire::Stored(false) => AppendEntriesResponse::PartialSuccess(None),
         Wire::Partly(upto) => AppendEntriesResponse::PartialSuccess(Some(get_log_id(upto)?)),
@@ -187,23 +187,23 @@ pub fn get_vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConf
         return Err(Malformed::Committed);
     }
     let last = request.last.map(get_log_id).transpose()?;
-    let mut made = VoteRequest::new(vote, last);
-    made.leadership_transfer = request.transfer;
-    Ok(made)
+    let mut decoded = VoteRequest::new(vote, last);
+    decoded.leadership_transfer = request.transfer;
+    Ok(decoded)
 }
 
-pub fn put_vote_answer(answer: &VoteResponse<TypeConfig>) -> pb::VoteAnswer {
+pub fn put_vote_response(response: &VoteResponse<TypeConfig>) -> pb::VoteAnswer {
     pb::VoteAnswer {
-        vote: Some(put_vote(&answer.vote)),
-        last: answer.last_log_id.as_ref().map(put_log_id),
-        granted: answer.vote_granted,
+        vote: Some(put_vote(&response.vote)),
+        last: response.last_log_id.as_ref().map(put_log_id),
+        granted: response.vote_granted,
     }
 }
 
-pub fn get_vote_answer(answer: pb::VoteAnswer) -> Result<VoteResponse<TypeConfig>, Malformed> {
-    let vote = get_vote(answer.vote)?;
-    let last = answer.last.map(get_log_id).transpose()?;
-    Ok(VoteResponse::new(vote, last, answer.granted))
+pub fn get_vote_response(response: pb::VoteAnswer) -> Result<VoteResponse<TypeConfig>, Malformed> {
+    let vote = get_vote(response.vote)?;
+    let last = response.last.map(get_log_id).transpose()?;
+    Ok(VoteResponse::new(vote, last, response.granted))
 }
 
 pub fn put_transfer(request: &TransferLeaderRequest<TypeConfig>) -> pb::Transfer {
@@ -271,13 +271,13 @@ mod tests {
     #[test]
     fn append_with_gap_or_overlap_is_an_error() {
         let gap = |entries: &[(u64, u64)], prev| get_append(append(entries, prev, 9)).unwrap_err();
-        assert_eq!(gap(&[(2, 7)], Some((2, 5))), Malformed::Gap { wanted: 6, found: 7 });
-        assert_eq!(gap(&[(2, 5)], Some((2, 5))), Malformed::Gap { wanted: 6, found: 5 });
+        assert_eq!(gap(&[(2, 7)], Some((2, 5))), Malformed::Gap { expected: 6, found: 7 });
+        assert_eq!(gap(&[(2, 5)], Some((2, 5))), Malformed::Gap { expected: 6, found: 5 });
         assert_eq!(
             gap(&[(2, 6), (2, 6)], Some((2, 5))),
-            Malformed::Gap { wanted: 7, found: 6 }
+            Malformed::Gap { expected: 7, found: 6 }
         );
-        assert_eq!(gap(&[(2, 2)], None), Malformed::Gap { wanted: 1, found: 2 });
+        assert_eq!(gap(&[(2, 2)], None), Malformed::Gap { expected: 1, found: 2 });
         assert_eq!(gap(&[(2, 0)], None), Malformed::Index(0));
         assert_eq!(gap(&[(2, u64::MAX)], None), Malformed::Index(u64::MAX));
         let falls = Malformed::TermFalls {
@@ -304,12 +304,12 @@ mod tests {
         };
         assert_eq!(get_vote(Some(vote(u64::MAX, true))), Err(Malformed::Term(u64::MAX)));
         assert_eq!(get_vote(None), Err(Malformed::Missing("vote")));
-        let asked = pb::VoteRequest {
+        let request = pb::VoteRequest {
             vote: Some(vote(3, true)),
             last: None,
             transfer: false,
         };
-        assert_eq!(get_vote_request(asked), Err(Malformed::Committed));
+        assert_eq!(get_vote_request(request), Err(Malformed::Committed));
         let mut uncommitted = append(&[], None, 1);
         uncommitted.vote = Some(vote(1, false));
         assert!(matches!(get_append(uncommitted), Err(Malformed::NotCommitted)));

@@ -1,9 +1,9 @@
 //! Sends openraft's requests to peers: openraft's network traits, implemented on [`Network`].
 
 use super::message::{self, Malformed};
-use super::purge_holds::Holds;
-use super::slow_followers::{Position, unless_lagging};
-use super::{Answer, Lane, Network, PeerError, Reason, Reply, Request};
+use super::purge_holds::PurgeHolds;
+use super::slow_followers::{MatchIndex, unless_lagging};
+use super::{Lane, Network, PeerError, Reason, Reply, Request, Response};
 use crate::election_timings::ElectionTimings;
 use crate::levels::Levels;
 use crate::log_store::LogStore;
@@ -34,10 +34,10 @@ const BACKOFF: Duration = Duration::from_millis(50);
 /// Creates a client for each peer. All clients share the links.
 pub struct Peers {
     pub network: Arc<dyn Network>,
-    pub holds: Holds,
+    pub holds: PurgeHolds,
     /// The id of this member.
     pub(crate) member: u64,
-    pub(crate) ballots: Arc<ElectionTimings>,
+    pub(crate) timings: Arc<ElectionTimings>,
     pub(crate) log: LogStore,
     pub(crate) levels: Arc<Levels>,
 }
@@ -45,9 +45,9 @@ pub struct Peers {
 /// The client for one peer.
 pub struct Peer {
     network: Arc<dyn Network>,
-    holds: Holds,
+    holds: PurgeHolds,
     member: u64,
-    ballots: Arc<ElectionTimings>,
+    timings: Arc<ElectionTimings>,
     log: LogStore,
     levels: Arc<Levels>,
     target: u64,
@@ -64,7 +64,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             network: self.network.clone(),
             holds: self.holds.clone(),
             member: self.member,
-            ballots: self.ballots.clone(),
+            timings: self.timings.clone(),
             log: self.log.clone(),
             levels: self.levels.clone(),
             target,
@@ -77,7 +77,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             network: self.network.clone(),
             holds: self.holds.clone(),
             member: self.member,
-            ballots: self.ballots.clone(),
+            timings: self.timings.clone(),
             log: self.log.clone(),
             levels: self.levels.clone(),
             target,
@@ -87,35 +87,35 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 }
 
 impl Peer {
-    async fn ask<T>(
+    async fn call<T>(
         &self,
         request: Request,
-        read: impl FnOnce(Answer) -> Option<Result<T, Malformed>>,
+        read: impl FnOnce(Response) -> Option<Result<T, Malformed>>,
     ) -> Result<T, RPCError<TypeConfig>> {
-        let answer = self.network.call(self.target, Lane::Control, request);
-        read_answer(arrived(self.target, answer).await, read)
+        let response = self.network.call(self.target, Lane::Control, request);
+        read_response(receive(self.target, response).await, read)
     }
 
-    /// [`Peer::ask`] for the requests of a candidate. Measures how long the voter takes.
-    async fn ask_voter(
+    /// [`Peer::call`] for the requests of a candidate. Measures how long the voter takes.
+    async fn request_vote(
         &self,
         request: Request,
-        read: impl FnOnce(Answer) -> Option<Result<VoteResponse<TypeConfig>, Malformed>>,
+        read: impl FnOnce(Response) -> Option<Result<VoteResponse<TypeConfig>, Malformed>>,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let begun = Instant::now();
-        let answer = arrived(self.target, self.network.call(self.target, Lane::Control, request)).await;
-        if let Err(error) = &answer
-            && self.ballots.unasked(self.target)
+        let response = receive(self.target, self.network.call(self.target, Lane::Control, request)).await;
+        if let Err(error) = &response
+            && self.timings.mark_unreachable(self.target)
         {
             info!(voter = format_args!("{:x}", self.target), %error, "could not ask a voter for its vote");
         }
-        let answer = read_answer(answer, read)?;
-        self.ballots.answered(self.target, begun.elapsed());
-        Ok(answer)
+        let response = read_response(response, read)?;
+        self.timings.record_latency(self.target, begun.elapsed());
+        Ok(response)
     }
 
-    fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (Sent, Reply) {
-        let sent = Sent::of(&request);
+    fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> (SentRange, Reply) {
+        let sent = SentRange::of(&request);
         let request = Request::Append(message::put_append(request));
         (sent, self.network.call(self.target, self.lane, request))
     }
@@ -125,20 +125,20 @@ impl Peer {
     /// A new leader finds the last entry that it shares with a follower by binary search, from the beginning of the
     /// log. On a slow link that takes up to a second. But followers that have voted for it have reported their last
     /// entry with the vote, and a vote is durable only together with everything before it in the log.
-    fn is_there(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    fn follower_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let last = request.entries.last().map(|entry| entry.log_id.index);
         let term = request.vote.leader_id.term;
-        last.is_some_and(|last| self.lane == Lane::Log && self.ballots.knows_log(self.target, term, last))
+        last.is_some_and(|last| self.lane == Lane::Log && self.timings.knows_log(self.target, term, last))
     }
 }
 
 /// The log positions that an append request covers.
-struct Sent {
+struct SentRange {
     prev: Option<crate::types::LogId>,
     last: Option<crate::types::LogId>,
 }
 
-impl Sent {
+impl SentRange {
     fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
         Self {
             prev: request.prev_log_id,
@@ -147,15 +147,15 @@ impl Sent {
     }
 }
 
-async fn arrived(target: u64, reply: Reply) -> Result<Answer, PeerError> {
+async fn receive(target: u64, reply: Reply) -> Result<Response, PeerError> {
     reply.await.unwrap_or(Err(PeerError::Lost { to: target }))
 }
 
-fn read_answer<T>(
-    answer: Result<Answer, PeerError>,
-    read: impl FnOnce(Answer) -> Option<Result<T, Malformed>>,
+fn read_response<T>(
+    response: Result<Response, PeerError>,
+    read: impl FnOnce(Response) -> Option<Result<T, Malformed>>,
 ) -> Result<T, RPCError<TypeConfig>> {
-    match read(answer.map_err(rpc_error)?) {
+    match read(response.map_err(rpc_error)?) {
         Some(Ok(read)) => Ok(read),
         Some(Err(malformed)) => Err(network_error(&malformed)),
         None => Err(network_error(&Malformed::Missing("the answer to this request"))),
@@ -163,11 +163,11 @@ fn read_answer<T>(
 }
 
 async fn read_append(target: u64, reply: Reply) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-    let read = |answer| match answer {
-        Answer::Append(answer) => Some(message::get_append_answer(answer)),
+    let read = |response| match response {
+        Response::Append(response) => Some(message::get_append_response(response)),
         _ => None,
     };
-    read_answer(arrived(target, reply).await, read)
+    read_response(receive(target, reply).await, read)
 }
 
 fn network_error(error: &(impl std::error::Error + 'static)) -> RPCError<TypeConfig> {
@@ -194,7 +194,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         read_append(self.target, reply).await
     }
 
-    /// Sends requests as they come, without waiting for earlier answers. Answers are returned in the order of the
+    /// Sends requests as they come, without waiting for earlier responses. Responses are returned in the order of the
     /// requests.
     fn stream_append<'s, S>(
         &'s mut self,
@@ -208,42 +208,42 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let (target, is_log) = (self.target, self.lane == Lane::Log);
-        let at = Position::unknown();
+        let at = MatchIndex::unknown();
         let (begun, purges) = (at.clone(), self.holds.purges());
-        let timed = (self.lane == Lane::Control).then(|| self.ballots.clone());
-        let answers = input
+        let timed = (self.lane == Lane::Control).then(|| self.timings.clone());
+        let responses = input
             .map(move |request| {
                 // Send here, not when the future is first polled, to keep the order.
-                let (sent, reply) = match self.is_there(&request) {
-                    true => (Sent::of(&request), None),
+                let (sent, reply) = match self.follower_has(&request) {
+                    true => (SentRange::of(&request), None),
                     false => {
                         let (sent, reply) = self.append(request);
                         (sent, Some(reply))
                     }
                 };
                 begun.begin(sent.prev.map(|prev| prev.index));
-                let timed = timed.clone().map(|ballots| (ballots, Instant::now()));
+                let timed = timed.clone().map(|timings| (timings, Instant::now()));
                 async move {
                     let Some(reply) = reply else {
                         return Ok(Ok(sent.last));
                     };
-                    let answer = read_append(target, reply).await?;
-                    if let Some((ballots, begun)) = timed {
-                        ballots.answered(target, begun.elapsed());
+                    let response = read_append(target, reply).await?;
+                    if let Some((timings, begun)) = timed {
+                        timings.record_latency(target, begun.elapsed());
                     }
-                    if answer.is_conflict() && sent.prev.is_none() {
+                    if response.is_conflict() && sent.prev.is_none() {
                         // An append from the beginning of the log has no previous entry that could conflict.
                         return Err(network_error(&Malformed::Missing("a position to conflict with")));
                     }
-                    Ok(answer.into_stream_result(sent.prev, sent.last))
+                    Ok(response.into_stream_result(sent.prev, sent.last))
                 }
             })
             .buffered(PIPELINE);
-        let answers: BoxStream<'s, _> = match is_log {
-            true => Box::pin(unless_lagging(Box::pin(answers), at, purges, target)),
-            false => Box::pin(answers),
+        let responses: BoxStream<'s, _> = match is_log {
+            true => Box::pin(unless_lagging(Box::pin(responses), at, purges, target)),
+            false => Box::pin(responses),
         };
-        Box::pin(std::future::ready(Ok(answers)))
+        Box::pin(std::future::ready(Ok(responses)))
     }
 
     async fn vote(
@@ -251,20 +251,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let read = |answer| match answer {
-            Answer::Vote(answer) => Some(message::get_vote_answer(answer)),
+        let read = |response| match response {
+            Response::Vote(response) => Some(message::get_vote_response(response)),
             _ => None,
         };
-        let answer = self
-            .ask_voter(Request::Vote(message::put_vote_request(&rpc)), read)
+        let response = self
+            .request_vote(Request::Vote(message::put_vote_request(&rpc)), read)
             .await?;
-        if answer.vote_granted
-            && let Some(last) = answer.last_log_id
+        if response.vote_granted
+            && let Some(last) = response.last_log_id
             && self.log.contains(last)
         {
-            self.ballots.has_log(self.target, rpc.vote.leader_id.term, last.index);
+            self.timings
+                .record_log(self.target, rpc.vote.leader_id.term, last.index);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// The trait's default grants every request, which would silently switch pre-vote off.
@@ -273,17 +274,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let read = |answer| match answer {
-            Answer::PreVote(answer) => Some(message::get_vote_answer(answer)),
+        let read = |response| match response {
+            Response::PreVote(response) => Some(message::get_vote_response(response)),
             _ => None,
         };
         let request = Request::PreVote(message::put_vote_request(&rpc));
-        let answer = self.ask_voter(request, read).await?;
-        if answer.vote_granted && self.ballots.gives_way(self.member) {
+        let response = self.request_vote(request, read).await?;
+        if response.vote_granted && self.timings.should_yield(self.member) {
             let other = AnyError::error("this member has granted a pre-vote to another candidate and lets it go first");
             return Err(RPCError::Network(NetworkError::new(&other)));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn full_snapshot(
@@ -317,18 +318,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let read = |answer| match answer {
-            Answer::Transfer(answer) => Some(Ok(answer)),
+        let read = |response| match response {
+            Response::Transfer(response) => Some(Ok(response)),
             _ => None,
         };
-        let answer = self
-            .ask(Request::Transfer(message::put_transfer(&request)), read)
+        let response = self
+            .call(Request::Transfer(message::put_transfer(&request)), read)
             .await?;
-        if answer.accepted {
+        if response.accepted {
             return Ok(Ok(()));
         }
         // openraft only logs the kind of rejection, so this error serves for all kinds.
-        Err(RPCError::Network(NetworkError::new(&AnyError::error(answer.reason))))
+        Err(RPCError::Network(NetworkError::new(&AnyError::error(response.reason))))
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -13,14 +13,14 @@ const HOLD_AFTER_TRANSFER: Duration = Duration::from_secs(10);
 
 /// Shared by the transfers and the purge task.
 #[derive(Clone)]
-pub struct Holds(Arc<Shared>);
+pub struct PurgeHolds(Arc<Shared>);
 
 struct Shared {
     held: Mutex<Held>,
     purges: watch::Sender<Purge>,
 }
 
-impl Default for Holds {
+impl Default for PurgeHolds {
     fn default() -> Self {
         Self(Arc::new(Shared {
             held: Mutex::default(),
@@ -36,25 +36,25 @@ struct Held {
 }
 
 /// Keeps the entries after a position in the log until it is dropped, and for a while after that.
-pub struct Hold {
-    holds: Holds,
+pub struct PurgeHold {
+    holds: PurgeHolds,
     number: u64,
 }
 
-impl Holds {
-    pub fn hold(&self, position: u64) -> Hold {
+impl PurgeHolds {
+    pub fn hold(&self, position: u64) -> PurgeHold {
         let mut held = self.0.held.lock();
         held.next += 1;
         let number = held.next;
         held.positions.insert(number, position);
-        Hold {
+        PurgeHold {
             holds: self.clone(),
             number,
         }
     }
 
     /// Notifies the streams to the followers of a purge, so that no slow follower holds it up for good.
-    pub fn want(&self, purge: Purge) {
+    pub fn announce_purge(&self, purge: Purge) {
         self.0.purges.send_replace(purge);
     }
 
@@ -63,12 +63,12 @@ impl Holds {
     }
 
     /// The position up to which the log may be purged; `None`: there is no limit.
-    pub fn least(&self) -> Option<u64> {
+    pub fn lowest(&self) -> Option<u64> {
         self.0.held.lock().positions.values().min().copied()
     }
 }
 
-impl Drop for Hold {
+impl Drop for PurgeHold {
     fn drop(&mut self) {
         let (holds, number) = (self.holds.clone(), self.number);
         let release = async move {
@@ -88,18 +88,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_behind_a_snapshot_stays_until_a_while_after_its_transfer() {
-        let holds = Holds::default();
-        assert_eq!(holds.least(), None);
+    async fn entries_after_a_snapshot_are_held_beyond_its_transfer() {
+        let holds = PurgeHolds::default();
+        assert_eq!(holds.lowest(), None);
         let (first, second) = (holds.hold(7), holds.hold(5));
-        assert_eq!(holds.least(), Some(5));
+        assert_eq!(holds.lowest(), Some(5));
         drop(second);
         tokio::time::sleep(HOLD_AFTER_TRANSFER / 2).await;
-        assert_eq!(holds.least(), Some(5));
+        assert_eq!(holds.lowest(), Some(5));
         tokio::time::sleep(HOLD_AFTER_TRANSFER).await;
-        assert_eq!(holds.least(), Some(7));
+        assert_eq!(holds.lowest(), Some(7));
         drop(first);
         tokio::time::sleep(HOLD_AFTER_TRANSFER * 2).await;
-        assert_eq!(holds.least(), None);
+        assert_eq!(holds.lowest(), None);
     }
 }

@@ -28,9 +28,9 @@ pub struct Purge {
 
 /// The position up to which a follower has the log, according to its stream.
 #[derive(Clone)]
-pub(super) struct Position(Arc<AtomicU64>);
+pub(super) struct MatchIndex(Arc<AtomicU64>);
 
-impl Position {
+impl MatchIndex {
     /// For a stream that has sent nothing yet, and so holds up no purge.
     pub fn unknown() -> Self {
         Self(Arc::new(AtomicU64::new(u64::MAX)))
@@ -48,31 +48,31 @@ impl Position {
     }
 }
 
-type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Passes on the answers of `member`. Ends the stream with an error when the member holds up purges and does not catch
-/// up.
+/// Passes on the responses of `member`. Ends the stream with an error when the member holds up purges and does not
+/// catch up.
 pub(super) fn unless_lagging(
-    answers: impl Stream<Item = Answer> + Send + Unpin,
-    at: Position,
+    responses: impl Stream<Item = AppendResult> + Send + Unpin,
+    at: MatchIndex,
     purges: watch::Receiver<Purge>,
     member: u64,
-) -> impl Stream<Item = Answer> + Send {
+) -> impl Stream<Item = AppendResult> + Send {
     let lag = Lag {
         purges,
         at,
         before: None,
     };
-    stream::unfold(Some((answers, lag)), move |state| async move {
-        let (mut answers, mut lag) = state?;
+    stream::unfold(Some((responses, lag)), move |state| async move {
+        let (mut responses, mut lag) = state?;
         tokio::select! {
             biased;
-            answer = answers.next() => {
-                let answer = answer?;
-                if let Ok(Ok(Some(last))) = &answer {
+            response = responses.next() => {
+                let response = response?;
+                if let Ok(Ok(Some(last))) = &response {
                     lag.at.0.store(position(last.index), Ordering::Relaxed);
                 }
-                Some((answer, Some((answers, lag))))
+                Some((response, Some((responses, lag))))
             }
             entries = lag.is_too_long() => {
                 warn!(
@@ -89,7 +89,7 @@ pub(super) fn unless_lagging(
 
 struct Lag {
     purges: watch::Receiver<Purge>,
-    at: Position,
+    at: MatchIndex,
     /// How many entries the follower lacked at the last purge that it held up.
     before: Option<u64>,
 }
@@ -117,7 +117,7 @@ impl Lag {
 
 #[cfg(test)]
 mod tests {
-    use super::super::purge_holds::Holds;
+    use super::super::purge_holds::PurgeHolds;
     use super::*;
     use futures_util::FutureExt;
 
@@ -130,28 +130,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_falls_behind_is_given_up() {
-        let holds = Holds::default();
-        let at = Position::unknown();
+    async fn only_the_stream_of_a_follower_that_falls_behind_is_closed() {
+        let holds = PurgeHolds::default();
+        let at = MatchIndex::unknown();
         let mut lag = Lag {
             purges: holds.purges(),
             at: at.clone(),
             before: None,
         };
-        let mut told = |purge, position: u64| {
+        let mut notify = |purge, position: u64| {
             at.0.store(position, Ordering::Relaxed);
-            holds.want(purge);
+            holds.announce_purge(purge);
             lag.is_too_long().now_or_never()
         };
-        assert_eq!(told(purge(100, 200), u64::MAX), None, "nothing was sent");
-        assert_eq!(told(purge(100, 200), 100), None, "it has what is purged");
-        assert_eq!(told(purge(200, 300), 150), None, "for the first time");
-        assert_eq!(told(purge(300, 400), 260), None, "it comes closer");
-        assert_eq!(told(purge(400, 500), 360), Some(140));
+        assert_eq!(notify(purge(100, 200), u64::MAX), None, "nothing was sent");
+        assert_eq!(notify(purge(100, 200), 100), None, "it has what is purged");
+        assert_eq!(notify(purge(200, 300), 150), None, "for the first time");
+        assert_eq!(notify(purge(300, 400), 260), None, "it comes closer");
+        assert_eq!(notify(purge(400, 500), 360), Some(140));
         let urgent = Purge {
             is_urgent: true,
             ..purge(600, 700)
         };
-        assert_eq!(told(urgent, 599), Some(101));
+        assert_eq!(notify(urgent, 599), Some(101));
     }
 }

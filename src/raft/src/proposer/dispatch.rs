@@ -2,12 +2,12 @@
 //!
 //! The state machine is a type parameter here because it depends on the proposer: apply completes the batches.
 
-use super::in_flight::Flight;
-use super::queue::Building;
+use super::in_flight::InFlightBatch;
+use super::queue::OpenBatch;
 use super::{ProposeError, Proposer};
 use crate::batch::{Batch, Origin};
-use crate::leadership::{Leadership, Led};
-use crate::peer::{Answer, BoxFuture, Lane, Network, PeerError, Request};
+use crate::leadership::{Leadership, LeadershipWatch};
+use crate::peer::{BoxFuture, Lane, Network, PeerError, Request, Response};
 use crate::types::{FnResponder, TypeConfig};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -27,51 +27,51 @@ const RESEND_DELAY: Duration = Duration::from_millis(5);
 /// How often the proposer looks for batches whose callers have given up.
 const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is needed to send batches to the leader.
+/// The handles with which batches reach the leader.
 pub(crate) struct RaftLinks<SM: RaftStateMachine<TypeConfig>> {
     pub raft: Raft<TypeConfig, SM>,
     pub network: Arc<dyn Network>,
-    pub led: Led,
+    pub leadership: LeadershipWatch,
 }
 
-/// The result of a forwarded batch: its sequence number, the leader that it was sent to, and the answer.
-type Forwarded = BoxFuture<(u64, Leadership, Result<Answer, PeerError>)>;
+/// The result of a forwarded batch: its sequence number, the leader that it was sent to, and the response.
+type ForwardFuture = BoxFuture<(u64, Leadership, Result<Response, PeerError>)>;
 
 impl Proposer {
     /// Sends batches to the leader until the proposer is closed and empty.
     pub(crate) async fn run(self: Arc<Self>, mut links: RaftLinks<impl RaftStateMachine<TypeConfig>>) {
-        let mut forwarded = FuturesUnordered::<Forwarded>::new();
-        let mut give_up = tokio::time::interval(ABANDONED_CHECK_INTERVAL);
+        let mut forwarded = FuturesUnordered::<ForwardFuture>::new();
+        let mut expire_abandoned = tokio::time::interval(ABANDONED_CHECK_INTERVAL);
         loop {
-            let led = *links.led.borrow_and_update();
-            let open = led.leader.is_some() && !self.held.load(Ordering::Acquire);
+            let leadership = *links.leadership.borrow_and_update();
+            let open = leadership.leader.is_some() && !self.paused.load(Ordering::Acquire);
             if open {
                 // Batches that the last leader did not finish, and returned ones.
-                let to_resend = self.flights.lock().to_resend(led, Instant::now());
+                let to_resend = self.in_flight.lock().to_resend(leadership, Instant::now());
                 for sequence in to_resend {
-                    self.send(sequence, led, &links, &mut forwarded).await;
+                    self.send(sequence, leadership, &links, &mut forwarded).await;
                 }
                 while let Some(sequence) = self.next_batch() {
-                    self.send(sequence, led, &links, &mut forwarded).await;
+                    self.send(sequence, leadership, &links, &mut forwarded).await;
                 }
             }
             if self.stopped.load(Ordering::Acquire) && self.is_idle() {
                 return;
             }
-            let retry = self.flights.lock().next_attempt();
+            let retry = self.in_flight.lock().next_attempt();
             let waits = !self.queue.lock().batches.is_empty();
             let next = self.slots.next().filter(|_| waits);
             let retry = retry.into_iter().chain(next).min().filter(|_| open);
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
-                Some((sequence, to, answer)) = forwarded.next() => self.forwarded(sequence, to, answer),
-                changed = links.led.changed() => if changed.is_err() {
+                Some((sequence, to, response)) = forwarded.next() => self.on_forward_response(sequence, to, response),
+                changed = links.leadership.changed() => if changed.is_err() {
                     // Consensus has ended, so no batch will be applied any more.
                     return;
                 },
                 () = sleep_until(retry) => {}
-                _ = give_up.tick() => self.give_up(),
+                _ = expire_abandoned.tick() => self.expire_abandoned(),
             }
         }
     }
@@ -79,28 +79,28 @@ impl Proposer {
     /// Takes the next batch out of the queue, if there is one and a slot is free.
     pub(super) fn next_batch(&self) -> Option<u64> {
         loop {
-            let gathered = self.queue.lock().gathered()?;
-            if !self.slots.try_take(gathered) {
+            let fill = self.queue.lock().fill()?;
+            if !self.slots.try_take(fill) {
                 return None;
             }
-            let Some(building) = self.queue.lock().pop() else {
-                self.slots.give_back();
+            let Some(open) = self.queue.lock().pop() else {
+                self.slots.release();
                 return None;
             };
-            let Building {
+            let OpenBatch {
                 buffer,
                 waiters,
                 queued_at,
                 grows_store,
                 level,
-            } = building;
+            } = open;
             let bytes = Batch::commands_len(&buffer);
             let origin = Origin {
-                member: self.whose.member,
-                boot: self.whose.boot,
+                member: self.id.member,
+                boot: self.id.boot,
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
-            let flight = Flight {
+            let proposal = InFlightBatch {
                 batch: Batch::seal(buffer, origin, level),
                 waiters,
                 bytes,
@@ -108,15 +108,15 @@ impl Proposer {
                 queued_at,
                 sent: None,
                 handed_over: 0,
-                back_from: None,
+                returned_by: None,
                 not_before: Instant::now(),
             };
             // While no leader was known, its callers may have given up.
-            if flight.is_expired(self.clocks.life()) {
-                self.end(flight, ProposeError::Unknown);
+            if proposal.is_expired(self.clocks.proposal_ttl()) {
+                self.fail_batch(proposal, ProposeError::Unknown);
                 continue;
             }
-            self.flights.lock().insert(flight);
+            self.in_flight.lock().insert(proposal);
             return Some(origin.sequence);
         }
     }
@@ -125,16 +125,16 @@ impl Proposer {
     async fn send(
         self: &Arc<Self>,
         sequence: u64,
-        led: Leadership,
+        leadership: Leadership,
         links: &RaftLinks<impl RaftStateMachine<TypeConfig>>,
-        forwarded: &mut FuturesUnordered<Forwarded>,
+        forwarded: &mut FuturesUnordered<ForwardFuture>,
     ) {
-        let here = led.leader == Some(self.whose.member);
-        let Some((batch, bytes, grows_store, queued_at)) = self.depart(sequence, led, !here) else {
+        let is_local = leadership.leader == Some(self.id.member);
+        let Some((batch, bytes, grows_store, queued_at)) = self.mark_sent(sequence, leadership, !is_local) else {
             return;
         };
-        if !here {
-            let Some(leader) = led.leader else {
+        if !is_local {
+            let Some(leader) = leadership.leader else {
                 return;
             };
             let request = Request::Forward(Forward {
@@ -144,92 +144,106 @@ impl Proposer {
             });
             let reply = links.network.call(leader, Lane::Log, request);
             forwarded.push(Box::pin(async move {
-                let answer = reply.await.unwrap_or(Err(PeerError::Lost { to: leader }));
-                (sequence, led, answer)
+                let response = reply.await.unwrap_or(Err(PeerError::Lost { to: leader }));
+                (sequence, leadership, response)
             }));
             return;
         }
-        if !self.finds_room(bytes, grows_store, bytes).await {
+        if !self.wait_for_space(bytes, grows_store, bytes).await {
             self.refused_for_space(sequence);
             return;
         }
-        let Some(batch) = self.time.stamp(batch) else {
+        let Some(batch) = self.v2_clock.stamp(batch) else {
             // This member has not applied everything from before its term yet.
-            self.came_back(sequence, led, true);
+            self.schedule_resend(sequence, leadership, true);
             return;
         };
-        if let Some(flight) = self.flights.lock().get_mut(sequence) {
-            flight.handed_over += 1;
+        if let Some(proposal) = self.in_flight.lock().get_mut(sequence) {
+            proposal.handed_over += 1;
         }
-        let respond = self.responder(sequence, led);
-        if links.raft.client_write_ff(batch, Some(respond)).await.is_err() {
+        let responder = self.responder(sequence, leadership);
+        if links.raft.client_write_ff(batch, Some(responder)).await.is_err() {
             self.fail(sequence, ProposeError::Stopped);
         }
     }
 
-    /// Notes the leader that a batch is sent to. `None`: the batch has been answered meanwhile, or is too old.
-    fn depart(&self, sequence: u64, led: Leadership, handed_over: bool) -> Option<(Batch, usize, bool, Instant)> {
-        let mut flights = self.flights.lock();
-        let flight = flights.get_mut(sequence)?;
+    /// Records the leader that a batch is sent to. `None`: the batch has been completed meanwhile, or is too old.
+    fn mark_sent(
+        &self,
+        sequence: u64,
+        leadership: Leadership,
+        handed_over: bool,
+    ) -> Option<(Batch, usize, bool, Instant)> {
+        let mut in_flight = self.in_flight.lock();
+        let proposal = in_flight.get_mut(sequence)?;
         // A leader that was cut off may have had it and return it an hour later.
-        if flight.is_expired(self.clocks.life()) {
-            drop(flights);
+        if proposal.is_expired(self.clocks.proposal_ttl()) {
+            drop(in_flight);
             self.fail(sequence, ProposeError::Unknown);
             return None;
         }
-        flight.sent = Some(led);
-        flight.handed_over += u32::from(handed_over);
-        Some((flight.batch.clone(), flight.bytes, flight.grows_store, flight.queued_at))
+        proposal.sent = Some(leadership);
+        proposal.handed_over += u32::from(handed_over);
+        Some((
+            proposal.batch.clone(),
+            proposal.bytes,
+            proposal.grows_store,
+            proposal.queued_at,
+        ))
     }
 
-    fn responder(self: &Arc<Self>, sequence: u64, led: Leadership) -> FnResponder<ClientWriteResult<TypeConfig>> {
+    fn responder(
+        self: &Arc<Self>,
+        sequence: u64,
+        leadership: Leadership,
+    ) -> FnResponder<ClientWriteResult<TypeConfig>> {
         let proposer = self.clone();
         FnResponder(Box::new(move |result| match result {
-            Ok(_) => {} // answered by apply already
+            Ok(_) => {} // apply has completed it already
             // This version of openraft returns `ForwardToLeader` only if it has appended nothing. For an entry that was
             // appended and discarded later it returns `LogEntryDiscarded`.
-            Err(ClientWriteError::ForwardToLeader(_)) => proposer.came_back(sequence, led, false),
-            Err(_) => proposer.came_back(sequence, led, true),
+            Err(ClientWriteError::ForwardToLeader(_)) => proposer.schedule_resend(sequence, leadership, false),
+            Err(_) => proposer.schedule_resend(sequence, leadership, true),
         }))
     }
 
-    /// Handles the leader's answer to a forwarded batch.
-    fn forwarded(&self, sequence: u64, to: Leadership, answer: Result<Answer, PeerError>) {
-        let fate = match answer {
-            Ok(Answer::Forward(answer)) => answer.fate(),
+    /// Handles the leader's response to a forwarded batch.
+    fn on_forward_response(&self, sequence: u64, to: Leadership, response: Result<Response, PeerError>) {
+        let fate = match response {
+            Ok(Response::Forward(response)) => response.fate(),
             // The batch was certainly not sent.
             Err(PeerError::Unreachable { .. } | PeerError::Refused { .. }) => Fate::NotLeader,
             Ok(_) | Err(PeerError::Lost { .. }) => Fate::Unknown,
         };
         match fate {
-            // This member answers the callers when it applies the batch.
+            // This member responds to the callers when it applies the batch.
             Fate::Applied => {}
-            Fate::Unknown => self.came_back(sequence, to, true),
-            Fate::NotLeader => self.came_back(sequence, to, false),
+            Fate::Unknown => self.schedule_resend(sequence, to, true),
+            Fate::NotLeader => self.schedule_resend(sequence, to, false),
             Fate::TooOld => self.fail(sequence, ProposeError::Unknown),
             Fate::NoSpace => {
-                self.came_back(sequence, to, false);
+                self.schedule_resend(sequence, to, false);
                 self.refused_for_space(sequence);
             }
         }
     }
 
     /// Lets a returned batch be sent again, unless it was sent to another leader meanwhile.
-    fn came_back(&self, sequence: u64, from: Leadership, handed_over: bool) {
+    fn schedule_resend(&self, sequence: u64, from: Leadership, handed_over: bool) {
         {
-            let mut flights = self.flights.lock();
-            let Some(flight) = flights.get_mut(sequence) else {
+            let mut in_flight = self.in_flight.lock();
+            let Some(proposal) = in_flight.get_mut(sequence) else {
                 return;
             };
             if !handed_over {
-                flight.handed_over = flight.handed_over.saturating_sub(1);
+                proposal.handed_over = proposal.handed_over.saturating_sub(1);
             }
-            if flight.sent != Some(from) {
+            if proposal.sent != Some(from) {
                 return;
             }
-            flight.sent = None;
-            flight.back_from = Some(from);
-            flight.not_before = Instant::now() + RESEND_DELAY;
+            proposal.sent = None;
+            proposal.returned_by = Some(from);
+            proposal.not_before = Instant::now() + RESEND_DELAY;
         }
         self.wake.notify_one();
     }
@@ -238,13 +252,13 @@ impl Proposer {
     /// can be refused. Any other batch is sent again.
     fn refused_for_space(&self, sequence: u64) {
         let certain = {
-            let mut flights = self.flights.lock();
-            let Some(flight) = flights.get_mut(sequence) else {
+            let mut in_flight = self.in_flight.lock();
+            let Some(proposal) = in_flight.get_mut(sequence) else {
                 return;
             };
-            flight.back_from = flight.sent.take().or(flight.back_from);
-            flight.not_before = Instant::now() + RESEND_DELAY;
-            flight.handed_over == 0
+            proposal.returned_by = proposal.sent.take().or(proposal.returned_by);
+            proposal.not_before = Instant::now() + RESEND_DELAY;
+            proposal.handed_over == 0
         };
         if certain {
             self.fail(sequence, ProposeError::NoSpace);

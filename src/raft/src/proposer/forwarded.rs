@@ -24,39 +24,39 @@ impl Proposer {
         since: Option<Moment>,
     ) -> Fate {
         let bytes = batch.len();
-        if self.stopped.load(Ordering::Acquire) || self.held.load(Ordering::Acquire) {
+        if self.stopped.load(Ordering::Acquire) || self.paused.load(Ordering::Acquire) {
             return Fate::NotLeader;
         }
-        if !self.finds_room(bytes, grows_store, 0).await {
+        if !self.wait_for_space(bytes, grows_store, 0).await {
             return Fate::NoSpace;
         }
         // Checked last, so that every delay counts, on the way and here.
         #[cfg(feature = "planted")]
         let since = since.filter(|_| !planted::is(Bug::OldBatchTaken));
         match since.map(|since| self.clocks.age(since)) {
-            Some(Some(age)) if age > self.clocks.life() => return Fate::TooOld,
+            Some(Some(age)) if age > self.clocks.proposal_ttl() => return Fate::TooOld,
             // Dated by the clock of an earlier process of this member. The sender repeats it with a date of the present
             // one.
             Some(None) => return Fate::NotLeader,
             _ => {}
         }
-        let Some(batch) = self.time.stamp(batch) else {
+        let Some(batch) = self.v2_clock.stamp(batch) else {
             return Fate::NotLeader;
         };
         self.forwarded.fetch_add(bytes, Ordering::AcqRel);
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let proposer = self.clone();
-        let respond = FnResponder(Box::new(move |result: ClientWriteResult<TypeConfig>| {
+        let responder = FnResponder(Box::new(move |result: ClientWriteResult<TypeConfig>| {
             proposer.forwarded.fetch_sub(bytes, Ordering::AcqRel);
-            let _ = tell.send(match result {
+            let _ = sender.send(match result {
                 Ok(_) => Fate::Applied,
                 // This version of openraft returns `ForwardToLeader` only if it has appended nothing.
                 Err(ClientWriteError::ForwardToLeader(_)) => Fate::NotLeader,
                 Err(_) => Fate::Unknown,
             });
         }));
-        match raft.client_write_ff(batch, Some(respond)).await {
-            Ok(()) => told.await.unwrap_or(Fate::Unknown),
+        match raft.client_write_ff(batch, Some(responder)).await {
+            Ok(()) => receiver.await.unwrap_or(Fate::Unknown),
             Err(_) => Fate::Unknown,
         }
     }

@@ -27,32 +27,32 @@ pub const BATCHES_IN_FLIGHT: usize = 2;
 /// With a slow disk or link a batch is in flight for long, and new commands would wait for an extra round trip. So
 /// another batch may be sent when the last one was sent this long ago, up to [`BATCHES_IN_FLIGHT_MAX`] in flight. With
 /// quick disks and links a slot is free earlier, and commands keep sharing few batches.
-pub const SPACING: Duration = Duration::from_millis(20);
+pub const PIPELINE_INTERVAL: Duration = Duration::from_millis(20);
 
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 
-/// While many clients write, the answers to one batch bring the next commands one after the other. Sent at once, the
+/// While many clients write, the responses to one batch bring the next commands one after the other. Sent at once, the
 /// first of them would make a small batch, which costs as much CPU as a large one. So a batch with less than half the
-/// usual number of commands is held back, until this long after the last one was sent.
-const GATHERING: Duration = Duration::from_millis(2);
+/// usual number of commands lingers, until this long after the last one was sent.
+const LINGER: Duration = Duration::from_millis(2);
 
-/// Batches that usually have fewer commands are not held back, because that would delay more than it saves.
-const MANY: usize = 16;
+/// Batches that usually have fewer commands don't linger, because that would delay more than it saves.
+const LINGER_MIN_COMMANDS: usize = 16;
 
 #[derive(Default)]
 pub struct Queue {
-    pub batches: VecDeque<Building>,
+    pub batches: VecDeque<OpenBatch>,
     pub commands: usize,
     pub bytes: usize,
-    /// Bytes of batches that have left the queue and are not answered.
-    pub in_flight: usize,
+    /// Bytes of batches that have left the queue and are not completed.
+    pub in_flight_bytes: usize,
     /// Bytes of the last batch that left the queue.
     last: usize,
     /// Commands of the last batches: those of the last one, or half of what this was before.
-    usual: usize,
+    usual_commands: usize,
 }
 
-pub struct Building {
+pub struct OpenBatch {
     pub buffer: BytesMut,
     pub waiters: Vec<Waiter>,
     /// When its first command was queued.
@@ -66,11 +66,11 @@ pub struct Building {
 impl Queue {
     /// Bytes that are queued or in flight, and will need room in the log.
     pub fn outstanding(&self) -> usize {
-        self.bytes + self.in_flight
+        self.bytes + self.in_flight_bytes
     }
 
     /// Adds a command. Returns whether the proposer has to be woken: for the first command of a batch, and once a batch
-    /// that was held back has gathered enough. To wake it for every command would cost more CPU than the command.
+    /// that lingers has enough commands. To wake it for every command would cost more CPU than the command.
     pub fn push(
         &mut self,
         principal: &Principal,
@@ -79,12 +79,11 @@ impl Queue {
         waiter: Waiter,
         now: Instant,
     ) -> bool {
-        let before = self.gathered();
-        let is_closed = |building: &Building| {
-            Batch::commands_len(&building.buffer) >= BATCH_BYTES || now - building.queued_at > BATCH_AGE_MAX
-        };
+        let before = self.fill();
+        let is_closed =
+            |open: &OpenBatch| Batch::commands_len(&open.buffer) >= BATCH_BYTES || now - open.queued_at > BATCH_AGE_MAX;
         if self.batches.back().is_none_or(is_closed) {
-            self.batches.push_back(Building {
+            self.batches.push_back(OpenBatch {
                 buffer: Batch::buffer(self.last.clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
                 waiters: Vec::new(),
                 queued_at: now,
@@ -92,60 +91,62 @@ impl Queue {
                 level: FIRST_LEVEL,
             });
         }
-        if let Some(building) = self.batches.back_mut() {
-            let before = building.buffer.len();
-            command::encode_of(principal, &mut building.buffer, command);
-            building.waiters.push(waiter);
-            building.grows_store |= grows_store;
-            building.level = building.level.max(level_of(command)).max(principal.level());
+        if let Some(open) = self.batches.back_mut() {
+            let before = open.buffer.len();
+            command::encode_of(principal, &mut open.buffer, command);
+            open.waiters.push(waiter);
+            open.grows_store |= grows_store;
+            open.level = open.level.max(level_of(command)).max(principal.level());
             self.commands += 1;
-            self.bytes += building.buffer.len() - before;
+            self.bytes += open.buffer.len() - before;
         }
-        self.gathered() != before
+        self.fill() != before
     }
 
     /// Removes batches that have waited for longer than a proposal may live. They were never sent.
-    pub fn expire(&mut self, life: Duration) -> Vec<Waiter> {
+    pub fn expire(&mut self, proposal_ttl: Duration) -> Vec<Waiter> {
         let mut waiters = Vec::new();
         while self
             .batches
             .front()
-            .is_some_and(|first| first.queued_at.elapsed() > life)
+            .is_some_and(|first| first.queued_at.elapsed() > proposal_ttl)
         {
-            if let Some(building) = self.pop() {
-                self.in_flight -= Batch::commands_len(&building.buffer);
-                waiters.extend(building.waiters);
+            if let Some(open) = self.pop() {
+                self.in_flight_bytes -= Batch::commands_len(&open.buffer);
+                waiters.extend(open.waiters);
             }
         }
         waiters
     }
 
-    /// How much the next batch has gathered. `None`: there is none.
-    pub fn gathered(&self) -> Option<Gathered> {
+    /// The fill of the next batch. `None`: there is none.
+    pub fn fill(&self) -> Option<Fill> {
         let next = self.batches.front()?;
-        Some(match self.usual >= MANY && 2 * next.waiters.len() < self.usual {
-            true => Gathered::Little,
-            false => Gathered::Enough,
-        })
+        Some(
+            match self.usual_commands >= LINGER_MIN_COMMANDS && 2 * next.waiters.len() < self.usual_commands {
+                true => Fill::Low,
+                false => Fill::Enough,
+            },
+        )
     }
 
     /// Takes the next batch, which counts as in flight from now on.
-    pub fn pop(&mut self) -> Option<Building> {
-        let building = self.batches.pop_front()?;
-        let bytes = Batch::commands_len(&building.buffer);
-        self.commands -= building.waiters.len();
+    pub fn pop(&mut self) -> Option<OpenBatch> {
+        let open = self.batches.pop_front()?;
+        let bytes = Batch::commands_len(&open.buffer);
+        self.commands -= open.waiters.len();
         self.bytes -= bytes;
-        self.in_flight += bytes;
+        self.in_flight_bytes += bytes;
         self.last = bytes;
-        self.usual = building.waiters.len().max(self.usual / 2);
-        Some(building)
+        self.usual_commands = open.waiters.len().max(self.usual_commands / 2);
+        Some(open)
     }
 }
 
 /// How many commands a batch has, compared with the last ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gathered {
-    Little,
+pub enum Fill {
+    Low,
     Enough,
 }
 
@@ -158,15 +159,15 @@ pub struct Slots {
 }
 
 impl Slots {
-    pub fn give_back(&self) {
+    pub fn release(&self) {
         self.taken.fetch_sub(1, Ordering::Release);
     }
 
-    pub fn try_take(&self, next: Gathered) -> bool {
+    pub fn try_take(&self, next: Fill) -> bool {
         let mut last = self.last.lock();
         let max = match *last {
-            Some(at) if next == Gathered::Little && at.elapsed() < GATHERING => 0,
-            Some(at) if at.elapsed() < SPACING => BATCHES_IN_FLIGHT,
+            Some(at) if next == Fill::Low && at.elapsed() < LINGER => 0,
+            Some(at) if at.elapsed() < PIPELINE_INTERVAL => BATCHES_IN_FLIGHT,
             _ => BATCHES_IN_FLIGHT_MAX,
         };
         let more = |taken: usize| (taken < max).then_some(taken + 1);
@@ -183,8 +184,8 @@ impl Slots {
     /// When the next slot can be taken even if none is released. `None`: the limit is reached.
     pub fn next(&self) -> Option<Instant> {
         let after = match self.taken.load(Ordering::Relaxed) {
-            ..BATCHES_IN_FLIGHT => GATHERING,
-            BATCHES_IN_FLIGHT..BATCHES_IN_FLIGHT_MAX => SPACING,
+            ..BATCHES_IN_FLIGHT => LINGER,
+            BATCHES_IN_FLIGHT..BATCHES_IN_FLIGHT_MAX => PIPELINE_INTERVAL,
             BATCHES_IN_FLIGHT_MAX.. => return None,
         };
         self.last.lock().map(|at| at + after)
@@ -224,29 +225,29 @@ pub(super) mod tests {
         );
         while queue.pop().is_some() {}
         assert_eq!((queue.commands, queue.bytes), (0, 0));
-        assert_eq!(queue.outstanding(), queue.in_flight, "until they are answered");
+        assert_eq!(queue.outstanding(), queue.in_flight_bytes, "until they are answered");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_that_stay_away_for_long_do_not_hold_up_the_next() {
+    async fn slow_batches_in_flight_do_not_block_the_next() {
         let slots = Slots::default();
-        let take = || slots.try_take(Gathered::Enough);
+        let take = || slots.try_take(Fill::Enough);
         assert!(take() && take() && !take());
-        assert_eq!(slots.next(), Some(Instant::now() + SPACING));
-        slots.give_back();
+        assert_eq!(slots.next(), Some(Instant::now() + PIPELINE_INTERVAL));
+        slots.release();
         assert!(take(), "at once");
         for _ in BATCHES_IN_FLIGHT..BATCHES_IN_FLIGHT_MAX {
             assert!(!take());
-            tokio::time::sleep(SPACING).await;
+            tokio::time::sleep(PIPELINE_INTERVAL).await;
             assert!(take());
         }
-        tokio::time::sleep(SPACING).await;
+        tokio::time::sleep(PIPELINE_INTERVAL).await;
         assert!(!take());
         assert_eq!(slots.next(), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_few_commands_wait_a_little_for_others() {
+    async fn a_small_batch_lingers() {
         let mut queue = Queue::default();
         let push = |queue: &mut Queue, commands: usize| {
             for _ in 0..commands {
@@ -258,7 +259,7 @@ pub(super) mod tests {
                     Instant::now(),
                 );
             }
-            queue.gathered()
+            queue.fill()
         };
         let wakes = |queue: &mut Queue| {
             queue.push(
@@ -269,10 +270,10 @@ pub(super) mod tests {
                 Instant::now(),
             )
         };
-        assert_eq!(push(&mut queue, 100), Some(Gathered::Enough));
+        assert_eq!(push(&mut queue, 100), Some(Fill::Enough));
         queue.pop().unwrap();
-        assert_eq!(queue.gathered(), None);
-        assert_eq!(push(&mut queue, 1), Some(Gathered::Little));
+        assert_eq!(queue.fill(), None);
+        assert_eq!(push(&mut queue, 1), Some(Fill::Low));
         // A single small batch is no sign that fewer clients write.
         queue.pop().unwrap();
         assert!(wakes(&mut queue), "the proposer knows of no batch");
@@ -280,22 +281,22 @@ pub(super) mod tests {
             !wakes(&mut queue),
             "it looks again when the batch has been held back for long enough"
         );
-        assert_eq!(push(&mut queue, 22), Some(Gathered::Little));
+        assert_eq!(push(&mut queue, 22), Some(Fill::Low));
         assert!(wakes(&mut queue), "that is enough");
         assert!(!wakes(&mut queue));
         // Few clients don't wait for each other.
         queue.pop().unwrap();
         push(&mut queue, 1);
         queue.pop().unwrap();
-        assert_eq!(push(&mut queue, 1), Some(Gathered::Enough));
+        assert_eq!(push(&mut queue, 1), Some(Fill::Enough));
 
         let slots = Slots::default();
-        assert!(slots.try_take(Gathered::Enough));
-        slots.give_back();
-        assert!(!slots.try_take(Gathered::Little));
-        assert_eq!(slots.next(), Some(Instant::now() + GATHERING));
-        tokio::time::sleep(GATHERING).await;
-        assert!(slots.try_take(Gathered::Little));
+        assert!(slots.try_take(Fill::Enough));
+        slots.release();
+        assert!(!slots.try_take(Fill::Low));
+        assert_eq!(slots.next(), Some(Instant::now() + LINGER));
+        tokio::time::sleep(LINGER).await;
+        assert!(slots.try_take(Fill::Low));
     }
 
     /// The log's cache keeps a batch's buffer. So a small command after a large batch must not keep a large buffer.

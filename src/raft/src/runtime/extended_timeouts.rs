@@ -1,10 +1,10 @@
-//! The runtime for openraft: tokio, with longer time limits for the answers of peers.
+//! The runtime for openraft: tokio, with longer time limits for the responses of peers.
 //!
-//! openraft has no settings for these limits. It waits one heartbeat interval for the answer to a heartbeat, so no
-//! leader could keep its lease where a round trip takes longer. It waits `election_timeout_min` for the answer to a
-//! vote, though a voter syncs its log before it answers. Both limits reach [`AsyncRuntime::timeout`], which openraft
+//! openraft has no settings for these limits. It waits one heartbeat interval for the response to a heartbeat, so no
+//! leader could keep its lease where a round trip takes longer. It waits `election_timeout_min` for the response to a
+//! vote, though a voter syncs its log before it responds. Both limits reach [`AsyncRuntime::timeout`], which openraft
 //! otherwise calls only to find out whether its core has ended. A link reports at once when it breaks or its peer is
-//! silent. So the limits here only matter for peers that answer other requests and not this one.
+//! silent. So the limits here only matter for peers that respond to other requests and not this one.
 
 use openraft::async_runtime::AsyncRuntime;
 use openraft::{OptionalSend, TokioRuntime};

@@ -24,10 +24,10 @@ struct State {
     stopped: Option<Instant>,
     ended: bool,
     /// Wakers of the tasks that were polled while the process was stopped.
-    held_up: Vec<Waker>,
+    suspended: Vec<Waker>,
     tasks: Vec<AbortHandle>,
     /// When `tasks` has this length, finished tasks are removed from it.
-    tidy_at: usize,
+    prune_at: usize,
 }
 
 impl Process {
@@ -36,9 +36,9 @@ impl Process {
             random: seed,
             stopped: None,
             ended: false,
-            held_up: Vec::new(),
+            suspended: Vec::new(),
             tasks: Vec::new(),
-            tidy_at: 64,
+            prune_at: 64,
         })))
     }
 
@@ -53,7 +53,7 @@ impl Process {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let task = tokio::spawn(Inside {
+        let task = tokio::spawn(ProcessTask {
             process: self.clone(),
             future: Box::pin(future),
         });
@@ -62,27 +62,27 @@ impl Process {
             task.abort();
             return task;
         }
-        if state.tasks.len() >= state.tidy_at {
+        if state.tasks.len() >= state.prune_at {
             state.tasks.retain(|task| !task.is_finished());
-            state.tidy_at = 2 * state.tasks.len().max(32);
+            state.prune_at = 2 * state.tasks.len().max(32);
         }
         state.tasks.push(task.abort_handle());
         task
     }
 
-    /// Like SIGSTOP: from now on none of its tasks runs. Time goes on, and messages to it still arrive.
+    /// Like SIGSTOP: from now on none of its tasks runs. Time passes, and messages to it still arrive.
     pub fn stop(&self) {
         self.0.lock().stopped.get_or_insert_with(Instant::now);
     }
 
     /// Like SIGCONT: its tasks run again, and find everything that has arrived meanwhile.
-    pub fn go_on(&self) {
-        let held_up = {
+    pub fn resume(&self) {
+        let suspended = {
             let mut state = self.0.lock();
             state.stopped = None;
-            std::mem::take(&mut state.held_up)
+            std::mem::take(&mut state.suspended)
         };
-        held_up.into_iter().for_each(Waker::wake);
+        suspended.into_iter().for_each(Waker::wake);
     }
 
     /// Like SIGKILL: none of its tasks runs any more, and what they own is dropped.
@@ -90,7 +90,7 @@ impl Process {
         let tasks = {
             let mut state = self.0.lock();
             state.ended = true;
-            state.held_up.clear();
+            state.suspended.clear();
             std::mem::take(&mut state.tasks)
         };
         tasks.iter().for_each(AbortHandle::abort);
@@ -122,19 +122,19 @@ impl Process {
             return false;
         }
         if state.stopped.is_some() {
-            state.held_up.push(cx.waker().clone());
+            state.suspended.push(cx.waker().clone());
             return false;
         }
         true
     }
 }
 
-struct Inside<F> {
+struct ProcessTask<F> {
     process: Process,
     future: Pin<Box<F>>,
 }
 
-impl<F: Future> Future for Inside<F> {
+impl<F: Future> Future for ProcessTask<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_process_stops_and_goes_on_and_ends() {
+    async fn a_process_is_stopped_resumed_and_killed() {
         let process = Process::new(1);
         let count = counting(&process);
         let pass = || sleep(Duration::from_millis(100));
@@ -188,7 +188,7 @@ mod tests {
         let before = count.load(Ordering::Relaxed);
         pass().await;
         assert_eq!(count.load(Ordering::Relaxed), before);
-        process.go_on();
+        process.resume();
         pass().await;
         assert!(count.load(Ordering::Relaxed) > before + 90);
         process.end();

@@ -108,12 +108,12 @@ impl<T> Receiver<T> {
     pub async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
             // Created before the check, so that a change right after the check is not missed.
-            let told = self.changed.notified();
+            let notified = self.changed.notified();
             if self.inner.has_changed()? {
                 self.inner.mark_unchanged();
                 return Ok(());
             }
-            told.await;
+            notified.await;
         }
     }
 

@@ -2,9 +2,9 @@
 
 use super::{Disks, options, runtime, until};
 use futures_util::FutureExt;
-use quorate_raft::node::Identity;
+use quorate_raft::node::NodeIdentity;
 use quorate_raft::node::service::Service;
-use quorate_raft::peer::{Answer, BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Snapshot};
+use quorate_raft::peer::{BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Response, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_raft::{Node, Options};
 use quorate_types::proto::quorate::peer::Hello;
@@ -16,15 +16,15 @@ use tokio::sync::{mpsc, oneshot};
 
 pub const ELECTION: Duration = Duration::from_millis(400);
 
-type Call = (Request, oneshot::Sender<Result<Answer, PeerError>>);
+type Call = (Request, oneshot::Sender<Result<Response, PeerError>>);
 
 #[derive(Default)]
-struct Wires {
+struct MemoryNetwork {
     services: Mutex<BTreeMap<u64, Service>>,
     cut_off: Mutex<BTreeSet<u64>>,
 }
 
-impl Wires {
+impl MemoryNetwork {
     fn service(&self, from: u64, to: u64) -> Option<Service> {
         let cut_off = self.cut_off.lock().unwrap();
         if cut_off.contains(&from) || cut_off.contains(&to) {
@@ -35,15 +35,15 @@ impl Wires {
 }
 
 /// One member's connection to the network.
-struct Ends {
-    wires: Arc<Wires>,
+struct Endpoint {
+    wires: Arc<MemoryNetwork>,
     from: u64,
     runtime: Handle,
     lanes: Mutex<HashMap<(u64, Lane), mpsc::UnboundedSender<Call>>>,
 }
 
-impl Ends {
-    /// Delivers the calls of a lane in their order. Answers return as soon as they are ready.
+impl Endpoint {
+    /// Delivers the calls of a lane in their order. Responses return as soon as they are ready.
     fn lane(&self, to: u64) -> mpsc::UnboundedSender<Call> {
         let (tx, mut calls) = mpsc::unbounded_channel::<Call>();
         let (wires, from) = (self.wires.clone(), self.from);
@@ -57,16 +57,16 @@ impl Ends {
             level: quorate_store::command::LEVEL_MAX,
         };
         self.runtime.spawn(async move {
-            while let Some((request, answer)) = calls.recv().await {
+            while let Some((request, response)) = calls.recv().await {
                 let Some(service) = wires.service(from, to) else {
                     let reason = "cut off".to_owned();
-                    let _ = answer.send(Err(PeerError::Unreachable { to, reason }));
+                    let _ = response.send(Err(PeerError::Unreachable { to, reason }));
                     continue;
                 };
                 let back = wires.clone();
-                let mut asked = Box::pin(async move {
+                let mut handling = Box::pin(async move {
                     let given = match service.handle(&hello, request).await {
-                        Answer::Refused(refused) => Err(PeerError::Refused {
+                        Response::Refused(refused) => Err(PeerError::Refused {
                             to,
                             reason: refused.reason(),
                             text: refused.text,
@@ -74,10 +74,10 @@ impl Ends {
                         given => Ok(given),
                     };
                     let arrives = back.service(to, from).is_some();
-                    let _ = answer.send(if arrives { given } else { Err(PeerError::Lost { to }) });
+                    let _ = response.send(if arrives { given } else { Err(PeerError::Lost { to }) });
                 });
-                if (&mut asked).now_or_never().is_none() {
-                    tokio::spawn(asked);
+                if (&mut handling).now_or_never().is_none() {
+                    tokio::spawn(handling);
                 }
             }
         });
@@ -85,7 +85,7 @@ impl Ends {
     }
 }
 
-impl Network for Ends {
+impl Network for Endpoint {
     fn call(&self, to: u64, lane: Lane, request: Request) -> Reply {
         let (tx, rx) = oneshot::channel();
         let mut lanes = self.lanes.lock().unwrap();
@@ -105,24 +105,24 @@ impl Network for Ends {
     fn members_changed(&self, _counted: &BTreeSet<u64>) {}
 }
 
-pub struct Trio {
+pub struct Cluster {
     pub nodes: BTreeMap<u64, Arc<Node>>,
     pub runtime: tokio::runtime::Runtime,
-    wires: Arc<Wires>,
+    wires: Arc<MemoryNetwork>,
 }
 
-impl Trio {
+impl Cluster {
     pub fn start(checkpoint_period: Duration) -> Self {
-        let (runtime, wires) = (runtime(), Arc::new(Wires::default()));
+        let (runtime, wires) = (runtime(), Arc::new(MemoryNetwork::default()));
         let all = BTreeSet::from([1, 2, 3]);
         let start = |member: u64| {
-            let ends = Ends {
+            let ends = Endpoint {
                 wires: wires.clone(),
                 from: member,
                 runtime: runtime.handle().clone(),
                 lanes: Mutex::default(),
             };
-            let identity = Identity {
+            let identity = NodeIdentity {
                 cluster: 1,
                 member,
                 incarnation: member,
@@ -133,7 +133,7 @@ impl Trio {
                 identity,
                 founders: all.clone(),
                 heartbeat: ELECTION / 10,
-                election: ELECTION,
+                election_timeout: ELECTION,
                 lease_checkpoint_period: checkpoint_period,
                 network: Arc::new(ends),
                 ..options()

@@ -27,7 +27,7 @@ pub fn options() -> Options {
         catchup_entries: 5,
         purge_interval: Duration::from_millis(5),
         on_fatal: Arc::new(|reason| panic!("{reason}")),
-        ..Options::alone(MEMBER)
+        ..Options::single_member(MEMBER)
     };
     options.identity.boot = BOOTS.fetch_add(1, Ordering::Relaxed);
     options
@@ -43,7 +43,7 @@ pub fn start(dir: &Path, snapshot_count: u64) -> Arc<Node> {
         ..options()
     };
     Node::start(
-        quorate_raft::node::Threads::start().unwrap(),
+        quorate_raft::node::RaftRuntime::start().unwrap(),
         options,
         wal,
         store,
@@ -69,7 +69,7 @@ impl Disks {
 
     pub fn try_start(&self, options: Options) -> Result<Arc<Node>, StartError> {
         let (wal, store, applier) = self.open();
-        Node::start(quorate_raft::node::Threads::start()?, options, wal, store, applier)
+        Node::start(quorate_raft::node::RaftRuntime::start()?, options, wal, store, applier)
     }
 
     /// Opens the log and the store in the way that the server does.

@@ -1,24 +1,24 @@
 //! Members that decide by themselves whether they found a cluster, join one, or wait: `--initial-cluster-state=auto`.
 //!
-//! Hosts are started in any order with one command line. They are killed, cut off and lose their disks, DNS gives partial
-//! and old answers, and an operator adds members and replaces those that lost their disks. There must never be two
-//! clusters: all members apply the same events, and each term has one leader.
+//! Hosts are started in any order with one command line. They are killed, cut off and lose their disks, DNS gives
+//! partial and old responses, and an operator adds members and replaces those that lost their disks. There must never
+//! be two clusters: all members apply the same events, and each term has one leader.
 //!
-//! The hosts run the real decision ([`bootstrap`]) and, once they are in a cluster, the real node. What the server does in
-//! between, with files and HTTP, is played here.
+//! The hosts run the real decision ([`bootstrap`]) and, once they are in a cluster, the real node. What the server does
+//! in between, with files and HTTP, is played here.
 
 mod bootstrap;
 
-use crate::machine::{Crash, ELECTION, Ending, Machine, Surroundings, peer_urls};
+use crate::machine::{Crash, ELECTION, Environment, ExitReason, Machine, peer_urls};
 use crate::net::Net;
-use crate::random::Dice;
-use crate::recorder::Tap;
+use crate::random::SeededRng;
+use crate::recorder::Recorder;
 use crate::trace::Trace;
 use crate::world::with_panics;
 use crate::{number, seeds};
 use parking_lot::Mutex;
 use quorate_raft::Node;
-use quorate_raft::founding::{List, Word};
+use quorate_raft::founding::{FounderList, PeerState};
 use quorate_store::command::Command;
 use quorate_store::planted::{Bug, plant};
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest};
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_millis(6 * ELECTION.as_millis() as u64);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(6 * ELECTION.as_millis() as u64);
 
 /// After the faults, all hosts must serve within this time.
 const RECOVERY: Duration = Duration::from_secs(60);
@@ -48,23 +48,23 @@ struct Plan {
     in_dns: bool,
     /// Hosts that are added later.
     grows: u64,
-    /// Hosts lose their disks until no quorum may be left. Then the cluster can't recover, but still must not be founded
-    /// again.
+    /// Hosts lose their disks until no quorum may be left. Then the cluster can't recover, but still must not be
+    /// founded again.
     loses_most: bool,
 }
 
 impl Plan {
-    fn new(dice: &Dice) -> Self {
-        let founders = [1, 2, 3, 3, 3, 5][dice.below(6) as usize];
+    fn new(random: &SeededRng) -> Self {
+        let founders = [1, 2, 3, 3, 3, 5][random.below(6) as usize];
         Self {
             founders,
-            in_dns: dice.chance(40),
-            grows: if founders < 5 && dice.chance(50) {
-                1 + dice.below(2)
+            in_dns: random.chance(40),
+            grows: if founders < 5 && random.chance(50) {
+                1 + random.below(2)
             } else {
                 0
             },
-            loses_most: dice.chance(40),
+            loses_most: random.chance(40),
         }
     }
 }
@@ -73,7 +73,7 @@ impl Plan {
 #[derive(Clone, Debug, Default)]
 struct Disk {
     incarnation: Option<u64>,
-    promised: Option<List>,
+    promised: Option<FounderList>,
     /// The cluster that removed this host.
     belongs: Option<u64>,
 }
@@ -84,15 +84,15 @@ struct Host {
     /// Its member, once it has founded or joined a cluster.
     machine: Option<Machine>,
     /// The process, while it has no member.
-    looks: Option<JoinHandle<()>>,
-    says: Option<Word>,
+    bootstrap: Option<JoinHandle<()>>,
+    reports: Option<PeerState>,
     waits: Vec<String>,
 }
 
 struct World {
     plan: Plan,
-    around: Arc<Surroundings>,
-    dice: Dice,
+    env: Arc<Environment>,
+    random: SeededRng,
     hosts: Mutex<BTreeMap<u64, Host>>,
     cut: Mutex<BTreeSet<u64>>,
     /// `--expect-cluster-id` of the processes that start from now on.
@@ -106,29 +106,29 @@ struct World {
 
 impl World {
     fn new(seed: u64, print: bool, change: impl FnOnce(&mut Plan)) -> Arc<Self> {
-        let root = Dice::new(seed);
+        let root = SeededRng::new(seed);
         let mut plan = Plan::new(&root);
         change(&mut plan);
         let trace = Arc::new(Trace::new(print));
         trace.note(format_args!("{plan:?}"));
-        let around = Arc::new(Surroundings {
-            net: Net::new(Dice::new(root.seed()), trace.clone(), 0, 0),
-            tap: Arc::new(Tap::new(trace.clone())),
+        let env = Arc::new(Environment {
+            net: Net::new(SeededRng::new(root.seed()), trace.clone(), 0, 0),
+            recorder: Arc::new(Recorder::new(trace.clone())),
             trace,
-            dice: Dice::new(root.seed()),
+            random: SeededRng::new(root.seed()),
             leaders: Mutex::default(),
             ending: Notify::new(),
             defragmented: AtomicU64::new(0),
             election: ELECTION,
             snapshot_count: 1000,
             catchup_entries: 100,
-            life: Duration::from_secs(6),
+            proposal_ttl: Duration::from_secs(6),
         });
         Arc::new(Self {
             hosts: Mutex::new((1..=plan.founders).map(|host| (host, Host::default())).collect()),
             plan,
-            around,
-            dice: Dice::new(root.seed()),
+            env,
+            random: SeededRng::new(root.seed()),
             cut: Mutex::default(),
             expected: Mutex::default(),
             names: Mutex::new(vec![BTreeSet::new()]),
@@ -138,7 +138,7 @@ impl World {
     }
 
     fn note(&self, text: impl std::fmt::Display) {
-        self.around.trace.note(text);
+        self.env.trace.note(text);
     }
 
     fn is_cut(&self, one: u64, other: u64) -> bool {
@@ -159,7 +159,7 @@ impl World {
         let members = self.members();
         for one in &members {
             for other in &members {
-                self.around
+                self.env
                     .net
                     .cut(*one, *other, self.is_cut(host_of(*one), host_of(*other)));
             }
@@ -172,12 +172,12 @@ impl World {
             let mut hosts = self.hosts.lock();
             let Some(state) = hosts.get_mut(&host) else { return };
             match &mut state.machine {
-                Some(machine) if machine.life.is_none() => machine.start(&self.around),
+                Some(machine) if machine.instance.is_none() => machine.start(&self.env),
                 Some(_) => {}
-                None if state.looks.is_some() => {}
+                None if state.bootstrap.is_some() => {}
                 None => {
                     self.note(format_args!("host {host} starts without data, expects {expected:?}"));
-                    state.looks = Some(tokio::spawn(self.clone().look(host, expected)));
+                    state.bootstrap = Some(tokio::spawn(self.clone().bootstrap(host, expected)));
                 }
             }
         }
@@ -187,37 +187,41 @@ impl World {
     fn crash(&self, host: u64, how: Crash) {
         let mut hosts = self.hosts.lock();
         let Some(state) = hosts.get_mut(&host) else { return };
-        if let Some(looks) = state.looks.take() {
+        if let Some(bootstrap) = state.bootstrap.take() {
             self.note(format_args!("host {host} ends"));
-            looks.abort();
+            bootstrap.abort();
         }
-        state.says = None;
+        state.reports = None;
         state.waits.clear();
         if let Some(machine) = &mut state.machine {
-            machine.crash(&self.around, how);
+            machine.crash(&self.env, how);
         }
     }
 
-    /// Ends the processes that want to. One that the cluster removed goes on as a host without data.
+    /// Ends the processes that want to. One that the cluster removed continues as a host without data.
     async fn reap(self: Arc<Self>) {
         loop {
-            self.around.ending.notified().await;
+            self.env.ending.notified().await;
             let mut again = Vec::new();
             for (number, host) in self.hosts.lock().iter_mut() {
                 let Some(machine) = &mut host.machine else { continue };
-                let Some(ending) = machine.life.as_ref().and_then(|life| life.ending.lock().take()) else {
+                let Some(ending) = machine
+                    .instance
+                    .as_ref()
+                    .and_then(|instance| instance.ending.lock().take())
+                else {
                     continue;
                 };
                 match ending {
-                    Ending::Fatal(why) => self.around.trace.fail(format_args!("{} ended: {why}", machine.id)),
-                    Ending::Removed => {}
+                    ExitReason::Fatal(why) => self.env.trace.fail(format_args!("{} ended: {why}", machine.id)),
+                    ExitReason::Removed => {}
                     // It lost its disk before it had published itself, and waits until it is removed.
-                    Ending::Refused(why) => {
+                    ExitReason::Refused(why) => {
                         host.waits = vec![format!("{why}, with 'etcdctl member remove'")];
                         continue;
                     }
                 }
-                machine.crash(&self.around, Crash::Kill);
+                machine.crash(&self.env, Crash::Kill);
                 host.disk = Disk {
                     belongs: Some(machine.cluster),
                     ..Disk::default()
@@ -232,8 +236,8 @@ impl World {
     /// A member that serves, and its node.
     fn serving(&self, host: u64) -> Option<(quorate_raft::runtime::Process, Arc<Node>)> {
         let hosts = self.hosts.lock();
-        let (life, node) = hosts.get(&host)?.machine.as_ref()?.serving()?;
-        Some((life.process.clone(), node))
+        let (instance, node) = hosts.get(&host)?.machine.as_ref()?.serving()?;
+        Some((instance.process.clone(), node))
     }
 
     fn all(&self) -> Vec<u64> {
@@ -243,13 +247,13 @@ impl World {
     /// Runs a command at a host that serves. `None`: the outcome is unknown.
     async fn command(&self, command: Command) -> Option<bool> {
         let serving: Vec<_> = self.all().into_iter().filter_map(|host| self.serving(host)).collect();
-        let Some((process, node)) = self.dice.pick(&serving).cloned() else {
+        let Some((process, node)) = self.random.pick(&serving).cloned() else {
             sleep(Duration::from_millis(20)).await;
             return None;
         };
-        let (tell, told) = oneshot::channel();
-        process.spawn(async move { drop(tell.send(node.propose(&command).await)) });
-        let outcome = timeout(PATIENCE, told).await.ok()?.ok()?.ok()?;
+        let (sender, receiver) = oneshot::channel();
+        process.spawn(async move { drop(sender.send(node.propose(&command).await)) });
+        let outcome = timeout(REQUEST_TIMEOUT, receiver).await.ok()?.ok()?.ok()?;
         Some(outcome.result.is_ok())
     }
 
@@ -258,13 +262,13 @@ impl World {
             let key = format!("{client}/{number}");
             let put = Command::Put(PutRequest {
                 key: key.clone().into(),
-                value: self.dice.seed().to_le_bytes().to_vec().into(),
+                value: self.random.seed().to_le_bytes().to_vec().into(),
                 ..Default::default()
             });
             if self.command(put).await == Some(true) {
                 self.written.lock().push(key);
             }
-            sleep(self.dice.millis(10..150)).await;
+            sleep(self.random.millis(10..150)).await;
         }
     }
 
@@ -272,7 +276,7 @@ impl World {
     async fn operate(self: Arc<Self>) {
         let last = self.plan.founders + self.plan.grows;
         loop {
-            sleep(self.dice.millis(100..600)).await;
+            sleep(self.random.millis(100..600)).await;
             let serves = self.all().into_iter().find_map(|host| self.serving(host));
             let Some((_, node)) = serves else { continue };
             let table = node.store().members();
@@ -283,17 +287,17 @@ impl World {
                 continue;
             }
             let next = self.all().len() as u64 + 1;
-            if next <= last && self.dice.chance(30) {
+            if next <= last && self.random.chance(30) {
                 self.hosts.lock().insert(next, Host::default());
                 self.publish(next);
                 self.start(next);
             }
-            let asks = |(number, host): (&u64, &Host)| {
-                let asks = host.waits.iter().any(|reason| reason.contains("'etcdctl member"));
-                asks.then_some(*number)
+            let needs_operator = |(number, host): (&u64, &Host)| {
+                let needs_operator = host.waits.iter().any(|reason| reason.contains("'etcdctl member"));
+                needs_operator.then_some(*number)
             };
-            let asking: Vec<u64> = self.hosts.lock().iter().filter_map(asks).collect();
-            let Some(host) = self.dice.pick(&asking).copied() else {
+            let blocked: Vec<u64> = self.hosts.lock().iter().filter_map(needs_operator).collect();
+            let Some(host) = self.random.pick(&blocked).copied() else {
                 continue;
             };
             let change = match table.iter().find(|member| host_of(member.id) == host) {
@@ -318,14 +322,14 @@ impl World {
         }
     }
 
-    async fn trouble(self: Arc<Self>) {
+    async fn inject_faults(self: Arc<Self>) {
         loop {
-            sleep(self.dice.millis(20..700)).await;
+            sleep(self.random.millis(20..700)).await;
             let all = self.all();
-            let host = *self.dice.pick(&all).unwrap();
-            match self.dice.below(100) {
+            let host = *self.random.pick(&all).unwrap();
+            match self.random.below(100) {
                 0..40 => {
-                    let how = if self.dice.chance(50) {
+                    let how = if self.random.chance(50) {
                         Crash::Kill
                     } else {
                         Crash::Power
@@ -351,7 +355,7 @@ impl World {
                 _ => {}
             }
             let world = self.clone();
-            let later = self.dice.millis(1..900);
+            let later = self.random.millis(1..900);
             tokio::spawn(async move {
                 sleep(later).await;
                 world.start(host);
@@ -382,7 +386,7 @@ impl World {
     async fn live(self: Arc<Self>) -> Arc<Self> {
         let reaps = tokio::spawn(self.clone().reap());
         for host in self.all() {
-            let (world, later) = (self.clone(), self.dice.millis(0..600));
+            let (world, later) = (self.clone(), self.random.millis(0..600));
             tokio::spawn(async move {
                 sleep(later).await;
                 world.publish(host);
@@ -391,9 +395,9 @@ impl World {
         }
         let clients = [1, 2].map(|client| tokio::spawn(self.clone().write(client)));
         let operates = tokio::spawn(self.clone().operate());
-        sleep(self.dice.millis(0..2000)).await;
-        let trouble = tokio::spawn(self.clone().trouble());
-        sleep(self.dice.millis(2000..8000)).await;
+        sleep(self.random.millis(0..2000)).await;
+        let trouble = tokio::spawn(self.clone().inject_faults());
+        sleep(self.random.millis(2000..8000)).await;
         trouble.abort();
         self.note("all faults end");
         self.cut.lock().clear();
@@ -407,7 +411,7 @@ impl World {
             sleep(Duration::from_millis(200)).await;
         }
         if recovers {
-            self.judge();
+            self.verify();
         } else {
             sleep(Duration::from_secs(5)).await;
         }
@@ -423,15 +427,12 @@ impl World {
     }
 
     /// Checks that all hosts serve and have all acknowledged writes.
-    fn judge(&self) {
+    fn verify(&self) {
         let written = self.written.lock();
         for host in self.all() {
             let Some((_, node)) = self.serving(host) else {
                 let waits = self.hosts.lock()[&host].waits.join("; ");
-                return self
-                    .around
-                    .trace
-                    .fail(format_args!("host {host} does not serve: {waits}"));
+                return self.env.trace.fail(format_args!("host {host} does not serve: {waits}"));
             };
             // The newest writes may be on their way to this member.
             for key in written.iter().rev().skip(20) {
@@ -443,9 +444,9 @@ impl World {
                     .store()
                     .range(&range)
                     .ok()
-                    .and_then(|answer| answer.into_kvs().ok());
+                    .and_then(|response| response.into_kvs().ok());
                 if found.is_none_or(|found| found.is_empty()) {
-                    self.around
+                    self.env
                         .trace
                         .fail(format_args!("host {host} lacks the acknowledged write {key}"));
                 }
@@ -464,7 +465,7 @@ fn run(seed: u64, print: bool, change: impl FnOnce(&mut Plan)) -> Report {
     let simulate = async {
         sleep(Duration::from_millis(1)).await;
         let world = World::new(seed, print, change).live().await;
-        let trace = &world.around.trace;
+        let trace = &world.env.trace;
         let written = world.written.lock().len();
         Report {
             failure: trace.failure(),
@@ -533,8 +534,8 @@ fn every_planted_bug_of_founding_is_found() {
     let quorum = |plan: &mut Plan| (plan.founders, plan.loses_most) = (3, true);
     let partial = |plan: &mut Plan| (plan.founders, plan.in_dns) = (3, true);
     let grown = |plan: &mut Plan| (plan.founders, plan.grows, plan.loses_most) = (1, 2, true);
-    type Turn = fn(&mut Plan);
-    let bugs: [(Bug, Turn); 3] = [
+    type PlanTweak = fn(&mut Plan);
+    let bugs: [(Bug, PlanTweak); 3] = [
         (Bug::FoundedByQuorum, quorum),
         (Bug::FoundedFromPartialAnswer, partial),
         (Bug::ExpectedIdIgnored, grown),

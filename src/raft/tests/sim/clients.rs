@@ -1,14 +1,14 @@
 //! Clients of the simulation. Each sends requests to any member and records the results.
 
-use crate::machine::{ELECTION, Life};
-use crate::world::{Seen, World};
+use crate::machine::{ELECTION, Instance};
+use crate::world::{SeenRevision, World};
 use bytes::Bytes;
 use quorate_kit::check::{Answer, Kv, Op, Outcome, Previous, Request};
 use quorate_raft::{Node, ProposeError};
 use quorate_store::command::{Command, Reply};
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::etcdserverpb::request_op::Request as TxnOp;
-use quorate_types::proto::etcdserverpb::response_op::Response as TxnAnswer;
+use quorate_types::proto::etcdserverpb::response_op::Response as TxnResult;
 use quorate_types::proto::mvccpb::KeyValue;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The result of a request.
-pub enum Asked<T> {
+pub enum CallResult<T> {
     Done(T),
     /// The member was down, so the request was not sent.
     Down,
@@ -25,37 +25,37 @@ pub enum Asked<T> {
 }
 
 impl World {
-    /// Runs `work` at a member, like a request over a connection. The work ends with the member's process, and may go
-    /// on when the client has timed out.
-    pub async fn ask<T, F>(
+    /// Runs `work` at a member, like a request over a connection. The work ends with the member's process, and may
+    /// continue when the client has timed out.
+    pub async fn call<T, F>(
         &self,
         member: u64,
-        patience: Duration,
-        work: impl FnOnce(Arc<Life>, Arc<Node>) -> F,
-    ) -> Asked<T>
+        time_limit: Duration,
+        work: impl FnOnce(Arc<Instance>, Arc<Node>) -> F,
+    ) -> CallResult<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let Some((life, node)) = self.serving(member) else {
+        let Some((instance, node)) = self.serving(member) else {
             sleep(Duration::from_millis(5)).await;
-            return Asked::Down;
+            return CallResult::Down;
         };
         sleep(self.clients.millis(0..2)).await;
-        let (tell, told) = oneshot::channel();
-        let work = work(life.clone(), node);
-        let handler = life.process.spawn(async move { drop(tell.send(work.await)) });
-        match timeout(patience, told).await {
-            Ok(Ok(answer)) => {
+        let (sender, receiver) = oneshot::channel();
+        let work = work(instance.clone(), node);
+        let handler = instance.process.spawn(async move { drop(sender.send(work.await)) });
+        match timeout(time_limit, receiver).await {
+            Ok(Ok(response)) => {
                 sleep(self.clients.millis(0..2)).await;
-                Asked::Done(answer)
+                CallResult::Done(response)
             }
-            Ok(Err(_)) => Asked::Unknown,
+            Ok(Err(_)) => CallResult::Unknown,
             Err(_) => {
                 if self.clients.chance(50) {
                     handler.abort();
                 }
-                Asked::Unknown
+                CallResult::Unknown
             }
         }
     }
@@ -64,25 +64,25 @@ impl World {
     pub async fn command(
         self: &Arc<Self>,
         member: u64,
-        patience: Duration,
+        time_limit: Duration,
         command: Command,
-    ) -> Asked<Result<(i64, Result<Reply, quorate_types::Error>), ProposeError>> {
+    ) -> CallResult<Result<(i64, Result<Reply, quorate_types::Error>), ProposeError>> {
         let world = self.clone();
-        self.ask(member, patience, |life, node| async move {
-            let called = world.around.trace.tick();
+        self.call(member, time_limit, |instance, node| async move {
+            let called = world.env.trace.tick();
             let outcome = node.propose(&command).await?;
-            world.saw(&life, called, outcome.revision.0);
+            world.saw(&instance, called, outcome.revision.0);
             Ok((outcome.revision.0, outcome.result))
         })
         .await
     }
 
-    fn saw(&self, life: &Life, called: u64, revision: i64) {
-        self.seen.lock().push(Seen {
-            member: life.member,
-            boot: life.boot,
+    fn saw(&self, instance: &Instance, called: u64, revision: i64) {
+        self.seen.lock().push(SeenRevision {
+            member: instance.member,
+            boot: instance.boot,
             called,
-            returned: self.around.trace.tick(),
+            returned: self.env.trace.tick(),
             revision,
         });
     }
@@ -90,19 +90,19 @@ impl World {
     pub async fn range(
         self: &Arc<Self>,
         member: u64,
-        patience: Duration,
+        time_limit: Duration,
         request: pb::RangeRequest,
-    ) -> Asked<(i64, Vec<KeyValue>)> {
+    ) -> CallResult<(i64, Vec<KeyValue>)> {
         let world = self.clone();
-        self.ask(member, patience, |life, node| async move {
-            let called = world.around.trace.tick();
+        self.call(member, time_limit, |instance, node| async move {
+            let called = world.env.trace.tick();
             if !request.serializable && node.barrier().pass().await.is_err() {
                 return None;
             }
-            let answer = life.store.range(&request).ok()?;
-            let revision = answer.revision.0;
-            let kvs = answer.into_kvs().ok()?;
-            world.saw(&life, called, revision);
+            let response = instance.store.range(&request).ok()?;
+            let revision = response.revision.0;
+            let kvs = response.into_kvs().ok()?;
+            world.saw(&instance, called, revision);
             Some((revision, kvs))
         })
         .await
@@ -110,12 +110,12 @@ impl World {
     }
 }
 
-impl<T> Asked<Option<T>> {
-    fn flatten(self) -> Asked<T> {
+impl<T> CallResult<Option<T>> {
+    fn flatten(self) -> CallResult<T> {
         match self {
-            Self::Done(Some(answer)) => Asked::Done(answer),
-            Self::Down => Asked::Down,
-            Self::Done(None) | Self::Unknown => Asked::Unknown,
+            Self::Done(Some(response)) => CallResult::Done(response),
+            Self::Down => CallResult::Down,
+            Self::Done(None) | Self::Unknown => CallResult::Unknown,
         }
     }
 }
@@ -138,27 +138,27 @@ impl Client {
 
     pub async fn run(mut self) {
         let world = self.world.clone();
-        let dice = &world.clients;
+        let random = &world.clients;
         let mut home = world.some_member();
         // The key that it saw last, with its revision, to compare with in the next swap.
         let mut known: Option<(Bytes, Option<i64>)> = None;
         while !world.is_over() {
-            sleep(dice.millis(1..world.plan.think_ms + 2)).await;
-            if dice.chance(20) {
+            sleep(random.millis(1..world.plan.think_ms + 2)).await;
+            if random.chance(20) {
                 home = world.some_member();
             }
-            let key = Bytes::from(format!("k/{}", dice.below(world.plan.keys)));
-            let request = match dice.below(100) {
+            let key = Bytes::from(format!("k/{}", random.below(world.plan.keys)));
+            let request = match random.below(100) {
                 0..35 => Request::Put(self.value()),
                 35..60 => Request::Get { serializable: false },
                 60..72 => Request::Get { serializable: true },
-                72..92 => match known.take().filter(|_| dice.chance(80)) {
+                72..92 => match known.take().filter(|_| random.chance(80)) {
                     Some((_, expected)) => Request::Swap(expected, self.value()),
                     None => Request::Swap(None, self.value()),
                 },
                 _ => Request::Delete,
             };
-            let called = world.around.trace.tick();
+            let called = world.env.trace.tick();
             let began = Instant::now();
             let outcome = self.perform(home, &key, &request).await;
             let Some(outcome) = outcome else {
@@ -170,11 +170,11 @@ impl Client {
                 client: self.number,
                 key: key.clone(),
                 called,
-                returned: world.around.trace.tick(),
+                returned: world.env.trace.tick(),
                 request,
                 outcome,
             };
-            world.around.trace.note(format_args!("at {home}: {op:?}"));
+            world.env.trace.note(format_args!("at {home}: {op:?}"));
             if let Outcome::Unknown = op.outcome {
                 home = world.some_member();
             }
@@ -196,7 +196,7 @@ impl Client {
     /// `None`: the request was not sent.
     async fn perform(&self, member: u64, key: &Bytes, request: &Request) -> Option<Outcome> {
         let world = &self.world;
-        let patience = ELECTION * (2 + world.clients.below(5) as u32);
+        let time_limit = ELECTION * (2 + world.clients.below(5) as u32);
         let prev_kv = world.clients.chance(30);
         let command = match request {
             Request::Get { serializable } => {
@@ -205,10 +205,12 @@ impl Client {
                     serializable: *serializable,
                     ..Default::default()
                 };
-                return match world.range(member, patience, range).await {
-                    Asked::Done((revision, kvs)) => Some(Outcome::Done(revision, Answer::Got(kvs.first().map(kv)))),
-                    Asked::Unknown => Some(Outcome::Unknown),
-                    Asked::Down => None,
+                return match world.range(member, time_limit, range).await {
+                    CallResult::Done((revision, kvs)) => {
+                        Some(Outcome::Done(revision, Answer::Got(kvs.first().map(kv))))
+                    }
+                    CallResult::Unknown => Some(Outcome::Unknown),
+                    CallResult::Down => None,
                 };
             }
             Request::Put(value) => Command::Put(pb::PutRequest {
@@ -228,33 +230,35 @@ impl Client {
             true => Previous::Was(found.map(kv)),
             false => Previous::NotAsked,
         };
-        let (revision, reply) = match world.command(member, patience, command).await {
-            Asked::Done(Ok(done)) => done,
-            Asked::Done(Err(ProposeError::TooManyRequests | ProposeError::NoSpace)) => return Some(Outcome::Failed),
-            Asked::Done(Err(ProposeError::Unknown | ProposeError::Stopped)) | Asked::Unknown => {
+        let (revision, reply) = match world.command(member, time_limit, command).await {
+            CallResult::Done(Ok(done)) => done,
+            CallResult::Done(Err(ProposeError::TooManyRequests | ProposeError::NoSpace)) => {
+                return Some(Outcome::Failed);
+            }
+            CallResult::Done(Err(ProposeError::Unknown | ProposeError::Stopped)) | CallResult::Unknown => {
                 return Some(Outcome::Unknown);
             }
-            Asked::Down => return None,
+            CallResult::Down => return None,
         };
-        let answer = match reply {
+        let response = match reply {
             Ok(Reply::Put(put)) => Answer::Put(previous(put.prev_kv.as_ref())),
             Ok(Reply::DeleteRange(deleted)) if deleted.deleted == 0 => Answer::NotDeleted,
             Ok(Reply::DeleteRange(deleted)) => Answer::Deleted(previous(deleted.prev_kvs.first())),
             Ok(Reply::Txn(txn)) if txn.succeeded => Answer::Swapped,
             Ok(Reply::Txn(txn)) => match txn.responses.first().and_then(|first| first.response.as_ref()) {
-                Some(TxnAnswer::ResponseRange(found)) => Answer::NotSwapped(found.kvs.first().map(kv)),
-                _ => return self.nonsense(&txn),
+                Some(TxnResult::ResponseRange(found)) => Answer::NotSwapped(found.kvs.first().map(kv)),
+                _ => return self.invalid_request(&txn),
             },
-            other => return self.nonsense(&other),
+            other => return self.invalid_request(&other),
         };
-        Some(Outcome::Done(revision, answer))
+        Some(Outcome::Done(revision, response))
     }
 
-    fn nonsense(&self, answer: &dyn std::fmt::Debug) -> Option<Outcome> {
+    fn invalid_request(&self, response: &dyn std::fmt::Debug) -> Option<Outcome> {
         self.world
-            .around
+            .env
             .trace
-            .fail(format_args!("an answer of another kind: {answer:?}"));
+            .fail(format_args!("an answer of another kind: {response:?}"));
         None
     }
 }

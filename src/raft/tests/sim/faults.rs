@@ -1,7 +1,7 @@
 //! Injects faults. They start one after the other and have random durations, so they overlap.
 
 use crate::leases::DRIFT;
-use crate::machine::{Crash, Pace, QUICK};
+use crate::machine::{Crash, DiskSpeed, FAST_DISK};
 use crate::world::World;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub async fn run(world: Arc<World>) {
     loop {
         sleep(world.faults.millis(20..world.plan.rest_ms + 21)).await;
         if let Some(fault) = world.faults.pick(&some) {
-            tokio::spawn(happen(world.clone(), *fault));
+            tokio::spawn(inject(world.clone(), *fault));
         }
     }
 }
@@ -68,37 +68,39 @@ async fn cut_off(world: Arc<World>) {
             continue;
         };
         let far: Vec<u64> = ids.into_iter().filter(|id| *id != one).collect();
-        world.around.trace.note(format_args!("{one} is cut off"));
+        world.env.trace.note(format_args!("{one} is cut off"));
         cut(&world, &[one], &far, world.faults.millis(500..2500), true).await;
     }
 }
 
-async fn happen(world: Arc<World>, fault: Fault) {
-    let dice = &world.faults;
+async fn inject(world: Arc<World>, fault: Fault) {
+    let random = &world.faults;
     let ids: Vec<u64> = world.machines.lock().keys().copied().collect();
-    let one = dice.pick(&ids).copied().unwrap_or(1);
+    let one = random.pick(&ids).copied().unwrap_or(1);
     let others: Vec<u64> = ids.iter().copied().filter(|id| *id != one).collect();
-    let long = match dice.below(4) {
-        0 => dice.millis(1..100),
-        1..3 => dice.millis(100..1200),
-        _ => dice.millis(1000..3000),
+    let long = match random.below(4) {
+        0 => random.millis(1..100),
+        1..3 => random.millis(100..1200),
+        _ => random.millis(1000..3000),
     };
     let note = |what: &dyn std::fmt::Debug| {
         world
-            .around
+            .env
             .trace
             .note(format_args!("fault: {fault:?} {what:?} for {long:?}"));
     };
     match fault {
         Fault::Pause => {
             // Mostly the leader, because the loss of a follower has little effect.
-            let one = world.leader().filter(|_| dice.chance(50)).unwrap_or(one);
-            let Some((life, _)) = world.serving(one) else { return };
+            let one = world.leader().filter(|_| random.chance(50)).unwrap_or(one);
+            let Some((instance, _)) = world.serving(one) else {
+                return;
+            };
             note(&one);
-            life.process.stop();
+            instance.process.stop();
             sleep(long).await;
-            world.around.trace.note(format_args!("{one} goes on"));
-            life.process.go_on();
+            world.env.trace.note(format_args!("{one} goes on"));
+            instance.process.resume();
         }
         Fault::Kill => down(&world, &[one], Crash::Kill, long).await,
         Fault::Power => down(&world, &[one], Crash::Power, long).await,
@@ -107,14 +109,14 @@ async fn happen(world: Arc<World>, fault: Fault) {
             down(&world, &ids, Crash::Power, long.min(Duration::from_millis(500))).await;
         }
         Fault::Cut => {
-            let (near, far): (Vec<u64>, Vec<u64>) = ids.iter().partition(|_| dice.chance(40));
+            let (near, far): (Vec<u64>, Vec<u64>) = ids.iter().partition(|_| random.chance(40));
             note(&(&near, &far));
             cut(&world, &near, &far, long, true).await;
         }
         Fault::OneWay => {
-            let far: Vec<u64> = others.iter().copied().filter(|_| dice.chance(60)).collect();
+            let far: Vec<u64> = others.iter().copied().filter(|_| random.chance(60)).collect();
             note(&(one, &far));
-            match dice.chance(50) {
+            match random.chance(50) {
                 true => cut(&world, &[one], &far, long, false).await,
                 false => cut(&world, &far, &[one], long, false).await,
             }
@@ -128,37 +130,37 @@ async fn happen(world: Arc<World>, fault: Fault) {
                 .filter(|(a, b)| far(*a, *b))
                 .map(|(a, b)| (ids[a], ids[b]))
                 .collect();
-            pairs.iter().for_each(|(a, b)| world.around.net.cut(*a, *b, true));
+            pairs.iter().for_each(|(a, b)| world.env.net.cut(*a, *b, true));
             sleep(long).await;
-            pairs.iter().for_each(|(a, b)| world.around.net.cut(*a, *b, false));
+            pairs.iter().for_each(|(a, b)| world.env.net.cut(*a, *b, false));
         }
         Fault::Reset => {
-            for other in others.into_iter().filter(|_| dice.chance(50)) {
+            for other in others.into_iter().filter(|_| random.chance(50)) {
                 note(&(one, other));
-                world.around.net.reset(one, other);
-                if dice.chance(50) {
-                    world.around.net.reset(other, one);
+                world.env.net.reset(one, other);
+                if random.chance(50) {
+                    world.env.net.reset(other, one);
                 }
             }
         }
         Fault::SlowLink => {
             note(&one);
-            let slow = 20 + dice.below(300);
-            others.iter().for_each(|other| world.around.net.slow(one, *other, slow));
+            let slow = 20 + random.below(300);
+            others.iter().for_each(|other| world.env.net.slow(one, *other, slow));
             sleep(long).await;
-            others.iter().for_each(|other| world.around.net.slow(one, *other, 0));
+            others.iter().for_each(|other| world.env.net.slow(one, *other, 0));
         }
         Fault::Fail => {
             note(&one);
             if let Some(machine) = world.machines.lock().get_mut(&one)
-                && machine.life.is_some()
+                && machine.instance.is_some()
             {
                 machine.failing = true;
-                machine.log.fail_sync(1 + dice.below(3));
+                machine.log.fail_sync(1 + random.below(3));
             }
         }
         Fault::Drift => {
-            let rate = 1000 - DRIFT + dice.below(2 * u64::from(DRIFT) + 1) as u32;
+            let rate = 1000 - DRIFT + random.below(2 * u64::from(DRIFT) + 1) as u32;
             note(&(one, rate));
             if let Some(machine) = world.machines.lock().get(&one) {
                 machine.clock.set(rate);
@@ -166,21 +168,21 @@ async fn happen(world: Arc<World>, fault: Fault) {
         }
         Fault::SlowDisk | Fault::Hang => {
             note(&one);
-            let pace = Pace {
-                sync_ms: 10 + dice.below(150),
-                commit_ms: 100 + dice.below(1000),
+            let disk_speed = DiskSpeed {
+                sync_ms: 10 + random.below(150),
+                commit_ms: 100 + random.below(1000),
                 hangs: fault == Fault::Hang,
             };
-            set_pace(&world, one, pace);
+            set_disk_speed(&world, one, disk_speed);
             sleep(long).await;
-            set_pace(&world, one, QUICK);
+            set_disk_speed(&world, one, FAST_DISK);
         }
     }
 }
 
-fn set_pace(world: &World, member: u64, pace: Pace) {
+fn set_disk_speed(world: &World, member: u64, disk_speed: DiskSpeed) {
     if let Some(machine) = world.machines.lock().get(&member) {
-        machine.pace.send_replace(pace);
+        machine.disk_speed.send_replace(disk_speed);
     }
 }
 
@@ -202,9 +204,9 @@ async fn cut(world: &World, near: &[u64], far: &[u64], long: Duration, both: boo
     let set = |cut| {
         for a in near {
             for b in far {
-                world.around.net.cut(*a, *b, cut);
+                world.env.net.cut(*a, *b, cut);
                 if both {
-                    world.around.net.cut(*b, *a, cut);
+                    world.env.net.cut(*b, *a, cut);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Checks that a write whose client has given up does not take effect much later, when it would undo newer writes.
 
-use crate::recorder::{KEYS, Tap, left_by};
+use crate::recorder::{KEYS, Recorder, left_by};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_kit::check::{Outcome, Request};
@@ -25,7 +25,7 @@ impl Calls {
     pub fn note(&self, began: Instant, request: &Request, outcome: &Outcome) {
         let value = match request {
             Request::Put(value) | Request::Swap(_, value) => Some(value.clone()),
-            // It may be answered with old state.
+            // It may return old state.
             Request::Get { serializable: true } => return,
             Request::Get { serializable: false } | Request::Delete => None,
         };
@@ -42,10 +42,10 @@ impl Calls {
         });
     }
 
-    /// Suppose that a call began after an abandoned write's time to live, and was answered with a lower revision than
-    /// the write has. Then the write took effect too late.
-    pub fn judge(&self, tap: &Tap, life: Duration) -> Result<(), String> {
-        let written: HashMap<Bytes, i64> = tap.with_all(|all| {
+    /// Suppose that a call began after an abandoned write's time to live, and returned a lower revision than the write
+    /// has. Then the write took effect too late.
+    pub fn verify(&self, recorder: &Recorder, proposal_ttl: Duration) -> Result<(), String> {
+        let written: HashMap<Bytes, i64> = recorder.with_all(|all| {
             let events = all.iter().flat_map(|(revision, applied)| {
                 let own = applied
                     .events()
@@ -61,7 +61,7 @@ impl Calls {
             let Some(at) = given_up.value.as_ref().and_then(|value| written.get(value)) else {
                 continue;
             };
-            let over = given_up.ended + life;
+            let over = given_up.ended + proposal_ttl;
             let later = calls
                 .iter()
                 .find(|call| call.began > over && call.revision.is_some_and(|revision| revision < *at));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-pub fn calm(plan: &mut Plan) {
+pub fn without_faults(plan: &mut Plan) {
     plan.members = 3;
     plan.faults = Faults::default();
     plan.duplicates = 0;
@@ -25,14 +25,14 @@ pub async fn settled(world: &World) -> u64 {
 }
 
 /// Transfers leadership. Returns the time until the next leader knows that it leads, and the time until all members do.
-async fn hand_over(world: Arc<World>) -> (Duration, Duration) {
+async fn transfer(world: Arc<World>) -> (Duration, Duration) {
     let leader = settled(&world).await;
     let target = 1 + leader % 3;
     let begun = Instant::now();
-    let asked = world.clone();
+    let client = world.clone();
     tokio::spawn(async move {
         let transfer = move |_, node: Arc<Node>| async move { node.transfer(target, ELECTION).await };
-        let _ = asked.ask(leader, ELECTION, transfer).await;
+        let _ = client.call(leader, ELECTION, transfer).await;
     });
     while world.leader() != Some(target) {
         sleep(Duration::from_millis(1)).await;
@@ -49,7 +49,7 @@ async fn hand_over(world: Arc<World>) -> (Duration, Duration) {
 #[test]
 fn a_leader_that_has_just_won_is_known_at_once() {
     for seed in 0..20 {
-        let (led, followed) = in_world(seed, false, calm, hand_over);
+        let (led, followed) = in_world(seed, false, without_faults, transfer);
         assert!(
             followed < HEARTBEAT / 2,
             "seed {seed}: led after {led:?}, followed by all after {followed:?}"

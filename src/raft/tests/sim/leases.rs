@@ -1,7 +1,7 @@
 //! Lease clients. Each grants a lease, attaches a key, renews the lease for a while at any member, and then revokes it
 //! or lets it end.
 
-use crate::clients::Asked;
+use crate::clients::CallResult;
 use crate::machine::ELECTION;
 use crate::world::World;
 use bytes::Bytes;
@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep};
 /// Lease clocks are wrong by at most this many thousandths.
 pub const DRIFT: u32 = 20;
 
-/// After the last lease was abandoned, all leases must be gone within their TTL and this time.
+/// After the last lease was abandoned, all leases must be revoked within their TTL and this time.
 pub const SLACK: Duration = Duration::from_millis(4 * ELECTION.as_millis() as u64 + 2000);
 
-/// What a client knows about its lease.
+/// A client's record of its lease.
 pub struct Lease {
     pub id: i64,
     pub ttl: Duration,
@@ -45,14 +45,14 @@ pub async fn run(world: Arc<World>, number: i64) {
 }
 
 async fn one(world: &Arc<World>, id: i64) {
-    let dice = &world.clients;
-    let trace = &world.around.trace;
-    let ttl_secs = 1 + dice.below(3) as i64;
-    let patience = ELECTION * 4;
+    let random = &world.clients;
+    let trace = &world.env.trace;
+    let ttl_secs = 1 + random.below(3) as i64;
+    let time_limit = ELECTION * 4;
     let called = Instant::now();
     let grant = Command::LeaseGrant(LeaseGrant { id, ttl_secs });
-    match world.command(world.some_member(), patience, grant).await {
-        Asked::Done(Ok((_, Ok(Reply::LeaseGrant { .. })))) => {}
+    match world.command(world.some_member(), time_limit, grant).await {
+        CallResult::Done(Ok((_, Ok(Reply::LeaseGrant { .. })))) => {}
         _ => return,
     }
     trace.note(format_args!("lease {id} granted for {ttl_secs} s"));
@@ -68,24 +68,24 @@ async fn one(world: &Arc<World>, id: i64) {
         lease: id,
         ..Default::default()
     });
-    let attached = world.command(world.some_member(), patience, put).await;
-    if matches!(attached, Asked::Done(Ok((_, Ok(_))))) {
+    let attached = world.command(world.some_member(), time_limit, put).await;
+    if matches!(attached, CallResult::Done(Ok((_, Ok(_))))) {
         lease.key = Some(key_of(id));
     }
-    let renewals = dice.below(world.plan.renewals);
+    let renewals = random.below(world.plan.renewals);
     for _ in 0..renewals {
-        sleep(dice.millis(50..600)).await;
+        sleep(random.millis(50..600)).await;
         let called = Instant::now();
         let through = world.some_member();
         let renewed = world
-            .ask(
+            .call(
                 through,
-                ELECTION * (1 + dice.below(3) as u32),
+                ELECTION * (1 + random.below(3) as u32),
                 move |_, node| async move { node.renew(id).await },
             )
             .await;
         match renewed {
-            Asked::Done(Ok(Some(granted))) => {
+            CallResult::Done(Ok(Some(granted))) => {
                 if granted != ttl_secs {
                     trace.fail(format_args!("lease {id} of {ttl_secs} s is renewed for {granted}"));
                 }
@@ -95,8 +95,8 @@ async fn one(world: &Arc<World>, id: i64) {
                 ));
                 lease.renewed = called;
             }
-            // The lease has ended. `judge_leases` checks later whether its key was deleted too early.
-            Asked::Done(Ok(None)) => {
+            // The lease has expired. `verify_leases` checks later whether its key was deleted too early.
+            CallResult::Done(Ok(None)) => {
                 trace.note(format_args!(
                     "lease {id} is gone, says {through:?} after {:?}",
                     called.elapsed()
@@ -113,18 +113,18 @@ async fn one(world: &Arc<World>, id: i64) {
             _ => {}
         }
     }
-    if dice.chance(30) {
+    if random.chance(30) {
         lease.revoked = Some(Instant::now());
         let revoke = Command::LeaseRevoke(LeaseRevoke { id, expired_in_term: 0 });
-        if let Asked::Done(Ok((_, Ok(_)))) = world.command(world.some_member(), patience, revoke).await {
-            // A deposed leader may still vouch for its earlier answers for half an election timeout.
+        if let CallResult::Done(Ok((_, Ok(_)))) = world.command(world.some_member(), time_limit, revoke).await {
+            // A deposed leader may still vouch for its earlier responses for half an election timeout.
             sleep(ELECTION).await;
             let renewed = world
-                .ask(world.some_member(), patience, move |_, node| async move {
+                .call(world.some_member(), time_limit, move |_, node| async move {
                     node.renew(id).await
                 })
                 .await;
-            if let Asked::Done(Ok(Some(_))) = renewed {
+            if let CallResult::Done(Ok(Some(_))) = renewed {
                 trace.fail(format_args!("lease {id} is renewed after it was revoked"));
             }
         }
@@ -138,11 +138,11 @@ pub fn least(ttl: Duration) -> Duration {
 }
 
 impl World {
-    /// Checks that no lease ended early and that every lease has ended.
-    pub fn judge_leases(&self) -> Result<(), String> {
+    /// Checks that no lease expired early and that every lease has expired.
+    pub fn verify_leases(&self) -> Result<(), String> {
         for lease in self.leases.lock().iter() {
             let Some(key) = &lease.key else { continue };
-            let deleted = self.around.tap.deleted(key);
+            let deleted = self.env.recorder.deleted(key);
             let Some(deleted) = deleted else {
                 return Err(format!("lease {} should have ended, but has a key", lease.id));
             };

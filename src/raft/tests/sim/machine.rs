@@ -1,21 +1,24 @@
 //! A member of the simulation: its disks, and its process from each start to the next crash.
 
+mod background;
+
+use self::background::{drive_hub, drive_log, drive_store};
 use crate::net::{Links, Net};
-use crate::random::Dice;
-use crate::recorder::Tap;
+use crate::random::SeededRng;
+use crate::recorder::Recorder;
 use crate::trace::Trace;
 use parking_lot::Mutex;
 use quorate_raft::lessor::Clock;
-use quorate_raft::node::Identity;
+use quorate_raft::node::NodeIdentity;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::incarnations::Seen;
+use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::peer::{Network, PROTOCOL, Reason};
 use quorate_raft::runtime::{Process, watch as cell};
 use quorate_raft::{Node, Options};
 use quorate_store::command::Command;
 use quorate_store::event::EventBatch;
 use quorate_store::tables::v2::event::Change;
-use quorate_store::testing::{ALL_CASES, MemDisk, MemPlace, Rng, Survives};
+use quorate_store::testing::{ALL_CASES, MemPlace, Rng, Survives};
 use quorate_store::watch::{self, Hub};
 use quorate_store::{Applier, EventSink, Store, backend};
 use quorate_types::MemberId;
@@ -35,12 +38,12 @@ pub const CLUSTER: u64 = 0xc1;
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 pub const ELECTION: Duration = Duration::from_millis(500);
 
-/// What all members of a simulation share.
-pub struct Surroundings {
+/// The state that all members of a simulation share.
+pub struct Environment {
     pub net: Arc<Net>,
-    pub tap: Arc<Tap>,
+    pub recorder: Arc<Recorder>,
     pub trace: Arc<Trace>,
-    pub dice: Dice,
+    pub random: SeededRng,
     /// The leader of each term.
     pub leaders: Mutex<std::collections::BTreeMap<u64, u64>>,
     /// Notified when a member's process wants to exit.
@@ -51,19 +54,19 @@ pub struct Surroundings {
     pub snapshot_count: u64,
     pub catchup_entries: u64,
     /// How long a proposal may live.
-    pub life: Duration,
+    pub proposal_ttl: Duration,
 }
 
 /// The speed of a member's disks.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct DiskSpeed {
     pub sync_ms: u64,
     /// Longest time between two commits of the store.
     pub commit_ms: u64,
     pub hangs: bool,
 }
 
-pub const QUICK: Pace = Pace {
+pub const FAST_DISK: DiskSpeed = DiskSpeed {
     sync_ms: 3,
     commit_ms: 40,
     hangs: false,
@@ -71,9 +74,9 @@ pub const QUICK: Pace = Pace {
 
 /// A member's lease clock, which runs a little fast or slow. Its rate is in thousandths.
 #[derive(Debug)]
-pub struct Drifting(Mutex<(Instant, Duration, u32)>);
+pub struct DriftingClock(Mutex<(Instant, Duration, u32)>);
 
-impl Drifting {
+impl DriftingClock {
     pub fn new() -> Self {
         Self(Mutex::new((Instant::now(), Duration::ZERO, 1000)))
     }
@@ -84,7 +87,7 @@ impl Drifting {
     }
 }
 
-impl Clock for Drifting {
+impl Clock for DriftingClock {
     fn now(&self) -> Duration {
         let (since, then, rate) = *self.0.lock();
         then + since.elapsed() * rate / 1000
@@ -93,7 +96,7 @@ impl Clock for Drifting {
 
 /// Why a process wants to exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitReason {
     Fatal(String),
     Removed,
     Refused(String),
@@ -111,26 +114,26 @@ pub struct Machine {
     pub cluster: u64,
     /// The founders' incarnations, if they asked each other.
     pub founded_with: BTreeMap<u64, u64>,
-    pub pace: Arc<cell::Sender<Pace>>,
-    pub clock: Arc<Drifting>,
-    pub life: Option<Arc<Life>>,
+    pub disk_speed: Arc<cell::Sender<DiskSpeed>>,
+    pub clock: Arc<DriftingClock>,
+    pub instance: Option<Arc<Instance>>,
     /// Its data was lost, so the cluster has to refuse it.
     pub wiped: bool,
     /// It was removed, or refused by its peers, and is not started again.
-    pub gone: bool,
+    pub retired: bool,
     /// Its disk is about to fail. The process may exit because of that.
     pub failing: bool,
 }
 
 /// A member's process, from its start to its end.
-pub struct Life {
+pub struct Instance {
     pub process: Process,
     pub member: u64,
     pub boot: u64,
     pub store: Store,
     pub hub: Hub,
     pub node: OnceLock<Arc<Node>>,
-    pub ending: Mutex<Option<Ending>>,
+    pub ending: Mutex<Option<ExitReason>>,
     pub serves: AtomicBool,
     log_stepper: Mutex<quorate_wal::Stepper>,
     store_stepper: quorate_store::Stepper,
@@ -147,20 +150,20 @@ pub enum Crash {
 
 struct Sink {
     member: u64,
-    tap: Arc<Tap>,
+    recorder: Arc<Recorder>,
     hub: Arc<OnceLock<Hub>>,
 }
 
 impl EventSink for Sink {
     fn publish(&self, batches: Vec<Arc<EventBatch>>) {
-        self.tap.applied(self.member, &batches);
+        self.recorder.applied(self.member, &batches);
         if let Some(hub) = self.hub.get() {
             hub.publish(batches);
         }
     }
 
     fn publish_v2(&self, changes: Vec<Change>) {
-        self.tap.applied_v2(self.member, &changes);
+        self.recorder.applied_v2(self.member, &changes);
     }
 
     fn replaced(&self) {
@@ -204,56 +207,58 @@ impl Machine {
             known,
             cluster: CLUSTER,
             founded_with: BTreeMap::new(),
-            pace: Arc::new(cell::Sender::new(QUICK)),
-            clock: Arc::new(Drifting::new()),
-            life: None,
+            disk_speed: Arc::new(cell::Sender::new(FAST_DISK)),
+            clock: Arc::new(DriftingClock::new()),
+            instance: None,
             wiped: false,
-            gone: false,
+            retired: false,
             failing: false,
         }
     }
 
     /// Its process, if it runs and serves clients.
-    pub fn serving(&self) -> Option<(Arc<Life>, Arc<Node>)> {
-        let life = self.life.as_ref()?;
-        let node = life.node.get()?;
-        life.serves
+    pub fn serving(&self) -> Option<(Arc<Instance>, Arc<Node>)> {
+        let instance = self.instance.as_ref()?;
+        let node = instance.node.get()?;
+        instance
+            .serves
             .load(Ordering::Relaxed)
-            .then(|| (life.clone(), node.clone()))
+            .then(|| (instance.clone(), node.clone()))
     }
 
-    pub fn start(&mut self, around: &Arc<Surroundings>) {
-        assert!(self.life.is_none());
+    pub fn start(&mut self, env: &Arc<Environment>) {
+        assert!(self.instance.is_none());
         self.boot += 1;
         let (id, boot) = (self.id, self.boot);
-        around.trace.note(format_args!("{id} starts, boot {boot}"));
-        match self.open(around) {
-            Ok(life) => self.life = Some(life),
-            Err(error) => around
+        env.trace.note(format_args!("{id} starts, boot {boot}"));
+        match self.open(env) {
+            Ok(instance) => self.instance = Some(instance),
+            Err(error) => env
                 .trace
                 .fail(format_args!("{id} can't open its log or its store: {error}")),
         }
     }
 
-    fn open(&self, around: &Arc<Surroundings>) -> Result<Arc<Life>, String> {
+    fn open(&self, env: &Arc<Environment>) -> Result<Arc<Instance>, String> {
         let id = self.id;
-        let process = Process::new(around.dice.seed());
-        let ending = Arc::<OnceLock<std::sync::Weak<Life>>>::default();
+        let process = Process::new(env.random.seed());
+        let ending = Arc::<OnceLock<std::sync::Weak<Instance>>>::default();
         let ends = {
-            let (around, ending) = (around.clone(), ending.clone());
-            move |how: Ending| {
-                let Some(life) = ending.get().and_then(std::sync::Weak::upgrade) else {
+            let (env, ending) = (env.clone(), ending.clone());
+            move |how: ExitReason| {
+                let Some(instance) = ending.get().and_then(std::sync::Weak::upgrade) else {
                     return;
                 };
-                around.trace.note(format_args!("{} wants to end: {how:?}", life.member));
-                life.ending.lock().get_or_insert(how);
-                around.ending.notify_one();
+                env.trace
+                    .note(format_args!("{} wants to end: {how:?}", instance.member));
+                instance.ending.lock().get_or_insert(how);
+                env.ending.notify_one();
             }
         };
         let hub_cell = Arc::<OnceLock<Hub>>::default();
         let sink = Sink {
             member: id,
-            tap: around.tap.clone(),
+            recorder: env.recorder.clone(),
             hub: hub_cell.clone(),
         };
         let stored = quorate_store::Options {
@@ -285,7 +290,7 @@ impl Machine {
             }),
             on_fatal: {
                 let ends = ends.clone();
-                Arc::new(move |error| ends(Ending::Fatal(format!("log: {error}"))))
+                Arc::new(move |error| ends(ExitReason::Fatal(format!("log: {error}"))))
             },
             ..quorate_wal::Options::new("/wal")
         };
@@ -302,7 +307,7 @@ impl Machine {
         };
         let (hub, hub_stepper) = Hub::stepped(Arc::new(store.clone()), hub_options, wake(&hub_work));
         let _ = hub_cell.set(hub.clone());
-        let life = Arc::new(Life {
+        let instance = Arc::new(Instance {
             process: process.clone(),
             member: id,
             boot: self.boot,
@@ -314,16 +319,21 @@ impl Machine {
             log_stepper: Mutex::new(log_stepper),
             store_stepper: store_stepper.clone(),
         });
-        let _ = ending.set(Arc::downgrade(&life));
-        process.spawn(turn_log(life.clone(), around.clone(), self.pace.subscribe(), log_work));
-        process.spawn(turn_store(
+        let _ = ending.set(Arc::downgrade(&instance));
+        process.spawn(drive_log(
+            instance.clone(),
+            env.clone(),
+            self.disk_speed.subscribe(),
+            log_work,
+        ));
+        process.spawn(drive_store(
             (store_stepper, store.clone(), self.place.clone()),
-            around.clone(),
-            self.pace.subscribe(),
+            env.clone(),
+            self.disk_speed.subscribe(),
             store_work,
         ));
-        process.spawn(turn_hub(hub_stepper, hub_work));
-        let (network, options) = self.options(around, &process, &store, ends);
+        process.spawn(drive_hub(hub_stepper, hub_work));
+        let (network, options) = self.options(env, &process, &store, ends);
         let known = founding(&self.known);
         let incarnations = match self.founded_with.is_empty() {
             true => Vec::new(),
@@ -338,38 +348,38 @@ impl Machine {
             incarnations,
         };
         let incarnation = self.incarnation;
-        let running = life.clone();
-        let around = around.clone();
+        let running = instance.clone();
+        let env = env.clone();
         process.spawn(async move {
             running
-                .run(around, options, network, wal, applier, init, incarnation)
+                .run(env, options, network, wal, applier, init, incarnation)
                 .await
         });
-        Ok(life)
+        Ok(instance)
     }
 
     fn options(
         &self,
-        around: &Arc<Surroundings>,
+        env: &Arc<Environment>,
         process: &Process,
         store: &Store,
-        ends: impl Fn(Ending) + Clone + Send + Sync + 'static,
+        ends: impl Fn(ExitReason) + Clone + Send + Sync + 'static,
     ) -> (Arc<Links>, Options) {
         let known = self.known.clone();
         let book_store = store.clone();
         let on_refused = {
             let ends = ends.clone();
             move |reason: Reason, text: &str| match reason {
-                Reason::Removed => ends(Ending::Removed),
-                Reason::OtherIncarnation => ends(Ending::Refused(text.to_owned())),
+                Reason::Removed => ends(ExitReason::Removed),
+                Reason::OtherIncarnation => ends(ExitReason::Refused(text.to_owned())),
                 _ => {}
             }
         };
-        let clocks = Arc::new(Clocks::new(self.boot, around.life));
-        let seen = Seen::default();
+        let clocks = Arc::new(Clocks::new(self.boot, env.proposal_ttl));
+        let seen = SeenIncarnations::default();
         let network = Arc::new(Links {
             clocks: clocks.clone(),
-            net: around.net.clone(),
+            net: env.net.clone(),
             process: process.clone(),
             hello: Hello {
                 protocol: PROTOCOL,
@@ -398,7 +408,7 @@ impl Machine {
         });
         let fatal = ends.clone();
         let options = Options {
-            identity: Identity {
+            identity: NodeIdentity {
                 cluster: self.cluster,
                 member: self.id,
                 incarnation: self.incarnation,
@@ -407,36 +417,36 @@ impl Machine {
             },
             founders: self.founders.clone(),
             heartbeat: HEARTBEAT,
-            election: around.election,
-            snapshot_count: around.snapshot_count,
-            catchup_entries: around.catchup_entries,
+            election_timeout: env.election,
+            snapshot_count: env.snapshot_count,
+            catchup_entries: env.catchup_entries,
             purge_interval: Duration::from_millis(200),
-            on_fatal: Arc::new(move |reason| fatal(Ending::Fatal(reason))),
-            on_removed: Arc::new(move || ends(Ending::Removed)),
+            on_fatal: Arc::new(move |reason| fatal(ExitReason::Fatal(reason))),
+            on_removed: Arc::new(move || ends(ExitReason::Removed)),
             network: network.clone(),
             seen,
             clock: self.clock.clone(),
             clocks,
-            ..Options::alone(self.id)
+            ..Options::single_member(self.id)
         };
         (network, options)
     }
 
     /// Ends its process at any point of its work.
-    pub fn crash(&mut self, around: &Surroundings, how: Crash) {
-        let Some(life) = self.life.take() else { return };
-        around.trace.note(format_args!("{} ends: {how:?}", self.id));
-        around.net.detach(self.id);
-        life.process.stop();
-        if matches!(how, Crash::Power) && around.dice.chance(60) {
+    pub fn crash(&mut self, env: &Environment, how: Crash) {
+        let Some(instance) = self.instance.take() else { return };
+        env.trace.note(format_args!("{} ends: {how:?}", self.id));
+        env.net.detach(self.id);
+        instance.process.stop();
+        if matches!(how, Crash::Power) && env.random.chance(60) {
             // Cut the power in the middle of a write to the log or to the store.
-            self.log.cut_power_after(around.dice.below(4));
-            life.log_stepper.lock().step();
-            self.place.disk().fail_write_after(around.dice.below(12));
-            let _ = life.store_stepper.commit();
+            self.log.cut_power_after(env.random.below(4));
+            instance.log_stepper.lock().step();
+            self.place.disk().fail_write_after(env.random.below(12));
+            let _ = instance.store_stepper.commit();
         }
-        life.log_stepper.lock().kill();
-        life.process.end();
+        instance.log_stepper.lock().kill();
+        instance.process.end();
         let (tear, survives) = match how {
             Crash::Kill => (Tear::Keep, Survives::All),
             Crash::Power => {
@@ -444,32 +454,32 @@ impl Machine {
                     Tear::Lose,
                     Tear::LoseFirst,
                     Tear::LoseLast,
-                    Tear::Mix(around.dice.seed()),
+                    Tear::Mix(env.random.seed()),
                 ];
-                let tear = tears[around.dice.below(4) as usize];
-                (tear, ALL_CASES[around.dice.below(5) as usize])
+                let tear = tears[env.random.below(4) as usize];
+                (tear, ALL_CASES[env.random.below(5) as usize])
             }
         };
         self.log.power_loss(tear);
-        self.place = self.place.power_loss(survives, &mut Rng(around.dice.seed()));
+        self.place = self.place.power_loss(survives, &mut Rng(env.random.seed()));
         self.failing = false;
     }
 
     /// Replaces its disks with empty ones. It comes back under its old id.
-    pub fn wipe(&mut self, around: &Surroundings) {
-        self.crash(around, Crash::Kill);
+    pub fn wipe(&mut self, env: &Environment) {
+        self.crash(env, Crash::Kill);
         self.log = FaultyDisk::new();
         self.place = MemPlace::crashable();
-        self.incarnation = around.dice.seed() | 1;
+        self.incarnation = env.random.seed() | 1;
         self.wiped = true;
     }
 }
 
-impl Life {
+impl Instance {
     #[allow(clippy::too_many_arguments, reason = "taken apart at once")]
     async fn run(
         self: Arc<Self>,
-        around: Arc<Surroundings>,
+        env: Arc<Environment>,
         options: Options,
         network: Arc<Links>,
         wal: Wal,
@@ -481,31 +491,30 @@ impl Life {
         let id = self.member;
         let node = match Node::launch(options, wal, self.store.clone(), applier).await {
             Ok(node) => node,
-            Err(error) => return around.trace.fail(format_args!("{id} does not start: {error}")),
+            Err(error) => return env.trace.fail(format_args!("{id} does not start: {error}")),
         };
         let _ = self.node.set(node.clone());
-        around.net.attach(id, self.process.clone(), node.service());
-        self.process.spawn(watch_leaders(node.clone(), around.clone()));
+        env.net.attach(id, self.process.clone(), node.service());
+        self.process.spawn(watch_leaders(node.clone(), env.clone()));
         if let Err(error) = introduce(&node, init, incarnation).await {
-            around
-                .trace
+            env.trace
                 .note(format_args!("{id} can't publish its name and URLs: {error:?}"));
             self.ending
                 .lock()
-                .get_or_insert(Ending::Refused(error.text().to_owned()));
-            around.ending.notify_one();
+                .get_or_insert(ExitReason::Refused(error.text().to_owned()));
+            env.ending.notify_one();
             return;
         }
         self.serves.store(true, Ordering::Relaxed);
-        around.trace.note(format_args!("{id} serves"));
+        env.trace.note(format_args!("{id} serves"));
     }
 }
 
 /// Does what the server does before it serves clients: creates or joins the cluster and publishes the member.
 async fn introduce(node: &Arc<Node>, init: ClusterInit, incarnation: u64) -> Result<(), quorate_types::Error> {
-    const PATIENCE: Duration = Duration::from_secs(6);
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
     let (store, id) = (node.store(), node.member());
-    while !matches!(timeout(PATIENCE, node.barrier().pass()).await, Ok(Ok(()))) {
+    while !matches!(timeout(REQUEST_TIMEOUT, node.barrier().pass()).await, Ok(Ok(()))) {
         sleep(Duration::from_millis(100)).await;
     }
     if store.cluster_id().is_none() {
@@ -536,18 +545,18 @@ async fn propose_with_retry(node: &Arc<Node>, command: &Command) -> Result<(), q
 }
 
 /// Checks that each term has only one leader, in the view of all members.
-async fn watch_leaders(node: Arc<Node>, around: Arc<Surroundings>) {
-    let mut led = node.led();
+async fn watch_leaders(node: Arc<Node>, env: Arc<Environment>) {
+    let mut led = node.leadership();
     loop {
         let now = *led.borrow_and_update();
         if let Some(leader) = now.leader {
-            let mut leaders = around.leaders.lock();
+            let mut leaders = env.leaders.lock();
             let known = *leaders.entry(now.term).or_insert_with(|| {
-                around.trace.note(format_args!("{leader} leads term {}", now.term));
+                env.trace.note(format_args!("{leader} leads term {}", now.term));
                 leader
             });
             if known != leader {
-                around.trace.fail(format_args!(
+                env.trace.fail(format_args!(
                     "{known} and {leader} lead term {}, says {}",
                     now.term,
                     node.member()
@@ -556,74 +565,6 @@ async fn watch_leaders(node: Arc<Node>, around: Arc<Surroundings>) {
         }
         if led.changed().await.is_err() {
             return;
-        }
-    }
-}
-
-async fn turn_log(life: Arc<Life>, around: Arc<Surroundings>, mut pace: cell::Receiver<Pace>, work: Arc<Notify>) {
-    loop {
-        work.notified().await;
-        loop {
-            let sync_ms = pace.borrow_and_update().sync_ms;
-            sleep(around.dice.millis(0..sync_ms + 1)).await;
-            if pace.wait_for(|pace| !pace.hangs).await.is_err() {
-                return;
-            }
-            around.trace.mark(&[8, life.member]);
-            let more = life.log_stepper.lock().step();
-            if !more {
-                break;
-            }
-        }
-    }
-}
-
-async fn turn_store(
-    (stepper, store, place): (quorate_store::Stepper, Store, MemPlace),
-    around: Arc<Surroundings>,
-    mut pace: cell::Receiver<Pace>,
-    work: Arc<Notify>,
-) {
-    loop {
-        // Open reads delay compaction, and there is no notice when they end.
-        let _ = timeout(Duration::from_millis(500), work.notified()).await;
-        let commit_ms = pace.borrow_and_update().commit_ms;
-        sleep(around.dice.millis(1..commit_ms + 2)).await;
-        if pace.wait_for(|pace| !pace.hangs).await.is_err() {
-            return;
-        }
-        let done = stepper.commit().and_then(|more| Ok(stepper.compact(5)? | more));
-        if around.dice.chance(2) {
-            defragment(&store, &place, &around);
-        }
-        match done {
-            Ok(true) => work.notify_one(),
-            Ok(false) => {}
-            // The code that needs the file reports the error.
-            Err(_) => return,
-        }
-    }
-}
-
-/// Defragments the store. In some cases the disk of the new file fails, which must not harm the store.
-fn defragment(store: &Store, place: &MemPlace, around: &Surroundings) {
-    const NEVER: u64 = 1 << 60;
-    if around.dice.chance(30) && !place.has_incoming() {
-        let disk = MemDisk::crashable();
-        disk.fail_write_after(around.dice.below(30));
-        place.make_next_of(disk);
-    }
-    if store.defragment().is_ok() {
-        place.disk().fail_write_after(NEVER);
-        around.defragmented.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-async fn turn_hub(mut stepper: watch::Stepper, work: Arc<Notify>) {
-    loop {
-        work.notified().await;
-        while stepper.step() {
-            let _ = timeout(Duration::from_millis(50), work.notified()).await;
         }
     }
 }

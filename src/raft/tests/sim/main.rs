@@ -3,17 +3,17 @@
 //! ```text
 //!   seed ─► plan ─► world ─┬─ machines: simulated disks for log and store, a raft node and a watch hub; one process each
 //!                          ├─ net: connections that are slow, cut or broken
-//!                          ├─ clients, also for several keys at once and for v2 keys, watchers, leases: their answers are
+//!                          ├─ clients, also for several keys at once and for v2 keys, watchers, leases: their responses are
 //!                          │  recorded
 //!                          ├─ operator: adds and removes members, transfers leadership, compacts
 //!                          └─ faults: overlapping
 //!                   then all faults end: all members must reach the same state, and the records are checked
 //! ```
 //!
-//! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the leader
-//! and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
-//! although links and disks are slow. [`auto`] checks that members which are all started with one command line never found
-//! two clusters.
+//! Further tests: [`planted`] plants bugs that the simulation must find. [`leader_transfer`] measures a change of the
+//! leader and [`reads`] the cost of a read, both without faults. [`slow`] checks that members elect a leader and write
+//! although links and disks are slow. [`auto`] checks that members which are all started with one command line never
+//! found two clusters.
 //!
 //! `QUORATE_SIM_SEED=n … -- --nocapture seeds` replays one seed and prints what happens. `QUORATE_SIM_MARKS=1` adds a
 //! line for each message. `QUORATE_SIM_SEEDS=a..b`, or a number, runs many seeds.
@@ -45,7 +45,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 use world::{Report, run};
 
-fn complain(report: &Report) -> String {
+fn describe_failure(report: &Report) -> String {
     format!(
         "seed {seed}: {failure}\nreplay: QUORATE_SIM_SEED={seed} cargo test -p quorate-raft --test sim -- --nocapture seeds\n{last}",
         seed = report.seed,
@@ -61,9 +61,9 @@ fn number(name: &str) -> Option<u64> {
 /// The seeds to run: `QUORATE_SIM_SEEDS` is their number, or a range `a..b`.
 fn seeds(default: u64) -> std::ops::Range<u64> {
     match std::env::var("QUORATE_SIM_SEEDS") {
-        Ok(asked) => match asked.split_once("..") {
+        Ok(setting) => match setting.split_once("..") {
             Some((from, to)) => from.parse().unwrap()..to.parse().unwrap(),
-            None => 0..asked.parse().unwrap(),
+            None => 0..setting.parse().unwrap(),
         },
         Err(_) => 0..default,
     }
@@ -111,7 +111,7 @@ fn seeds_hold() {
     if let Some(seed) = number("QUORATE_SIM_SEED") {
         let report = run(seed, true);
         println!("{}", summary(std::slice::from_ref(&report)));
-        assert!(report.failure.is_none(), "{}", complain(&report));
+        assert!(report.failure.is_none(), "{}", describe_failure(&report));
         return;
     }
     let begun = Instant::now();
@@ -130,7 +130,7 @@ fn seeds_hold() {
             "{} of {} seeds failed\n{}",
             failed.len(),
             reports.len(),
-            complain(first)
+            describe_failure(first)
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Clients whose requests cover several keys at once: transactions, deletions of ranges, and reads of all keys. Each
-//! answer is compared with the state of all keys at its revision.
+//! response is compared with the state of all keys at its revision.
 
-use crate::clients::{Asked, kv};
+use crate::clients::{CallResult, kv};
 use crate::machine::ELECTION;
 use crate::recorder::{Applied, left_by};
 use crate::world::World;
@@ -11,7 +11,7 @@ use quorate_raft::ProposeError;
 use quorate_store::command::{Command, Reply};
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::etcdserverpb::request_op::Request as TxnOp;
-use quorate_types::proto::etcdserverpb::response_op::Response as TxnAnswer;
+use quorate_types::proto::etcdserverpb::response_op::Response as TxnResult;
 use quorate_types::proto::mvccpb::KeyValue;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,17 +27,17 @@ type Pairs = BTreeMap<Bytes, Kv>;
 
 /// A request and its result. Requests that were certainly not executed are not recorded.
 #[derive(Debug)]
-pub struct Done {
+pub struct Completed {
     called: Time,
     returned: Time,
-    what: What,
+    what: Operation,
     /// `None`: the result is unknown.
-    outcome: Option<(i64, Answer)>,
+    outcome: Option<(i64, Observed)>,
 }
 
 #[derive(Debug)]
-enum What {
-    Look {
+enum Operation {
+    Read {
         serializable: bool,
     },
     /// A transaction. If all keys still have the revisions that the client saw, it writes to some keys, deletes those
@@ -55,25 +55,25 @@ enum What {
 }
 
 #[derive(Debug)]
-enum Answer {
-    Looked(Pairs),
+enum Observed {
+    Read(Pairs),
     Changed { deleted: i64, then: Pairs },
     NotChanged(Pairs),
     Cleared(Pairs),
 }
 
-impl Done {
+impl Completed {
     fn changed_at(&self) -> Option<i64> {
         match &self.outcome {
-            Some((revision, Answer::Changed { .. })) => Some(*revision),
-            Some((revision, Answer::Cleared(gone))) if !gone.is_empty() => Some(*revision),
+            Some((revision, Observed::Changed { .. })) => Some(*revision),
+            Some((revision, Observed::Cleared(removed))) if !removed.is_empty() => Some(*revision),
             _ => None,
         }
     }
 
     fn saw(&self) -> Option<&Pairs> {
         match &self.outcome {
-            Some((_, Answer::Looked(seen) | Answer::NotChanged(seen) | Answer::Changed { then: seen, .. })) => {
+            Some((_, Observed::Read(seen) | Observed::NotChanged(seen) | Observed::Changed { then: seen, .. })) => {
                 Some(seen)
             }
             _ => None,
@@ -87,24 +87,24 @@ fn key(number: u64) -> Bytes {
 
 /// Sends one request after the other until the simulation ends.
 pub async fn run(world: Arc<World>, number: usize) {
-    let dice = &world.clients;
+    let random = &world.clients;
     let mut home = world.some_member();
     let mut written = 0;
     let mut known = None;
     while !world.is_over() {
-        sleep(dice.millis(1..world.plan.think_ms + 2)).await;
-        if dice.chance(20) {
+        sleep(random.millis(1..world.plan.think_ms + 2)).await;
+        if random.chance(20) {
             home = world.some_member();
         }
-        let what = match (dice.below(10), known.take()) {
+        let what = match (random.below(10), known.take()) {
             (0..6, Some(expected)) => {
                 written += 1;
                 // A transaction must not write a key that it deletes.
-                let above = 2 + dice.below(KEYS);
-                What::Change {
+                let above = 2 + random.below(KEYS);
+                Operation::Change {
                     expected,
                     put: (0..above.min(KEYS))
-                        .filter(|_| dice.chance(50))
+                        .filter(|_| random.chance(50))
                         .chain([0])
                         .map(key)
                         .collect(),
@@ -113,80 +113,84 @@ pub async fn run(world: Arc<World>, number: usize) {
                 }
             }
             (6, _) => {
-                let from = dice.below(KEYS);
-                What::Clear {
+                let from = random.below(KEYS);
+                Operation::Clear {
                     from: key(from),
-                    end: key(from + 1 + dice.below(3)),
+                    end: key(from + 1 + random.below(3)),
                 }
             }
-            (7..9, _) => What::Look { serializable: true },
-            _ => What::Look { serializable: false },
+            (7..9, _) => Operation::Read { serializable: true },
+            _ => Operation::Read { serializable: false },
         };
-        let called = world.around.trace.tick();
+        let called = world.env.trace.tick();
         let Some(outcome) = perform(&world, home, &what).await else {
             home = world.some_member();
             continue;
         };
-        let done = Done {
+        let done = Completed {
             called,
-            returned: world.around.trace.tick(),
+            returned: world.env.trace.tick(),
             what,
             outcome,
         };
-        world.around.trace.note(format_args!("at {home}: {done:?}"));
+        world.env.trace.note(format_args!("at {home}: {done:?}"));
         let all = |seen: &Pairs| {
             let revision = |key: &Bytes| seen.get(key).map_or(0, |kv| kv.mod_revision);
             (0..KEYS).map(key).map(|key| (key.clone(), revision(&key))).collect()
         };
         known = done.saw().map(all);
-        world.several.lock().push(done);
+        world.multi_key.lock().push(done);
     }
 }
 
 /// `None`: the request was certainly not executed.
-async fn perform(world: &Arc<World>, member: u64, what: &What) -> Option<Option<(i64, Answer)>> {
-    let patience = ELECTION * (2 + world.clients.below(5) as u32);
+async fn perform(world: &Arc<World>, member: u64, what: &Operation) -> Option<Option<(i64, Observed)>> {
+    let time_limit = ELECTION * (2 + world.clients.below(5) as u32);
     let command = match what {
-        What::Look { serializable } => {
+        Operation::Read { serializable } => {
             let range = pb::RangeRequest {
                 serializable: *serializable,
                 ..all()
             };
-            return match world.range(member, patience, range).await {
-                Asked::Done((revision, kvs)) => Some(Some((revision, Answer::Looked(pairs(&kvs))))),
-                Asked::Unknown => Some(None),
-                Asked::Down => None,
+            return match world.range(member, time_limit, range).await {
+                CallResult::Done((revision, kvs)) => Some(Some((revision, Observed::Read(pairs(&kvs))))),
+                CallResult::Unknown => Some(None),
+                CallResult::Down => None,
             };
         }
-        What::Change {
+        Operation::Change {
             expected,
             put,
             value,
             above,
         } => Command::Txn(change(expected, put, value, above)),
-        What::Clear { from, end } => Command::DeleteRange(pb::DeleteRangeRequest {
+        Operation::Clear { from, end } => Command::DeleteRange(pb::DeleteRangeRequest {
             key: from.clone(),
             range_end: end.clone(),
             prev_kv: true,
         }),
     };
-    let (revision, reply) = match world.command(member, patience, command).await {
-        Asked::Done(Ok(done)) => done,
-        Asked::Down | Asked::Done(Err(ProposeError::TooManyRequests | ProposeError::NoSpace)) => return None,
-        Asked::Unknown | Asked::Done(Err(ProposeError::Unknown | ProposeError::Stopped)) => return Some(None),
-    };
-    let answer = match &reply {
-        Ok(Reply::DeleteRange(deleted)) if deleted.deleted == deleted.prev_kvs.len() as i64 => {
-            Some(Answer::Cleared(pairs(&deleted.prev_kvs)))
+    let (revision, reply) = match world.command(member, time_limit, command).await {
+        CallResult::Done(Ok(done)) => done,
+        CallResult::Down | CallResult::Done(Err(ProposeError::TooManyRequests | ProposeError::NoSpace)) => {
+            return None;
         }
-        Ok(Reply::Txn(txn)) => answer(txn),
+        CallResult::Unknown | CallResult::Done(Err(ProposeError::Unknown | ProposeError::Stopped)) => {
+            return Some(None);
+        }
+    };
+    let response = match &reply {
+        Ok(Reply::DeleteRange(deleted)) if deleted.deleted == deleted.prev_kvs.len() as i64 => {
+            Some(Observed::Cleared(pairs(&deleted.prev_kvs)))
+        }
+        Ok(Reply::Txn(txn)) => observed(txn),
         _ => None,
     };
-    if answer.is_none() {
-        let trace = &world.around.trace;
+    if response.is_none() {
+        let trace = &world.env.trace;
         trace.fail(format_args!("an answer of another kind: {reply:?} to {what:?}"));
     }
-    answer.map(|answer| Some((revision, answer)))
+    response.map(|response| Some((revision, response)))
 }
 
 fn all() -> pb::RangeRequest {
@@ -227,19 +231,19 @@ fn change(expected: &BTreeMap<Bytes, i64>, put: &BTreeSet<Bytes>, value: &Bytes,
     }
 }
 
-fn answer(txn: &pb::TxnResponse) -> Option<Answer> {
+fn observed(txn: &pb::TxnResponse) -> Option<Observed> {
     let mut deleted = None;
     let mut seen = None;
     for response in txn.responses.iter().filter_map(|response| response.response.as_ref()) {
         match response {
-            TxnAnswer::ResponseDeleteRange(answer) => deleted = Some(answer.deleted),
-            TxnAnswer::ResponseRange(answer) => seen = Some(pairs(&answer.kvs)),
+            TxnResult::ResponseDeleteRange(response) => deleted = Some(response.deleted),
+            TxnResult::ResponseRange(response) => seen = Some(pairs(&response.kvs)),
             _ => {}
         }
     }
     match (txn.succeeded, deleted) {
-        (true, Some(deleted)) => Some(Answer::Changed { deleted, then: seen? }),
-        (false, None) => Some(Answer::NotChanged(seen?)),
+        (true, Some(deleted)) => Some(Observed::Changed { deleted, then: seen? }),
+        (false, None) => Some(Observed::NotChanged(seen?)),
         _ => None,
     }
 }
@@ -283,8 +287,8 @@ impl States {
         there
     }
 
-    fn explain(&self, done: &Done) -> Result<(), String> {
-        let Some((revision, answer)) = &done.outcome else {
+    fn explain(&self, done: &Completed) -> Result<(), String> {
+        let Some((revision, response)) = &done.outcome else {
             return Ok(());
         };
         let there = self.at(*revision);
@@ -296,37 +300,39 @@ impl States {
             let revision = |key| state.get(key).map_or(0, |kv: &Kv| kv.mod_revision);
             expected.iter().all(|(key, expected)| revision(key) == *expected)
         };
-        let explained = match (&done.what, answer) {
-            (What::Look { .. }, Answer::Looked(seen)) => seen == there,
-            (What::Change { expected, .. }, Answer::NotChanged(seen)) => seen == there && !is(expected, there),
+        let explained = match (&done.what, response) {
+            (Operation::Read { .. }, Observed::Read(seen)) => seen == there,
+            (Operation::Change { expected, .. }, Observed::NotChanged(seen)) => seen == there && !is(expected, there),
             (
-                What::Change {
+                Operation::Change {
                     expected,
                     put,
                     value,
                     above,
                 },
-                Answer::Changed { deleted, then },
+                Observed::Changed { deleted, then },
             ) => {
-                let gone: Vec<&Bytes> = before.range(above.clone()..).map(|(key, _)| key).collect();
+                let removed: Vec<&Bytes> = before.range(above.clone()..).map(|(key, _)| key).collect();
                 let written = |key: &Bytes| matches!(changed.get(key), Some(Some(kv)) if kv.value == value);
                 is(expected, before)
                     && then == there
-                    && *deleted == gone.len() as i64
-                    && gone.iter().all(|key| changed.get(*key) == Some(&None))
+                    && *deleted == removed.len() as i64
+                    && removed.iter().all(|key| changed.get(*key) == Some(&None))
                     && put.iter().all(written)
-                    && changed.len() == put.len() + gone.len()
+                    && changed.len() == put.len() + removed.len()
             }
-            (What::Clear { from, end }, Answer::Cleared(gone)) => {
+            (Operation::Clear { from, end }, Observed::Cleared(removed)) => {
                 let range = || from.clone()..end.clone();
                 let expected: Pairs = before
                     .range(range())
                     .map(|(key, kv)| (key.clone(), kv.clone()))
                     .collect();
-                match gone.is_empty() {
+                match removed.is_empty() {
                     true => there.range(range()).next().is_none(),
                     false => {
-                        *gone == expected && changed.keys().eq(gone.keys()) && changed.values().all(Option::is_none)
+                        *removed == expected
+                            && changed.keys().eq(removed.keys())
+                            && changed.values().all(Option::is_none)
                     }
                 }
             }
@@ -339,15 +345,16 @@ impl States {
     }
 
     /// Checks that every change was requested, and was made only once.
-    fn are_accounted_for(&self, all: &[Done]) -> Result<(), String> {
-        let done_at: HashMap<i64, &Done> = all.iter().filter_map(|done| Some((done.changed_at()?, done))).collect();
+    fn are_accounted_for(&self, all: &[Completed]) -> Result<(), String> {
+        let done_at: HashMap<i64, &Completed> =
+            all.iter().filter_map(|done| Some((done.changed_at()?, done))).collect();
         let mut of_unknown_fate = HashMap::new();
         let mut clears = 0;
         for done in all.iter().filter(|done| done.outcome.is_none()) {
             match &done.what {
-                What::Change { value, .. } => _ = of_unknown_fate.insert(value, done),
-                What::Clear { .. } => clears += 1,
-                What::Look { .. } => {}
+                Operation::Change { value, .. } => _ = of_unknown_fate.insert(value, done),
+                Operation::Clear { .. } => clears += 1,
+                Operation::Read { .. } => {}
             }
         }
         for (revision, changed) in self
@@ -373,24 +380,24 @@ impl States {
     }
 }
 
-/// Checks that a request never gets an older revision than one that was answered before it began.
-fn real_time(all: &[Done]) -> Result<(), String> {
-    let is_ordered = |done: &&Done| !matches!(done.what, What::Look { serializable: true });
-    let mut answered: Vec<(Time, i64)> = all
+/// Checks that a request never gets an older revision than one that returned before it began.
+fn real_time(all: &[Completed]) -> Result<(), String> {
+    let is_ordered = |done: &&Completed| !matches!(done.what, Operation::Read { serializable: true });
+    let mut completed: Vec<(Time, i64)> = all
         .iter()
         .filter(is_ordered)
         .filter_map(|done| Some((done.returned, done.outcome.as_ref()?.0)))
         .collect();
-    answered.sort_unstable();
+    completed.sort_unstable();
     let mut newest = 0;
-    for (_, revision) in &mut answered {
+    for (_, revision) in &mut completed {
         newest = newest.max(*revision);
         *revision = newest;
     }
     for done in all.iter().filter(is_ordered) {
         let Some((revision, _)) = done.outcome else { continue };
-        let before = answered.partition_point(|(returned, _)| *returned < done.called);
-        let least = before.checked_sub(1).map_or(0, |last| answered[last].1) + i64::from(done.changed_at().is_some());
+        let before = completed.partition_point(|(returned, _)| *returned < done.called);
+        let least = before.checked_sub(1).map_or(0, |last| completed[last].1) + i64::from(done.changed_at().is_some());
         if revision < least {
             return Err(format!("{done:?}, called after revision {least} was answered"));
         }
@@ -398,8 +405,8 @@ fn real_time(all: &[Done]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that one store that executes one request after the other could have given all answers.
-pub fn judge<'a>(all: &[Done], applied: impl Iterator<Item = (&'a i64, &'a Applied)>) -> Result<(), String> {
+/// Checks that one store that executes one request after the other could have given all responses.
+pub fn verify<'a>(all: &[Completed], applied: impl Iterator<Item = (&'a i64, &'a Applied)>) -> Result<(), String> {
     let states = States::of(applied);
     all.iter().try_for_each(|done| states.explain(done))?;
     states.are_accounted_for(all)?;

@@ -17,9 +17,9 @@ mod pipe;
 mod serve;
 mod snapshot;
 
-use crate::random::Dice;
+use crate::random::SeededRng;
 use crate::trace::Trace;
-use lane::{Entrance, Lane};
+use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
 use quorate_raft::node::service::Service;
 use quorate_raft::peer::clocks::Clocks;
@@ -35,7 +35,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// A peer that does not answer for this long counts as disconnected: two election timeouts, but at least a second.
+/// A peer that does not respond for this long counts as disconnected: two election timeouts, but at least a second.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All links of a simulation.
@@ -43,7 +43,7 @@ pub struct Net {
     state: Mutex<State>,
     /// Changes when a direction is cut or restored.
     changed: watch::Sender<u64>,
-    pub dice: Dice,
+    pub random: SeededRng,
     pub trace: Arc<Trace>,
     /// Percentage of forwarded batches that arrive a second time, later.
     pub duplicates: u64,
@@ -58,7 +58,7 @@ pub struct Net {
 struct State {
     members: BTreeMap<u64, Endpoint>,
     /// State of each direction, by sender and receiver.
-    ways: BTreeMap<(u64, u64), Way>,
+    ways: BTreeMap<(u64, u64), Route>,
     resets: BTreeMap<(u64, u64), Vec<Arc<Notify>>>,
     snapshots: u64,
     /// Delay of each direction between any two members, until the faults end.
@@ -66,7 +66,7 @@ struct State {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Way {
+struct Route {
     cut: Option<Instant>,
     /// Additional delay, at most this many milliseconds.
     slow_ms: u64,
@@ -80,11 +80,11 @@ struct Endpoint {
 }
 
 impl Net {
-    pub fn new(dice: Dice, trace: Arc<Trace>, duplicates: u64, snapshots_cut: u64) -> Arc<Self> {
+    pub fn new(random: SeededRng, trace: Arc<Trace>, duplicates: u64, snapshots_cut: u64) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
             changed: watch::Sender::new(0),
-            dice,
+            random,
             trace,
             duplicates,
             snapshots_cut,
@@ -105,12 +105,12 @@ impl Net {
     pub fn cut(&self, from: u64, to: u64, cut: bool) {
         {
             let mut state = self.state.lock();
-            let way = state.ways.entry((from, to)).or_default();
+            let route = state.ways.entry((from, to)).or_default();
             match cut {
                 true => {
-                    way.cut.get_or_insert_with(Instant::now);
+                    route.cut.get_or_insert_with(Instant::now);
                 }
-                false => way.cut = None,
+                false => route.cut = None,
             }
         }
         self.changed.send_modify(|count| *count += 1);
@@ -157,18 +157,18 @@ impl Net {
         self.state.lock().members.get(&member).cloned()
     }
 
-    fn way(&self, from: u64, to: u64) -> Way {
+    fn route(&self, from: u64, to: u64) -> Route {
         self.state.lock().ways.get(&(from, to)).copied().unwrap_or_default()
     }
 
     fn passes(&self, from: u64, to: u64) -> bool {
-        self.way(from, to).cut.is_none()
+        self.route(from, to).cut.is_none()
     }
 
     fn latency(&self, from: u64, to: u64) -> Duration {
-        let slow = self.way(from, to).slow_ms;
+        let slow = self.route(from, to).slow_ms;
         let far = self.state.lock().far_ms;
-        Duration::from_millis(far) + self.dice.millis(0..3 + slow)
+        Duration::from_millis(far) + self.random.millis(0..3 + slow)
     }
 
     fn resets(&self, from: u64, to: u64) -> Arc<Notify> {
@@ -183,13 +183,13 @@ impl Net {
 
     /// Delivers a forwarded batch again some time later, perhaps to another member. This happens when a sender loses
     /// its connection and sends the batch to the next leader, while the first message is still on its way.
-    fn perhaps_again(self: &Arc<Self>, hello: &Hello, forward: &Forward) {
-        if !self.dice.chance(self.duplicates) {
+    fn maybe_duplicate(self: &Arc<Self>, hello: &Hello, forward: &Forward) {
+        if !self.random.chance(self.duplicates) {
             return;
         }
         let others: Vec<u64> = self.state.lock().members.keys().copied().collect();
-        let later = self.dice.millis(0..2000);
-        let Some(to) = self.dice.pick(&others).copied() else {
+        let later = self.random.millis(0..2000);
+        let Some(to) = self.random.pick(&others).copied() else {
             return;
         };
         let (net, forward) = (self.clone(), forward.clone());
@@ -207,7 +207,7 @@ impl Net {
 
 /// Returns the members to connect to: those of the members table (or of the initial list), and leaving members that
 /// raft still counts.
-pub type Book = Arc<dyn Fn(&BTreeSet<u64>) -> BTreeSet<u64> + Send + Sync>;
+pub type AddressBook = Arc<dyn Fn(&BTreeSet<u64>) -> BTreeSet<u64> + Send + Sync>;
 
 /// Whether a member may have a data directory of this incarnation.
 pub type IsKnown = Arc<dyn Fn(u64, u64) -> bool + Send + Sync>;
@@ -221,7 +221,7 @@ pub struct Links {
     pub process: Process,
     /// The hello to send. Its `to` is set for each peer.
     pub hello: Hello,
-    pub book: Book,
+    pub book: AddressBook,
     pub is_known: IsKnown,
     pub on_refused: OnRefused,
     pub clocks: Arc<Clocks>,
@@ -229,8 +229,8 @@ pub struct Links {
 }
 
 pub struct Peer {
-    control: Arc<Entrance>,
-    log: Arc<Entrance>,
+    control: Arc<CallQueue>,
+    log: Arc<CallQueue>,
     up_since: Arc<Mutex<Option<Instant>>>,
     lanes: [JoinHandle<()>; 2],
 }
@@ -249,18 +249,18 @@ impl Links {
     fn peer(&self, to: u64) -> Peer {
         let up_since = Arc::<Mutex<Option<Instant>>>::default();
         let lane = |number: u64, up_since: Arc<Mutex<Option<Instant>>>| {
-            let entrance = Arc::<Entrance>::default();
+            let call_queue = Arc::<CallQueue>::default();
             let lane = Lane {
                 net: self.net.clone(),
                 number,
                 hello: self.hello(to),
                 is_known: self.is_known.clone(),
-                entrance: entrance.clone(),
+                call_queue: call_queue.clone(),
                 up_since,
                 on_refused: self.on_refused.clone(),
                 clocks: self.clocks.clone(),
             };
-            (entrance, self.process.spawn(lane.run()))
+            (call_queue, self.process.spawn(lane.run()))
         };
         let (control, control_task) = lane(0, up_since.clone());
         let (log, log_task) = lane(1, Arc::default());
@@ -275,7 +275,7 @@ impl Links {
 
 impl Network for Links {
     fn call(&self, to: u64, lane: peer::Lane, request: Request) -> Reply {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let peers = self.peers.lock();
         match peers.get(&to) {
             Some(peer) => match lane {
@@ -287,7 +287,7 @@ impl Network for Links {
                 let _ = reply.send(Err(PeerError::Unreachable { to, reason }));
             }
         }
-        answer
+        response
     }
 
     fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {

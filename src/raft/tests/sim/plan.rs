@@ -1,7 +1,7 @@
 //! The parameters of a simulation, drawn from its seed: how many members and clients it has, and which faults. Each run
 //! has only some kinds of faults, so that none hides the effects of the others.
 
-use crate::random::Dice;
+use crate::random::SeededRng;
 
 #[derive(Debug)]
 pub struct Plan {
@@ -9,7 +9,7 @@ pub struct Plan {
     pub clients: usize,
     pub keys: u64,
     /// Clients whose requests cover several keys at once.
-    pub several: usize,
+    pub multi_key: usize,
     /// Clients of the v2 keys.
     pub v2: usize,
     /// Longest pause between two requests of a client.
@@ -67,39 +67,39 @@ pub struct Faults {
 }
 
 impl Plan {
-    pub fn new(dice: &Dice) -> Self {
-        let members = match dice.below(20) {
+    pub fn new(random: &SeededRng) -> Self {
+        let members = match random.below(20) {
             0 => 1,
             1 => 2,
             2..4 => 4,
             4..7 => 5,
             _ => 3,
         };
-        let some = |percent| dice.chance(percent);
+        let some = |percent| random.chance(percent);
         let reconfigures = some(30);
         let mut plan = Self {
             quiet: some(4),
-            watchers: dice.below(4) as usize,
-            leases: dice.below(3) as i64,
+            watchers: random.below(4) as usize,
+            leases: random.below(3) as i64,
             renewals: 6,
             compacts: some(50),
             transfers: some(30),
             reconfigures,
             loses_disk: !reconfigures && members > 2 && some(30),
             members,
-            clients: 2 + dice.below(4) as usize,
-            keys: 1 + dice.below(4),
-            several: 0,
+            clients: 2 + random.below(4) as usize,
+            keys: 1 + random.below(4),
+            multi_key: 0,
             v2: 0,
             slow: None,
             life_ms: 3000,
-            think_ms: 10 << dice.below(4),
-            trouble_ms: 3000 + dice.below(5000),
-            snapshot_count: 10 + dice.below(60),
-            catchup_entries: dice.below(20),
+            think_ms: 10 << random.below(4),
+            trouble_ms: 3000 + random.below(5000),
+            snapshot_count: 10 + random.below(60),
+            catchup_entries: random.below(20),
             duplicates: if some(50) { 30 } else { 0 },
             snapshots_cut: if some(50) { 40 } else { 0 },
-            rest_ms: 100 << dice.below(4),
+            rest_ms: 100 << random.below(4),
             faults: Faults {
                 pauses: some(50),
                 kills: some(50),
@@ -116,7 +116,7 @@ impl Plan {
             },
         };
         // Derived from other values and not drawn, because another draw would change the run of every seed.
-        plan.several = (plan.trouble_ms % 3) as usize;
+        plan.multi_key = (plan.trouble_ms % 3) as usize;
         plan.v2 = if plan.trouble_ms % 4 == 1 { 3 } else { 0 };
         let number = plan.trouble_ms / 8;
         plan.slow = (plan.trouble_ms.is_multiple_of(8)).then_some(Slow {
@@ -131,7 +131,7 @@ impl Plan {
     /// Adjusts values that depend on others.
     pub fn settle(&mut self) {
         if self.slow.is_some() {
-            // The checks of how late a lease may end assume quick elections.
+            // The checks of how late a lease may expire assume quick elections.
             self.leases = 0;
             // The server's default.
             self.life_ms = 7000;

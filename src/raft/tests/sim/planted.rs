@@ -6,10 +6,10 @@ use crate::world::run_changed;
 use quorate_store::planted::{Bug, plant};
 use std::sync::Mutex;
 
-type Turn = fn(&mut Plan);
+type PlanTweak = fn(&mut Plan);
 
 /// The bug, a change of the plan that makes it show, and the number of seeds to try.
-const BUGS: &[(Bug, Turn, u64)] = &[
+const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::AnswerBeforeSync, power, 30),
     (Bug::VoteBeforeSync, votes, 200),
     (Bug::ApplyBeforeSync, power, 60),
@@ -25,7 +25,7 @@ const BUGS: &[(Bug, Turn, u64)] = &[
     (Bug::LowerRevisionAfterCrash, power, 10),
     (Bug::LeaseRenewedByDeposed, deposed, 300),
     (Bug::RemovedCutOff, members, 30),
-    (Bug::RangeCutShort, several, 10),
+    (Bug::RangeCutShort, multi_key, 10),
     (Bug::OldBatchTaken, given_up, 100),
 ];
 
@@ -110,8 +110,8 @@ fn members(plan: &mut Plan) {
     plan.reconfigures = true;
 }
 
-fn several(plan: &mut Plan) {
-    plan.several = 2;
+fn multi_key(plan: &mut Plan) {
+    plan.multi_key = 2;
 }
 
 /// Members are away for longer than a command may live.
@@ -131,10 +131,10 @@ fn given_up(plan: &mut Plan) {
 }
 
 /// Resets what would hide the bug, then applies `turn`.
-fn turned(turn: Turn) -> impl FnOnce(&mut Plan) {
+fn tweaked(turn: PlanTweak) -> impl FnOnce(&mut Plan) {
     move |plan| {
         plan.quiet = false;
-        plan.several = 0;
+        plan.multi_key = 0;
         plan.slow = None;
         turn(plan);
     }
@@ -151,11 +151,11 @@ fn every_planted_bug_is_found() {
             };
             let first = (0..*most).find_map(|seed| {
                 plant(Some(*bug));
-                let failure = run_changed(seed, false, turned(*turn)).failure;
+                let failure = run_changed(seed, false, tweaked(*turn)).failure;
                 // Run the seed again without the bug: only the bug may make it fail.
                 plant(None);
                 let failure = failure?;
-                let holds = run_changed(seed, false, turned(*turn)).failure.is_none();
+                let holds = run_changed(seed, false, tweaked(*turn)).failure.is_none();
                 holds.then_some((seed, failure))
             });
             found.lock().unwrap().push((*bug, first));
@@ -181,10 +181,10 @@ fn every_planted_bug_is_found() {
 
 /// Without a planted bug, the changed plans must not fail.
 #[test]
-fn worlds_turned_to_bugs_hold_without_them() {
+fn plans_for_planted_bugs_pass_without_them() {
     for (bug, turn, _) in BUGS {
         for seed in 1000..1002 {
-            let report = run_changed(seed, false, turned(*turn));
+            let report = run_changed(seed, false, tweaked(*turn));
             assert_eq!(
                 report.failure,
                 None,

@@ -5,9 +5,9 @@ use quorate_store::testing::Rng;
 use std::ops::Range;
 use std::time::Duration;
 
-pub struct Dice(Mutex<Rng>);
+pub struct SeededRng(Mutex<Rng>);
 
-impl Dice {
+impl SeededRng {
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(Rng(seed)))
     }

@@ -1,4 +1,4 @@
-//! Records what members apply. All members must apply the same events at each revision, and clients' answers are
+//! Records what members apply. All members must apply the same events at each revision, and clients' responses are
 //! checked against this record.
 
 use crate::trace::Trace;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// Prefix of the keys whose operations are checked one by one.
 pub const KEYS: &str = "k/";
 
-pub struct Tap {
+pub struct Recorder {
     applied: Mutex<BTreeMap<i64, Applied>>,
     pub keys: KeyLog,
     trace: Arc<Trace>,
@@ -51,7 +51,7 @@ pub fn left_by(event: &Event, revision: i64) -> Option<Kv> {
     }
 }
 
-impl Tap {
+impl Recorder {
     pub fn new(trace: Arc<Trace>) -> Self {
         Self {
             applied: Mutex::default(),

@@ -1,6 +1,6 @@
 //! Clusters with long round trips, slow syncs, or a member that cannot keep up with the writes.
 
-use crate::clients::Asked;
+use crate::clients::CallResult;
 use crate::machine::Crash;
 use crate::plan::{Faults, Plan, Slow};
 use crate::world::{World, in_world};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-fn calm(slow: Slow) -> impl FnOnce(&mut Plan) {
+fn without_faults(slow: Slow) -> impl FnOnce(&mut Plan) {
     move |plan| {
         plan.quiet = false;
         plan.members = 3;
@@ -31,7 +31,7 @@ async fn put(world: &Arc<World>, member: u64) -> Duration {
             key: "key".into(),
             ..Default::default()
         });
-        if let Asked::Done(Ok(_)) = world.command(member, Duration::from_secs(5), put).await {
+        if let CallResult::Done(Ok(_)) = world.command(member, Duration::from_secs(5), put).await {
             return begun.elapsed();
         }
         sleep(Duration::from_millis(10)).await;
@@ -71,7 +71,9 @@ fn members_elect_and_write_whatever_links_and_disks_take() {
             one: false,
         };
         let lose = |world| lose_a_leader(world, 0);
-        let mut all: Vec<(Duration, Duration)> = (0..10).map(|seed| in_world(seed, false, calm(slow), lose)).collect();
+        let mut all: Vec<(Duration, Duration)> = (0..10)
+            .map(|seed| in_world(seed, false, without_faults(slow), lose))
+            .collect();
         println!("{slow:?}: {all:?}");
         all.sort_unstable_by_key(|(_, again)| *again);
         // An election timeout, and twice the time of each step of an election.
@@ -94,7 +96,7 @@ fn a_long_log_does_not_hold_up_the_next_leader() {
         one: false,
     };
     let long = |plan: &mut Plan| {
-        calm(slow)(plan);
+        without_faults(slow)(plan);
         plan.snapshot_count = 10_000;
         plan.catchup_entries = 5_000;
     };
@@ -121,7 +123,7 @@ async fn longest_log(world: Arc<World>) -> (u64, u64) {
             longest = longest.max(node.store().applied_index().saturating_sub(node.log_first()));
         }
     }
-    (longest, world.around.net.snapshots())
+    (longest, world.env.net.snapshots())
 }
 
 #[test]
@@ -132,7 +134,7 @@ fn the_log_does_not_wait_for_a_slow_member() {
         one: true,
     };
     for seed in 0..3 {
-        let (longest, snapshots) = in_world(seed, false, calm(slow), longest_log);
+        let (longest, snapshots) = in_world(seed, false, without_faults(slow), longest_log);
         println!("seed {seed}: up to {longest} entries in the log, {snapshots} snapshots");
         // The entries that are written during the transfer of a snapshot stay in the log.
         assert!(longest < 3000, "seed {seed}: {longest} entries");

@@ -1,10 +1,10 @@
 //! Clients of the v2 keys, and the record of what members apply there.
 //!
-//! Every write gets an index, and no two get the same. So the record alone tells whether the answers are linearizable: an
-//! operation that began after another one had ended must have a higher index, and a read must show what the record has up
-//! to its index. A client that waits must get the next event of the record, from every member.
+//! Every write gets an index, and no two get the same. So the record alone tells whether the responses are
+//! linearizable: an operation that began after another one had ended must have a higher index, and a read must show
+//! what the record has up to its index. A client that waits must get the next event of the record, from every member.
 
-use crate::clients::Asked;
+use crate::clients::CallResult;
 use crate::leases::least;
 use crate::machine::ELECTION;
 use crate::trace::Trace;
@@ -71,7 +71,7 @@ impl KeyLog {
         }
     }
 
-    /// What the key holds after the event with this index.
+    /// The value of the key after the event with this index.
     fn value_at(&self, path: &[u8], index: u64) -> Option<Vec<u8>> {
         let events = self.events.lock();
         let last = events
@@ -81,7 +81,7 @@ impl KeyLog {
         last.and_then(|(_, event)| event.node.value.as_deref().map(<[u8]>::to_vec))
     }
 
-    pub fn judge(&self) -> Result<(), String> {
+    pub fn verify(&self) -> Result<(), String> {
         let mut done = self.done.lock();
         done.sort_by_key(|done| done.returned);
         let mut newest = Vec::with_capacity(done.len());
@@ -108,27 +108,27 @@ impl KeyLog {
 
 /// Sends one request after the other.
 pub async fn run(world: Arc<World>, number: usize) {
-    let dice = &world.clients;
-    let log = &world.around.tap.keys;
+    let random = &world.clients;
+    let log = &world.env.recorder.keys;
     let mut known = 0;
     let mut since = 1;
     for count in 0.. {
         if world.is_over() {
             return;
         }
-        sleep(dice.millis(5..100)).await;
-        let path = format!("/k{}", dice.below(2)).into_bytes();
-        let called = world.around.trace.tick();
+        sleep(random.millis(5..100)).await;
+        let path = format!("/k{}", random.below(2)).into_bytes();
+        let called = world.env.trace.tick();
         let member = world.some_member();
-        let patience = ELECTION * 4;
-        if dice.chance(30) {
-            let asked = path.clone();
-            let read = world.ask(member, patience, |_, node| async move {
+        let time_limit = ELECTION * 4;
+        if random.chance(30) {
+            let read_path = path.clone();
+            let read = world.call(member, time_limit, |_, node| async move {
                 node.barrier().pass().await.ok()?;
-                Some(node.store().v2(|keys| (keys.index(), keys.value(&asked))))
+                Some(node.store().v2(|keys| (keys.index(), keys.value(&read_path))))
             });
-            if let Asked::Done(Some((index, value))) = read.await {
-                let returned = world.around.trace.tick();
+            if let CallResult::Done(Some((index, value))) = read.await {
+                let returned = world.env.trace.tick();
                 let read = Some(value.map(|value| value.to_vec()));
                 log.done.lock().push(Done {
                     called,
@@ -140,27 +140,24 @@ pub async fn run(world: Arc<World>, number: usize) {
             }
             continue;
         }
-        if dice.chance(20) {
-            let found = world.ask(member, patience, |_, node| async move {
+        if random.chance(20) {
+            let found = world.call(member, time_limit, |_, node| async move {
                 let next = |keys: &Tree| keys.history().first_since(b"/", true, since).map(Option::<&_>::cloned);
                 node.store().v2(next)
             });
             match found.await {
-                Asked::Done(Ok(Some(event))) => {
-                    log.waited(since, &event, &world.around.trace);
+                CallResult::Done(Ok(Some(event))) => {
+                    log.waited(since, &event, &world.env.trace);
                     since = event.index + 1;
                 }
-                Asked::Done(Err(error)) => world
-                    .around
-                    .trace
-                    .fail(format_args!("a wait from {since} on: {error:?}")),
+                CallResult::Done(Err(error)) => world.env.trace.fail(format_args!("a wait from {since} on: {error:?}")),
                 _ => {}
             }
             continue;
         }
         let value = format!("{number}.{count}").into_bytes();
-        let ttl_secs = dice.chance(50).then(|| 1 + dice.below(3));
-        let kind = match dice.below(10) {
+        let ttl_secs = random.chance(50).then(|| 1 + random.below(3));
+        let kind = match random.below(10) {
             0 => Kind::Delete,
             1..=3 if known > 0 => Kind::CompareAndSwap,
             4 => Kind::Create,
@@ -178,19 +175,19 @@ pub async fn run(world: Arc<World>, number: usize) {
             prev_index: if kind == Kind::CompareAndSwap { known } else { 0 },
             ..Default::default()
         });
-        let written = world.ask(member, patience, |_, node| async move {
+        let written = world.call(member, time_limit, |_, node| async move {
             match node.reach_level(2).await {
                 Ok(true) => node.propose(&write).await.ok(),
                 _ => None,
             }
         });
-        let Asked::Done(Some(outcome)) = written.await else {
+        let CallResult::Done(Some(outcome)) = written.await else {
             continue;
         };
         match outcome.result {
             Ok(Reply::V2(_, Ok(event))) => {
                 known = event.index;
-                let returned = world.around.trace.tick();
+                let returned = world.env.trace.tick();
                 let index = event.index;
                 log.done.lock().push(Done {
                     called,
@@ -202,7 +199,7 @@ pub async fn run(world: Arc<World>, number: usize) {
             }
             Ok(Reply::V2(_, Err(_))) => {}
             other => world
-                .around
+                .env
                 .trace
                 .fail(format_args!("an answer of another kind: {other:?}")),
         }

@@ -1,8 +1,8 @@
 //! Watchers of the simulation. Each follows some keys from some revision on, and moves to another member when its
 //! connection breaks, as clients do.
 
-use crate::clients::{Asked, kv};
-use crate::machine::Life;
+use crate::clients::{CallResult, kv};
+use crate::machine::Instance;
 use crate::recorder::KEYS;
 use crate::world::World;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// What a watcher has received so far. The handler adds to it while it sends.
+/// The events that a watcher has received so far. The handler adds to it while it sends.
 struct Followed {
     watcher: Watcher,
     /// False until the first member has told the watcher its start revision.
@@ -30,14 +30,14 @@ struct Followed {
 const IDLE: Duration = Duration::from_millis(200);
 
 pub async fn run(world: Arc<World>, number: usize) {
-    let dice = &world.clients;
-    let keys = match dice.chance(60) {
+    let random = &world.clients;
+    let keys = match random.chance(60) {
         true => Keys::prefix(KEYS),
-        false => Keys::one(format!("{KEYS}{}", dice.below(world.plan.keys))),
+        false => Keys::one(format!("{KEYS}{}", random.below(world.plan.keys))),
     };
-    let mut from = match dice.chance(50) {
+    let mut from = match random.chance(50) {
         true => None,
-        false => Some(1 + dice.below(world.around.tap.newest() as u64) as i64),
+        false => Some(1 + random.below(world.env.recorder.newest() as u64) as i64),
     };
     loop {
         let followed = Arc::new(Mutex::new(Followed {
@@ -55,14 +55,14 @@ pub async fn run(world: Arc<World>, number: usize) {
         let followed = Arc::into_inner(followed).map(Mutex::into_inner);
         // `follow` has waited until no handler uses the record any more.
         let Some(followed) = followed else {
-            return world.around.trace.fail("a watcher's handler still runs");
+            return world.env.trace.fail("a watcher's handler still runs");
         };
         if followed.begun {
             world.watchers.lock().push(followed.watcher);
         }
         match (ended, followed.compacted) {
             (true, _) => return,
-            // Events of the compacted revision itself may be gone, so the next watch starts after it.
+            // Events of the compacted revision itself may be deleted, so the next watch starts after it.
             (false, compacted) => from = compacted.map(|compacted| compacted + 1),
         }
     }
@@ -73,20 +73,22 @@ pub async fn run(world: Arc<World>, number: usize) {
 async fn follow(world: &Arc<World>, followed: &Arc<Mutex<Followed>>) -> bool {
     loop {
         let member = world.some_member();
-        let patience = match world.is_over() {
+        let time_limit = match world.is_over() {
             true => Duration::from_secs(1),
             false => world.clients.millis(100..4000),
         };
-        let (asking, into) = (world.clone(), followed.clone());
-        let asked = world.ask(member, patience, |life, _| handle(asking, life, into)).await;
-        if matches!(asked, Asked::Unknown) {
+        let (handler_world, into) = (world.clone(), followed.clone());
+        let result = world
+            .call(member, time_limit, |instance, _| handle(handler_world, instance, into))
+            .await;
+        if matches!(result, CallResult::Unknown) {
             // The handler drops its reference to the record when its task ends.
             followed.lock().left = true;
             while Arc::strong_count(followed) > 1 {
                 sleep(Duration::from_millis(5)).await;
             }
         }
-        let (told, compacted) = {
+        let (complete_until, compacted) = {
             let mut followed = followed.lock();
             followed.left = false;
             (followed.watcher.complete_until(), followed.compacted)
@@ -94,12 +96,12 @@ async fn follow(world: &Arc<World>, followed: &Arc<Mutex<Followed>>) -> bool {
         if compacted.is_some() {
             return false;
         }
-        if world.final_revision().is_some_and(|last| told >= last) {
+        if world.final_revision().is_some_and(|last| complete_until >= last) {
             return true;
         }
         if world.is_given_up() {
-            world.around.trace.fail(format_args!(
-                "watcher {} has come to {told} only",
+            world.env.trace.fail(format_args!(
+                "watcher {} has come to {complete_until} only",
                 followed.lock().watcher.name
             ));
             return true;
@@ -109,8 +111,8 @@ async fn follow(world: &Arc<World>, followed: &Arc<Mutex<Followed>>) -> bool {
 }
 
 /// Runs at the member while the connection is open.
-async fn handle(world: Arc<World>, life: Arc<Life>, followed: Arc<Mutex<Followed>>) {
-    let mut stream = life.hub.stream();
+async fn handle(world: Arc<World>, instance: Arc<Instance>, followed: Arc<Mutex<Followed>>) {
+    let mut stream = instance.hub.stream();
     let (keys, next, begun) = {
         let followed = followed.lock();
         let next = followed.watcher.complete_until() + 1;
@@ -126,14 +128,14 @@ async fn handle(world: Arc<World>, life: Arc<Life>, followed: Arc<Mutex<Followed
     loop {
         {
             let followed = followed.lock();
-            let told = followed.watcher.complete_until();
-            let done = world.final_revision().is_some_and(|last| told >= last);
+            let complete_until = followed.watcher.complete_until();
+            let done = world.final_revision().is_some_and(|last| complete_until >= last);
             if done || followed.compacted.is_some() || followed.left {
                 return;
             }
         }
         match timeout(IDLE, poll_fn(|cx| stream.poll_next(cx))).await {
-            Ok(Some(response)) => take(&world, &life, &mut followed.lock(), next, &response),
+            Ok(Some(response)) => take(&world, &instance, &mut followed.lock(), next, &response),
             Ok(None) => return,
             Err(_) => stream.progress(),
         }
@@ -144,16 +146,16 @@ async fn handle(world: Arc<World>, life: Arc<Life>, followed: Arc<Mutex<Followed
     }
 }
 
-fn take(world: &World, life: &Life, followed: &mut Followed, asked: i64, response: &Response) {
+fn take(world: &World, instance: &Instance, followed: &mut Followed, requested: i64, response: &Response) {
     let mut out = Segments::new();
     response.encode_grpc(&Header::default(), &mut out);
     let bytes = out.take().concat();
     let Ok(response) = WatchResponse::decode(&bytes[5..]) else {
-        return world.around.trace.fail("a watch response that can't be read");
+        return world.env.trace.fail("a watch response that can't be read");
     };
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
-    let trace = &world.around.trace;
-    trace.mark(&[9, life.member, revision as u64, response.events.len() as u64]);
+    let trace = &world.env.trace;
+    trace.mark(&[9, instance.member, revision as u64, response.events.len() as u64]);
     if response.created {
         if !followed.begun {
             followed.begun = true;
@@ -163,10 +165,10 @@ fn take(world: &World, life: &Life, followed: &mut Followed, asked: i64, respons
     }
     if response.canceled {
         let next = followed.watcher.complete_until() + 1;
-        if response.compact_revision == 0 || response.compact_revision <= next.min(asked) {
+        if response.compact_revision == 0 || response.compact_revision <= next.min(requested) {
             trace.fail(format_args!(
                 "watcher {} was at {next} and {} ended it: compacted {}, {}",
-                followed.watcher.name, life.member, response.compact_revision, response.cancel_reason
+                followed.watcher.name, instance.member, response.compact_revision, response.cancel_reason
             ));
         }
         trace.note(format_args!(

@@ -96,7 +96,7 @@ impl V2 {
         let Some(member) = self.state.member() else {
             return refused("this member has not started yet");
         };
-        if member.node.is_in_doubt() && below(&path, b"/v2/keys").is_some() {
+        if member.node.is_quarantined() && below(&path, b"/v2/keys").is_some() {
             return refused(Error::MemberInDoubt.text());
         }
         Ok((member, path))

@@ -64,7 +64,7 @@ impl Services {
         if member.is_learner() && !is_for_learners(method, message) {
             return Err(Error::NotSupportedForLearner.into());
         }
-        if member.node.is_in_doubt() && serves_data(method) {
+        if member.node.is_quarantined() && serves_data(method) {
             return Err(Error::MemberInDoubt.into());
         }
         if call.client_api_version().is_err() {

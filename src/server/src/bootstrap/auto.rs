@@ -12,7 +12,7 @@ mod sources;
 
 use std::time::{Duration, Instant};
 
-use quorate_raft::founding::{self, Heard, List, Newcomer, Part, Row, Verdict, Word};
+use quorate_raft::founding::{self, ClusterView, FounderList, Newcomer, PeerState, Probe, Row, Verdict};
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::{info, warn};
 
@@ -23,7 +23,7 @@ use super::startup_status::{DiskLoss, Stage, StartupStatus};
 use super::{Error, Sources};
 use crate::config::Config;
 use quorate_datadir::addresses::Addresses;
-use quorate_datadir::{DataDir, Origin, Promise, Promised, Record};
+use quorate_datadir::{DataDir, Origin, Promise, PromisedFounders, Record};
 
 /// Pause between two rounds of requests. It doubles up to the maximum, because founders usually start together.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
         }
         let own = Newcomer {
             incarnation: promise.incarnation,
-            list: candidates.founders.as_ref().map(|founders| List {
+            list: candidates.founders.as_ref().map(|founders| FounderList {
                 cluster: founders.cluster_id,
                 own: founders.member_id,
                 founders: founders.members.iter().map(|member| member.id).collect(),
@@ -105,7 +105,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             }
             (
                 Verdict::Join {
-                    heard: position,
+                    probe: position,
                     member,
                 },
                 _,
@@ -153,7 +153,7 @@ fn how_to_add(config: &Config) -> String {
 /// change by itself, and others may have founded a cluster with the first one.
 fn promise_founders(config: &Config, candidates: &mut Candidates, promise: &mut Promise) {
     let Some(founders) = &candidates.founders else { return };
-    let now = Promised {
+    let now = PromisedFounders {
         cluster_id: ClusterId(founders.cluster_id).to_string(),
         members: candidates.members.clone(),
         source: candidates.source.clone(),
@@ -174,7 +174,7 @@ fn promise_founders(config: &Config, candidates: &mut Candidates, promise: &mut 
 }
 
 /// Queries all contacts at once. Of a contact with several URLs, the first response counts.
-fn query_peers(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Heard>, Vec<Option<Table>>) {
+fn query_peers(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> (Vec<Probe>, Vec<Option<Table>>) {
     let urls: Vec<Url> = contacts
         .iter()
         .flat_map(|contact| contact.urls.iter().cloned())
@@ -190,10 +190,10 @@ fn query_peers(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> 
             }
         }
     }
-    let reports = contacts.iter().zip(&statuses).map(|(contact, status)| Heard {
-        who: contact.name.clone(),
+    let reports = contacts.iter().zip(&statuses).map(|(contact, status)| Probe {
+        name: contact.name.clone(),
         founder: contact.founder,
-        said: status
+        state: status
             .as_ref()
             .map(|status| interpret(config, sources, status))
             .map_err(Clone::clone),
@@ -218,22 +218,22 @@ fn describe(failure: Failure) -> String {
 }
 
 /// Converts a peer's status into the input of the founding decision.
-fn interpret(config: &Config, sources: &Sources<'_>, status: &PeerStatus) -> Word {
+fn interpret(config: &Config, sources: &Sources<'_>, status: &PeerStatus) -> PeerState {
     match status {
         PeerStatus::Promise {
             cluster_id,
             incarnation,
-        } => Word::Promise {
+        } => PeerState::Promise {
             cluster: cluster_id.0,
             incarnation: incarnation.0,
         },
-        PeerStatus::Waits => Word::Waits,
+        PeerStatus::Waits => PeerState::Waits,
         PeerStatus::Member {
             cluster_id,
             founded_with,
             members,
             removed: _,
-        } => Word::Member(Part {
+        } => PeerState::Member(ClusterView {
             cluster: cluster_id.0,
             founded_with: founded_with
                 .iter()

@@ -159,7 +159,9 @@ fn recognise(listed: &InitialCluster, membership: &Membership, addresses: Addres
         let mut difference = String::new();
         for (index, member) in local.iter().enumerate() {
             let same = match &urls[at] {
-                Ok(urls) => addresses.same(urls, &member.peer_urls),
+                Ok(urls) => addresses
+                    .same(urls, &member.peer_urls)
+                    .map_err(|error| error.to_string()),
                 Err(reason) => Err(reason.clone()),
             };
             match same {

@@ -14,7 +14,7 @@ use super::{Comparison, compare, others};
 use crate::member::Member;
 use parking_lot::Mutex;
 use quorate_datadir::DataDir;
-use quorate_raft::node::resync::Copied;
+use quorate_raft::node::resync::Resync;
 use quorate_store::Received;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl PendingCopy {
         );
         copy.leave_for_next_start()?;
         // In this order, because a crash between the two costs only another copy.
-        Ok(DataDir::forget_doubt(data_dir)?)
+        Ok(DataDir::clear_quarantine(data_dir)?)
     }
 }
 
@@ -64,7 +64,7 @@ pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, r
         sleep(POLL_INTERVAL).await;
         let is_named = member.is_named_corrupt();
         is_cleared &= is_named;
-        let done = match (member.node.is_in_doubt(), is_named) {
+        let done = match (member.node.is_quarantined(), is_named) {
             (false, true) if !is_cleared => match differs(&member).await {
                 Ok(true) => quarantine(&member, &data_dir),
                 Ok(false) => {
@@ -121,15 +121,15 @@ async fn differs(member: &Arc<Member>) -> anyhow::Result<bool> {
 /// The leader. If that is this member, another one takes over first.
 async fn another_leader(member: &Member) -> anyhow::Result<u64> {
     if member.node.leader() == Some(member.id.0) {
-        member.node.hand_over(LEADER_TRANSFER_TIMEOUT).await;
+        member.node.step_down(LEADER_TRANSFER_TIMEOUT).await;
     }
     let leader = member.node.leader().filter(|leader| *leader != member.id.0);
     leader.ok_or_else(|| anyhow::anyhow!("no other member leads"))
 }
 
 fn quarantine(member: &Member, data_dir: &Path) -> anyhow::Result<bool> {
-    DataDir::mark_doubted(data_dir)?;
-    member.node.doubt();
+    DataDir::mark_quarantined(data_dir)?;
+    member.node.quarantine();
     error!(
         "local-member-id" = %member.id,
         "this member's data differ from the others'; it serves none until it has a copy of the leader's, which it takes \
@@ -141,9 +141,9 @@ fn quarantine(member: &Member, data_dir: &Path) -> anyhow::Result<bool> {
 async fn copy_from_leader(member: &Arc<Member>, data_dir: &Path, pending: &PendingCopy) -> anyhow::Result<bool> {
     another_leader(member).await?;
     info!("the CORRUPT alarm is disarmed; taking a copy of the leader's data");
-    match member.node.fresh_copy().await? {
-        Copied::Ready(copy) => *pending.0.lock() = Some(copy),
-        Copied::Installed => DataDir::forget_doubt(data_dir)?,
+    match member.node.resync().await? {
+        Resync::Ready(copy) => *pending.0.lock() = Some(copy),
+        Resync::Installed => DataDir::clear_quarantine(data_dir)?,
     }
     info!("took a copy of the leader's data; starting again with it");
     Ok(true)

@@ -15,7 +15,7 @@ use super::local_member::LocalMember;
 use super::session::{Call, Session, SessionEnd, SessionOptions};
 use crate::metrics::peers::Peer;
 use parking_lot::Mutex;
-use quorate_raft::peer::{self, Answer, PeerError, Reason};
+use quorate_raft::peer::{self, PeerError, Reason, Response};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
 use quorate_types::Url;
@@ -234,7 +234,7 @@ impl Lane {
         let response = session.greet(self.local.hello(self.to)).await?;
         let state = response.state.map(|state| *state);
         match response.body {
-            Some(Answer::Welcome(welcome)) => {
+            Some(Response::Welcome(welcome)) => {
                 let accepted = self.accept(&welcome, state);
                 // It has no reason code, because the refusal is this member's and proves nothing against it.
                 let refusal = accepted.as_ref().err().map(|ended| Refused {
@@ -244,7 +244,7 @@ impl Lane {
                 handshake.record(self.to, state, refusal);
                 accepted
             }
-            Some(Answer::Refused(refused)) => {
+            Some(Response::Refused(refused)) => {
                 handshake.refused(self.to, state, &refused);
                 Err(SessionEnd::Refused(refused))
             }
@@ -263,7 +263,7 @@ impl Lane {
         if !(self.local.is_known)(self.to, welcome.incarnation) {
             return Err(SessionEnd::OtherIncarnation);
         }
-        self.local.clocks.heard(self.to, welcome.now);
+        self.local.clocks.record(self.to, welcome.now);
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use super::offers::Offers;
 use super::snapshot_slot::SnapshotSlot;
 use crate::metrics::peers::Peers;
 use quorate_raft::node::service::Service;
-use quorate_raft::peer::{Answer, Reason};
+use quorate_raft::peer::{Reason, Response};
 use quorate_types::proto::quorate::peer as pb;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +41,7 @@ impl PeerPort {
     }
 
     /// Returns the welcome for a peer that may open a link.
-    pub(super) fn admit(&self, hello: &pb::Hello, state: Option<pb::MemberState>) -> Result<Answer, pb::Refused> {
+    pub(super) fn admit(&self, hello: &pb::Hello, state: Option<pb::MemberState>) -> Result<Response, pb::Refused> {
         let (service, handshake) = self.running()?;
         let admitted = service.admit(hello);
         // The lineage comes first, because the members table says nothing about a member of another history.
@@ -52,10 +52,10 @@ impl PeerPort {
     }
 
     /// Wraps a response to a peer, with this member's state where the protocol has it.
-    pub(super) fn response(&self, peer: u64, number: u64, body: Answer) -> pb::Answer {
+    pub(super) fn response(&self, peer: u64, number: u64, body: Response) -> pb::Answer {
         let has_state = match &body {
-            Answer::Welcome(_) | Answer::Pong(_) => true,
-            Answer::Refused(refused) => refused.reason() != Reason::Malformed,
+            Response::Welcome(_) | Response::Pong(_) => true,
+            Response::Refused(refused) => refused.reason() != Reason::Malformed,
             _ => false,
         };
         let state = has_state.then(|| match self.running.get() {

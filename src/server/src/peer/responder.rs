@@ -12,7 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::SendResponse;
 use prost::Message;
-use quorate_raft::peer::{Answer, BoxFuture, Reason, Request};
+use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer as pb;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -172,7 +172,7 @@ impl Responder {
     }
 
     fn queue_response(&mut self, response: &pb::Answer) {
-        if let Some(Answer::Refused(refused)) = &response.body
+        if let Some(Response::Refused(refused)) = &response.body
             && !matches!(refused.reason(), Reason::NotReady | Reason::Malformed)
         {
             self.ending = true;
@@ -194,7 +194,7 @@ impl Responder {
                 self.in_flight.push(Box::pin(async move {
                     let body = match port.service() {
                         Ok(service) => service.handle(&hello, request).await,
-                        Err(refused) => Answer::Refused(refused),
+                        Err(refused) => Response::Refused(refused),
                     };
                     (bytes, port.response(hello.from, number, body))
                 }));
@@ -202,17 +202,17 @@ impl Responder {
             }
             (None, _) | (_, None) => (
                 0,
-                Answer::Refused(pb::Refused {
+                Response::Refused(pb::Refused {
                     reason: Reason::Malformed as i32,
                     text: "the first request must be a hello, and every request needs a body".to_owned(),
                 }),
             ),
         };
-        self.ending |= matches!(response, Answer::Refused(_));
+        self.ending |= matches!(response, Response::Refused(_));
         frames::put(&mut self.out, &self.port.response(peer, number, response));
     }
 
-    fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Answer {
+    fn greet(&mut self, hello: pb::Hello, state: Option<pb::MemberState>) -> Response {
         match self.port.admit(&hello, state) {
             Ok(welcome) => {
                 self.peer = Some(self.port.metrics.peer(hello.from));
@@ -225,7 +225,7 @@ impl Responder {
                     reason = refused.text,
                     "refused a peer"
                 );
-                Answer::Refused(refused)
+                Response::Refused(refused)
             }
         }
     }

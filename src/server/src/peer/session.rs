@@ -11,7 +11,7 @@ use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{Answer, Lane, PeerError, Reason, Request};
+use quorate_raft::peer::{Lane, PeerError, Reason, Request, Response};
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{self as pb, Ping};
 use std::collections::{HashMap, VecDeque};
@@ -37,7 +37,7 @@ const WRITE_BYTES: usize = 256 << 10;
 /// A request and the channel for its response.
 pub struct Call {
     pub request: Request,
-    pub reply: oneshot::Sender<Result<Answer, PeerError>>,
+    pub reply: oneshot::Sender<Result<Response, PeerError>>,
 }
 
 /// The settings that a session takes from its lane.
@@ -118,7 +118,7 @@ pub(super) struct Session {
     closing: Option<(CancellationToken, Pin<Box<WaitForCancellationFutureOwned>>)>,
     requests: h2::SendStream<Bytes>,
     responses: Responses,
-    waiting: HashMap<u64, oneshot::Sender<Result<Answer, PeerError>>>,
+    waiting: HashMap<u64, oneshot::Sender<Result<Response, PeerError>>>,
     number: u64,
     out: BytesMut,
     last_contact: Instant,
@@ -366,20 +366,20 @@ impl Session {
 
     fn handle_response(&mut self, response: pb::Answer) -> Result<(), SessionEnd> {
         let body = response.body.ok_or(SessionEnd::Protocol)?;
-        if let Answer::Pong(pong) = body {
+        if let Response::Pong(pong) = body {
             // The lineage may have been unknown at the hello, and a copy of this member may have started since.
             let state = response.state.map(|state| *state);
             self.handshake.check(self.to, state).map_err(SessionEnd::Refused)?;
             self.handshake.record(self.to, state, None);
-            self.clocks.heard(self.to, pong.now);
+            self.clocks.record(self.to, pong.now);
             self.record_pong(response.number);
             return Ok(());
         }
-        if let Answer::Append(_) = body {
+        if let Response::Append(_) = body {
             self.metrics.heartbeat_acknowledged(std::time::Instant::now());
         }
         let reply = self.waiting.remove(&response.number);
-        let Answer::Refused(refused) = body else {
+        let Response::Refused(refused) = body else {
             if let Some(reply) = reply {
                 let _ = reply.send(Ok(body));
             }

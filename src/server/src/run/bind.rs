@@ -25,7 +25,7 @@ use quorate_edge::http::HttpService;
 use quorate_edge::listen::{Gate, GateKey, Server};
 use quorate_edge::rpc::Rpc;
 use quorate_edge::stop::Signal;
-use quorate_raft::node::Threads;
+use quorate_raft::node::RaftRuntime;
 use quorate_runtime::memory::{Limit, Plan};
 use quorate_runtime::metrics::Registry;
 use quorate_runtime::telemetry::Telemetry;
@@ -56,7 +56,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     let users = Users::open(config)?;
     let bound = ports::bind_tcp(config)?;
     // Consensus and the peer links run on their own threads, so that heartbeats are never delayed by client requests.
-    let threads = Threads::start()?;
+    let threads = RaftRuntime::start()?;
 
     let observers = Observers::new(config, telemetry, &reporter)?;
     let (registry, state) = (&observers.registry, observers.state.clone());

@@ -14,7 +14,7 @@ use crate::member::Member;
 use crate::peer::handshake::Contact;
 use anyhow::{Context, bail};
 use quorate_datadir::DataDir;
-use quorate_raft::log_store::make_alone;
+use quorate_raft::log_store::force_sole_voter;
 use quorate_store::command::Command;
 use quorate_store::{Applied, Store};
 use quorate_types::MemberId;
@@ -64,7 +64,7 @@ pub(super) async fn begin(member: &Member) -> anyhow::Result<Option<StopReason>>
         warn!(peer = %MemberId(*id), "another survivor has a longer log; it keeps its data, and the new cluster lacks its last writes");
     }
     if is_rolled_back {
-        DataDir::make_boot_again(data_dir)?;
+        DataDir::recreate_boot(data_dir)?;
     }
     handshake.lineage.fork(others(member), true)?;
     Ok(Some(StopReason::Restart))
@@ -144,7 +144,7 @@ fn others(member: &Member) -> Vec<u64> {
 /// Appends a membership with only this member. Called before raft starts. Blocks.
 pub(super) fn become_sole_voter(wal: &Wal, store: &Store, member: MemberId) -> anyhow::Result<()> {
     let Applied { term, index } = store.durable().last;
-    let last = make_alone(wal, member.0, LogPos { term, index }).context("change the membership in the log")?;
+    let last = force_sole_voter(wal, member.0, LogPos { term, index }).context("change the membership in the log")?;
     warn!(
         "member-id" = %member,
         "last-index" = last.index,

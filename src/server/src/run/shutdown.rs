@@ -13,7 +13,7 @@ use tracing::{info, warn};
 /// How long running requests may take to finish after the signal. All timeouts together keep the shutdown below the
 /// 1.5 s that etcd's own test suites allow.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a stopping leader waits for another voter to take over. [`Node::hand_over`](quorate_raft::Node::hand_over)
+/// How long a stopping leader waits for another voter to take over. [`Node::step_down`](quorate_raft::Node::step_down)
 /// adds the time that the most distant voter needs.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(400);
 /// How long peer connections may take to close gracefully, so that peers see a regular end and no broken connection.
@@ -43,7 +43,7 @@ pub(super) fn shut_down(
         info!(signal = name, "received signal; shutting down");
         // Transfer leadership before the ports close, so that clients learn the new leader and pending writes complete
         // there.
-        runtime.block_on(member.node.hand_over(LEADER_TRANSFER_TIMEOUT));
+        runtime.block_on(member.node.step_down(LEADER_TRANSFER_TIMEOUT));
     }
     // Clients that wait for a v2 key switch to another member.
     waiters.close();

@@ -23,9 +23,9 @@ use quorate_datadir::open::{self, Files};
 use quorate_datadir::{DataDir, Origin};
 use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
-use quorate_raft::node::Threads;
+use quorate_raft::node::RaftRuntime;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::incarnations::Seen;
+use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory::Plan;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
@@ -56,7 +56,7 @@ pub(super) struct Starting {
     pub peers: PeerPort,
     pub dialer: Dialer,
     /// The node takes these threads over.
-    pub threads: Threads,
+    pub threads: RaftRuntime,
     pub reporter: Reporter,
 }
 
@@ -102,7 +102,7 @@ impl Starting {
             .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
         handshake.attach(&node);
         if is_quarantined {
-            node.doubt();
+            node.quarantine();
             warn!(
                 "this member's data differ from the cluster's, so it serves none; disarm the CORRUPT alarm to let it take \
                  a copy of the leader's"
@@ -181,7 +181,7 @@ impl Starting {
         let level = feature_level();
         // A command may take effect only as long as its caller can wait for it.
         let clocks = Arc::new(Clocks::new(identity.boot, config.request_timeout()));
-        let seen = Seen::default();
+        let seen = SeenIncarnations::default();
         let network = Links::new(
             LocalMember {
                 cluster: identity.cluster.0,
@@ -205,7 +205,7 @@ impl Starting {
             self.threads.handle().clone(),
         );
         quorate_raft::Options {
-            identity: quorate_raft::node::Identity {
+            identity: quorate_raft::node::NodeIdentity {
                 cluster: identity.cluster.0,
                 member: identity.member.0,
                 incarnation: identity.incarnation,
@@ -214,7 +214,7 @@ impl Starting {
             },
             founders,
             heartbeat: config.heartbeat_interval,
-            election: config.election_timeout,
+            election_timeout: config.election_timeout,
             snapshot_count: config.snapshot_count,
             catchup_entries: config.snapshot_catchup_entries,
             observer: self.observers.applied.clone(),
@@ -277,7 +277,7 @@ fn peer_urls(store: Store, initial_members: Vec<pb::Member>, handshake: Arc<Hand
     })
 }
 
-fn is_known(store: Store, seen: Seen) -> IsKnown {
+fn is_known(store: Store, seen: SeenIncarnations) -> IsKnown {
     Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
 }
 

@@ -19,7 +19,7 @@ use quorate_types::{KeyRange, LeaseId};
 use super::users::Users;
 use crate::restore::database::Database;
 
-/// Of several checks, the greatest verdict counts.
+/// The result of a check. The greatest of several verdicts counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Allowed,
@@ -36,7 +36,7 @@ impl Verdict {
 
 /// The state by which etcd decides. It does not depend on keys or leases.
 #[derive(Clone)]
-pub struct Gate {
+pub struct ApplyChecks {
     /// The 4 of etcd 3.4.
     pub minor: u32,
     pub users: Users,
@@ -46,17 +46,17 @@ pub struct Gate {
     checks_permissions: bool,
 }
 
-impl Gate {
+impl ApplyChecks {
     pub fn new(database: &Database, minor: u32) -> anyhow::Result<Self> {
-        let mut gate = Self {
+        let mut checks = Self {
             minor,
             users: Users::new(&database.beside.auth)?,
             alarms: database.cluster.alarms.clone(),
             enforced: AlarmType::None,
             checks_permissions: true,
         };
-        gate.enforced = gate.strictest_alarm();
-        Ok(gate)
+        checks.enforced = checks.strictest_alarm();
+        Ok(checks)
     }
 
     /// Applies a request if it is about alarms, users or roles.

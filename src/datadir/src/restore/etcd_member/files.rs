@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_etcdfile::v2::Saved;
+use quorate_etcdfile::v2::RaftSnapshot;
 use quorate_etcdfile::wal::Log;
 
 use crate::restore::database::Database;
@@ -81,10 +81,10 @@ impl Files {
     }
 
     /// The newest readable raft snapshot. `None`: the log has all entries from the first one.
-    pub fn snapshot(&self, log: &Log) -> Result<Option<Saved>> {
+    pub fn snapshot(&self, log: &Log) -> Result<Option<RaftSnapshot>> {
         let (mut found, mut first_error) = (None, None);
         for record in log.snapshots.iter().rev() {
-            match Saved::read(&self.snapshots, record) {
+            match RaftSnapshot::read(&self.snapshots, record) {
                 Ok(saved) => {
                     found = Some(saved);
                     break;

@@ -72,7 +72,7 @@ impl Users {
         {
             return Ok(());
         }
-        // The other table has the key that signs tokens, which the new cluster makes at its first login.
+        // The other table has the key that signs tokens, which the new cluster creates at its first login.
         for (_, name, value) in writes.into_iter().filter(|(table, ..)| *table == SystemTable::Auth) {
             match value {
                 Some(value) => self.records.insert(name, value.encode()),
@@ -156,7 +156,7 @@ fn check_grant(new: &Permission, granted: &[Permission], minor: u32) -> Result<(
 }
 
 /// etcd 3.4 logs the password, and later versions its hash. The request's unique id is the salt, so that all members
-/// that are made from this directory store the same bytes.
+/// that are created from this directory store the same bytes.
 fn password_hash(plain: &str, hashed: &str, request_id: u64, minor: u32) -> Option<Bytes> {
     if !hashed.is_empty() || (plain.is_empty() && minor >= 5) {
         return STANDARD.decode(hashed).ok().map(Bytes::from);

@@ -1,6 +1,6 @@
 //! Replays a write to keys or leases on a store.
 
-use anyhow::{Result, ensure};
+use anyhow::anyhow;
 use quorate_etcdfile::v3::{Header, Write};
 use quorate_store::backend::Applied;
 use quorate_store::command::{Command, Commands, Principal};
@@ -9,10 +9,37 @@ use quorate_types::proto::etcdserverpb::request_op::Request as Op;
 use quorate_types::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_types::proto::quorate::{LeaseCheckpoint, LeaseGrant, LeaseRemainder, LeaseRevoke};
 
-use super::apply_checks::{Gate, Verdict};
+use super::apply_checks::{ApplyChecks, Verdict};
 
 /// etcd's shortest lease with its default election timeout.
 const TTL_SECS_MIN: i64 = 2;
+
+pub enum ReplayError {
+    /// The new store has failed.
+    Store(quorate_store::Error),
+    /// The effect that the entry has in etcd can't be reproduced.
+    Unsupported(anyhow::Error),
+}
+
+impl From<prost::DecodeError> for ReplayError {
+    fn from(error: prost::DecodeError) -> Self {
+        Self::Unsupported(error.into())
+    }
+}
+
+impl ReplayError {
+    /// The message for the user. A plain restart is no remedy, because etcd 3.4 records a refused entry as applied only
+    /// with the next snapshot or write.
+    pub fn at_entry(self, index: u64) -> anyhow::Error {
+        match self {
+            Self::Store(error) => anyhow::Error::new(error).context(format!("apply log entry {index}")),
+            Self::Unsupported(error) => anyhow!(
+                "only etcd can replay log entry {index}: {error:#}. Start etcd on this directory with \
+                 --snapshot-count=1, stop it with SIGTERM once it serves clients, and import again"
+            ),
+        }
+    }
+}
 
 pub struct Writer<'a> {
     pub store: &'a Store,
@@ -22,16 +49,16 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn apply(&mut self, gate: &Gate, header: &Header, mut write: Write) -> Result<()> {
+    pub fn apply(&mut self, checks: &ApplyChecks, header: &Header, mut write: Write) -> Result<(), ReplayError> {
         // Up to 3.6, etcd drops a transaction's reads before all checks if no client waits for the response.
         if let Write::Txn(txn) = &mut write
-            && gate.minor <= 6
+            && checks.minor <= 6
         {
             let is_kept = |op: &RequestOp| !matches!(op.request, Some(Op::RequestRange(_)));
             txn.success.retain(is_kept);
             txn.failure.retain(is_kept);
         }
-        let verdict = gate.check(header, &write, self.store);
+        let verdict = checks.check(header, &write, self.store);
         if verdict == Verdict::Refused {
             return Ok(());
         }
@@ -40,17 +67,20 @@ impl Writer<'_> {
         commands.push(Principal::Member, command(write, self.at.term));
         self.at.index += 1;
         // The store refuses what etcd's store refuses, such as a put with an unknown lease.
-        self.applier.apply(self.at, commands, &mut Vec::new())?;
-        ensure!(
-            verdict == Verdict::Allowed || self.store.revision() == before,
-            "some releases of etcd 3.{} execute it, and others refuse it",
-            gate.minor
-        );
+        self.applier
+            .apply(self.at, commands, &mut Vec::new())
+            .map_err(ReplayError::Store)?;
+        if verdict != Verdict::Allowed && self.store.revision() != before {
+            return Err(ReplayError::Unsupported(anyhow!(
+                "some releases of etcd 3.{} execute it, and others refuse it",
+                checks.minor
+            )));
+        }
         Ok(())
     }
 }
 
-/// The command with the same effect. It asks for no values, because the store limits responses and etcd does not.
+/// The command with the same effect. It requests no values, because the store limits responses and etcd does not.
 fn command(write: Write, term: u64) -> Command {
     match write {
         Write::Put(put) => Command::Put(PutRequest { prev_kv: false, ..put }),
@@ -59,7 +89,7 @@ fn command(write: Write, term: u64) -> Command {
             ..delete
         }),
         Write::Txn(mut txn) => {
-            ask_for_no_values(&mut txn);
+            omit_values(&mut txn);
             Command::Txn(txn)
         }
         Write::Compaction(compaction) => Command::Compact(compaction),
@@ -84,14 +114,14 @@ fn command(write: Write, term: u64) -> Command {
     }
 }
 
-fn ask_for_no_values(txn: &mut TxnRequest) {
+fn omit_values(txn: &mut TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
             // The read stays, because a compacted revision makes the transaction fail.
             Some(Op::RequestRange(range)) => range.count_only = true,
             Some(Op::RequestPut(put)) => put.prev_kv = false,
             Some(Op::RequestDeleteRange(delete)) => delete.prev_kv = false,
-            Some(Op::RequestTxn(nested)) => ask_for_no_values(nested),
+            Some(Op::RequestTxn(nested)) => omit_values(nested),
             None => {}
         }
     }

@@ -1,5 +1,5 @@
 //! Checks the promises about leases while the leadership moves between members. Some leaders have not learned yet that
-//! they are deposed, some proposals are applied late or never, and some renewals are answered at the last moment at
+//! they are deposed, some proposals are applied late or never, and some renewals are acknowledged at the last moment at
 //! which that is allowed.
 
 use super::*;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const MEMBERS: usize = 3;
 const ELECTION_MS: u64 = 1000;
-/// A deposed leader may answer renewals for this long after the next election, see `node/leadership_check.rs`.
+/// A deposed leader may respond to renewals for this long after the next election, see `node/leadership_check.rs`.
 const LATE_MS: u64 = ELECTION_MS / 2;
 const PERIOD_MS: u64 = 4000;
 /// Longest time between two checks of the deadlines by the leader.
@@ -24,12 +24,12 @@ enum Step {
     /// Time passes, the leader checks its deadlines, and all proposals are applied.
     Wait(u64),
     /// A member checks its deadlines, and nothing is applied yet.
-    Look(usize),
+    Scan(usize),
     /// A member wins an election. Two bits for each pending proposal say whether it is applied before, after or never.
     Elect(usize, u64),
     /// A member learns who leads.
-    Hear(usize),
-    /// The leader loses its quorum for a while and then goes on. Its pending proposals stay pending.
+    LearnLeader(usize),
+    /// The leader loses its quorum for a while and then continues. Its pending proposals stay pending.
     Pause,
 }
 
@@ -39,9 +39,9 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (1..20i64).prop_map(Step::Grant),
         6 => (0..8usize, member()).prop_map(|(nth, member)| Step::Renew(nth, member)),
         12 => (0..=SCAN_MS).prop_map(Step::Wait),
-        2 => member().prop_map(Step::Look),
+        2 => member().prop_map(Step::Scan),
         2 => (member(), any::<u64>()).prop_map(|(member, bits)| Step::Elect(member, bits)),
-        2 => member().prop_map(Step::Hear),
+        2 => member().prop_map(Step::LearnLeader),
         2 => Just(Step::Pause),
     ]
 }
@@ -49,20 +49,20 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Clone, Copy, Debug)]
 enum Proposal {
     Revoke(i64),
-    Note(Remainder),
+    Checkpoint(Remainder),
 }
 
 struct Lease {
     ttl_secs: i64,
     remaining_secs: Option<i64>,
-    /// The lease must not end before this time.
+    /// The lease must not expire before this time.
     promised_ms: u64,
-    /// The lease must have ended by this time.
+    /// The lease must have expired by this time.
     last_ms: u64,
 }
 
 struct Cluster {
-    clock: Manual,
+    clock: ManualClock,
     lessors: Vec<Lessor>,
     leader: usize,
     term: u64,
@@ -71,13 +71,13 @@ struct Cluster {
     store: BTreeMap<i64, Lease>,
     granted: i64,
     /// Pending proposals, with the term and the member that proposed them.
-    on_the_way: Vec<(u64, usize, Proposal)>,
-    notes: usize,
+    in_flight: Vec<(u64, usize, Proposal)>,
+    checkpoints: usize,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let clock = Manual::default();
+        let clock = ManualClock::default();
         let lessor = || Lessor::with_checkpoints(Box::new(clock.clone()), Duration::from_millis(PERIOD_MS));
         let mut cluster = Self {
             lessors: (0..MEMBERS).map(|_| lessor()).collect(),
@@ -87,8 +87,8 @@ impl Cluster {
             began_ms: BTreeMap::new(),
             store: BTreeMap::new(),
             granted: 0,
-            on_the_way: Vec::new(),
-            notes: 0,
+            in_flight: Vec::new(),
+            checkpoints: 0,
         };
         cluster.elect(0, 0);
         cluster
@@ -100,12 +100,12 @@ impl Cluster {
 
     fn grant(&mut self, ttl_secs: i64) {
         self.granted += 1;
-        let ends = self.now_ms() + 1000 * ttl_secs as u64;
+        let deadlines = self.now_ms() + 1000 * ttl_secs as u64;
         let lease = Lease {
             ttl_secs,
             remaining_secs: None,
-            promised_ms: ends,
-            last_ms: ends + SCAN_MS,
+            promised_ms: deadlines,
+            last_ms: deadlines + SCAN_MS,
         };
         self.store.insert(self.granted, lease);
         self.lessors[self.leader].granted(self.granted, ttl_secs);
@@ -116,21 +116,21 @@ impl Cluster {
         let Some((id, lease)) = self.store.iter_mut().nth(nth) else {
             return;
         };
-        let ends = now_ms + 1000 * lease.ttl_secs as u64;
+        let deadlines = now_ms + 1000 * lease.ttl_secs as u64;
         let renewal = self.lessors[member].renew(*id);
         if member == self.leader
             && matches!(
                 renewal,
-                Renewal::Renewed { .. } | Renewal::Reset { .. } | Renewal::Settling
+                Renewal::Renewed { .. } | Renewal::Reset { .. } | Renewal::CheckpointPending
             )
         {
-            lease.last_ms = ends + SCAN_MS;
+            lease.last_ms = deadlines + SCAN_MS;
         }
         match renewal {
             Renewal::Renewed { term, .. } => {
                 let next = self.began_ms.range(term + 1..).next();
                 if next.is_none_or(|(_, began_ms)| now_ms < began_ms + LATE_MS) {
-                    lease.promised_ms = lease.promised_ms.max(ends);
+                    lease.promised_ms = lease.promised_ms.max(deadlines);
                 }
             }
             Renewal::Reset { term } => {
@@ -138,20 +138,20 @@ impl Cluster {
                     id: *id,
                     remaining_secs: 0,
                 };
-                self.on_the_way.push((term, member, Proposal::Note(full)));
+                self.in_flight.push((term, member, Proposal::Checkpoint(full)));
             }
-            Renewal::Settling | Renewal::Ending | Renewal::Unknown | Renewal::NotLeader => {}
+            Renewal::CheckpointPending | Renewal::Expired | Renewal::Unknown | Renewal::NotLeader => {}
         }
     }
 
-    fn look(&mut self, member: usize) {
-        while let Some((term, ended)) = self.lessors[member].expired(3) {
+    fn scan(&mut self, member: usize) {
+        while let Some((term, expired_ids)) = self.lessors[member].expired(3) {
             let revoke = |id| (term, member, Proposal::Revoke(id));
-            self.on_the_way.extend(ended.into_iter().map(revoke));
+            self.in_flight.extend(expired_ids.into_iter().map(revoke));
         }
         while let Some((term, due)) = self.lessors[member].checkpoints(3) {
-            let note = |left| (term, member, Proposal::Note(left));
-            self.on_the_way.extend(due.into_iter().map(note));
+            let note = |left| (term, member, Proposal::Checkpoint(left));
+            self.in_flight.extend(due.into_iter().map(note));
         }
     }
 
@@ -171,27 +171,27 @@ impl Cluster {
                 self.lessors.iter().for_each(|lessor| lessor.revoked(id));
             }
             Proposal::Revoke(_) => {}
-            Proposal::Note(left) => {
+            Proposal::Checkpoint(left) => {
                 if let Some(lease) = self.store.get_mut(&left.id).filter(|_| term == entry) {
                     lease.remaining_secs = (left.remaining_secs > 0).then_some(left.remaining_secs);
-                    self.notes += 1;
+                    self.checkpoints += 1;
                 }
-                self.lessors[by].noted(term, left);
+                self.lessors[by].checkpoint_applied(term, left);
             }
         }
     }
 
-    fn elect(&mut self, member: usize, fates: u64) {
+    fn elect(&mut self, member: usize, outcomes: u64) {
         let (before, now_ms) = (self.term, self.now_ms());
         let mut late = Vec::new();
-        for (nth, proposal) in std::mem::take(&mut self.on_the_way).into_iter().enumerate() {
-            match fates >> (2 * (nth % 32)) & 3 {
+        for (nth, proposal) in std::mem::take(&mut self.in_flight).into_iter().enumerate() {
+            match outcomes >> (2 * (nth % 32)) & 3 {
                 0 | 1 => self.apply(before, proposal),
                 2 => late.push(proposal),
                 _ => {}
             }
         }
-        self.on_the_way = late;
+        self.in_flight = late;
         self.term += 1;
         self.leader = member;
         self.began_ms.insert(self.term, now_ms);
@@ -202,7 +202,7 @@ impl Cluster {
         for lease in self.store.values_mut() {
             lease.last_ms += ELECTION_MS + SCAN_MS + PERIOD_MS.min(1000 * lease.ttl_secs as u64);
         }
-        let known = |(id, lease): (&i64, &Lease)| Known {
+        let known = |(id, lease): (&i64, &Lease)| StoredLease {
             id: *id,
             ttl_secs: lease.ttl_secs,
             remaining_secs: lease.remaining_secs,
@@ -215,18 +215,18 @@ impl Cluster {
         match step {
             Step::Grant(ttl_secs) => self.grant(ttl_secs),
             Step::Renew(nth, member) => self.renew(nth, member),
-            Step::Look(member) => self.look(member),
-            Step::Elect(member, fates) => self.elect(member, fates),
-            Step::Hear(member) if member != self.leader => self.lessors[member].follow(),
-            Step::Hear(_) => {}
+            Step::Scan(member) => self.scan(member),
+            Step::Elect(member, outcomes) => self.elect(member, outcomes),
+            Step::LearnLeader(member) if member != self.leader => self.lessors[member].follow(),
+            Step::LearnLeader(_) => {}
             Step::Pause => {
                 self.lessors[self.leader].suspend();
                 self.lead();
             }
             Step::Wait(millis) => {
                 self.clock.advance_ms(millis);
-                self.look(self.leader);
-                for proposal in std::mem::take(&mut self.on_the_way) {
+                self.scan(self.leader);
+                for proposal in std::mem::take(&mut self.in_flight) {
                     self.apply(self.term, proposal);
                 }
             }
@@ -234,9 +234,9 @@ impl Cluster {
     }
 }
 
-/// No lease ends before its TTL has passed since the last answered renewal, however often the leader changes
-/// (etcd#12528, etcd#15247: deposed leaders revoked live leases). And every lease ends, because each leader adds no
-/// more than the election timeout and the time since the last remainder was noted (etcd#9395).
+/// No lease expires before its TTL has passed since the last acknowledged renewal, however often the leader changes
+/// (etcd#12528, etcd#15247: deposed leaders revoked live leases). And every lease expires, because each leader adds no
+/// more than the election timeout and the time since the last remainder was checkpointed (etcd#9395).
 #[test]
 fn leader_changes_neither_shorten_leases_nor_keep_them() {
     let config = ProptestConfig {
@@ -245,7 +245,7 @@ fn leader_changes_neither_shorten_leases_nor_keep_them() {
     };
     let seed = TestRng::from_seed(RngAlgorithm::ChaCha, &[9; 32]);
     let mut runner = TestRunner::new_with_rng(config, seed);
-    let notes = std::cell::Cell::new(0);
+    let checkpoints = std::cell::Cell::new(0);
     let ran = runner.run(&proptest::collection::vec(step(), 0..250), |steps| {
         let mut cluster = Cluster::new();
         steps.into_iter().for_each(|step| cluster.step(step));
@@ -253,9 +253,13 @@ fn leader_changes_neither_shorten_leases_nor_keep_them() {
             cluster.step(Step::Wait(SCAN_MS / 2));
         }
         assert!(cluster.store.is_empty(), "some leases never end");
-        notes.set(notes.get() + cluster.notes);
+        checkpoints.set(checkpoints.get() + cluster.checkpoints);
         Ok(())
     });
     ran.unwrap_or_else(|failure| panic!("{failure}"));
-    assert!(notes.get() > 100, "remainders took no part: {}", notes.get());
+    assert!(
+        checkpoints.get() > 100,
+        "remainders took no part: {}",
+        checkpoints.get()
+    );
 }

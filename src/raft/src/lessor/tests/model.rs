@@ -11,7 +11,7 @@ enum Step {
     Revoke(i64),
     Renew(i64),
     Expire(usize),
-    /// The revocation of the nth ending lease got no outcome.
+    /// The revocation of the nth expired lease got no outcome.
     Retry(usize),
     Lead(u64),
     Follow,
@@ -40,35 +40,35 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Clone, Copy)]
-struct Kept {
+struct ModelLease {
     ttl_secs: i64,
     at_ms: u64,
-    ending: bool,
-    log: InLog,
-    note_ms: Option<u64>,
+    expired: bool,
+    log: CheckpointState,
+    checkpoint_ms: Option<u64>,
 }
 
 /// The model: the leases in the store, and the deadlines that a leader should keep for them.
 #[derive(Default)]
-struct Paper {
+struct Model {
     /// Lease id to TTL and remainder, in seconds.
     stored: BTreeMap<i64, (i64, Option<i64>)>,
     /// Remainders that are proposed and have no outcome yet.
-    on_the_way: Vec<(u64, Remainder)>,
+    in_flight: Vec<(u64, Remainder)>,
     term: u64,
-    kept: Option<BTreeMap<i64, Kept>>,
+    kept: Option<BTreeMap<i64, ModelLease>>,
     now_ms: u64,
 }
 
-impl Paper {
+impl Model {
     fn keep(&mut self, id: i64, (ttl_secs, left): (i64, Option<i64>), extend_secs: u64) {
         let at_ms = self.now_ms + 1000 * (extend_secs + left.unwrap_or(ttl_secs) as u64);
-        let kept = Kept {
+        let kept = ModelLease {
             ttl_secs,
             at_ms,
-            ending: false,
-            log: left.map_or(InLog::Full, |_| InLog::Remainder),
-            note_ms: note_ms(self.now_ms, at_ms, ttl_secs),
+            expired: false,
+            log: left.map_or(CheckpointState::Full, |_| CheckpointState::Remainder),
+            checkpoint_ms: checkpoint_ms(self.now_ms, at_ms, ttl_secs),
         };
         if let Some(all) = &mut self.kept {
             all.insert(id, kept);
@@ -82,19 +82,19 @@ impl Paper {
         };
         match all.get_mut(&id) {
             None => Renewal::Unknown,
-            Some(lease) if lease.ending || lease.at_ms <= now_ms => Renewal::Ending,
+            Some(lease) if lease.expired || lease.at_ms <= now_ms => Renewal::Expired,
             Some(lease) => {
                 lease.at_ms = now_ms + 1000 * lease.ttl_secs as u64;
-                lease.note_ms = note_ms(now_ms, lease.at_ms, lease.ttl_secs);
+                lease.checkpoint_ms = checkpoint_ms(now_ms, lease.at_ms, lease.ttl_secs);
                 match lease.log {
-                    InLog::Full => Renewal::Renewed {
+                    CheckpointState::Full => Renewal::Renewed {
                         ttl_secs: lease.ttl_secs,
                         term,
                     },
-                    InLog::Settling => Renewal::Settling,
-                    InLog::Remainder => {
-                        lease.log = InLog::Settling;
-                        self.on_the_way.push((term, Remainder { id, remaining_secs: 0 }));
+                    CheckpointState::Pending => Renewal::CheckpointPending,
+                    CheckpointState::Remainder => {
+                        lease.log = CheckpointState::Pending;
+                        self.in_flight.push((term, Remainder { id, remaining_secs: 0 }));
                         Renewal::Reset { term }
                     }
                 }
@@ -108,7 +108,7 @@ impl Paper {
             .kept
             .iter()
             .flatten()
-            .filter(|(_, lease)| !lease.ending && lease.at_ms <= self.now_ms)
+            .filter(|(_, lease)| !lease.expired && lease.at_ms <= self.now_ms)
             .map(|(id, _)| *id)
             .collect();
         let (term, named) = named.unwrap_or((self.term, Vec::new()));
@@ -116,7 +116,7 @@ impl Paper {
         for id in named {
             assert!(due.contains(&id), "{id} is not due or was named before");
             let lease = self.kept.as_mut().and_then(|all| all.get_mut(&id));
-            assert!(!std::mem::replace(&mut lease.unwrap().ending, true), "{id} twice");
+            assert!(!std::mem::replace(&mut lease.unwrap().expired, true), "{id} twice");
         }
     }
 
@@ -124,33 +124,34 @@ impl Paper {
         let now_ms = self.now_ms;
         let mut due = Vec::new();
         for (id, lease) in self.kept.as_mut()? {
-            if lease.note_ms.is_none_or(|at| at > now_ms) {
+            if lease.checkpoint_ms.is_none_or(|at| at > now_ms) {
                 continue;
             }
-            lease.note_ms = note_ms(now_ms, lease.at_ms, lease.ttl_secs);
+            lease.checkpoint_ms = checkpoint_ms(now_ms, lease.at_ms, lease.ttl_secs);
             let remaining_secs = lease.at_ms.saturating_sub(now_ms).div_ceil(1000) as i64;
-            if (1..lease.ttl_secs).contains(&remaining_secs) && !lease.ending && lease.log != InLog::Settling {
-                lease.log = InLog::Settling;
+            if (1..lease.ttl_secs).contains(&remaining_secs) && !lease.expired && lease.log != CheckpointState::Pending
+            {
+                lease.log = CheckpointState::Pending;
                 due.push(Remainder {
                     id: *id,
                     remaining_secs,
                 });
             }
         }
-        self.on_the_way.extend(due.iter().map(|left| (self.term, *left)));
+        self.in_flight.extend(due.iter().map(|left| (self.term, *left)));
         (!due.is_empty()).then_some((self.term, due))
     }
 
     /// Settles a proposed remainder. An applied one takes effect only if the proposal is of the present term.
     fn settle(&mut self, nth: usize, applied: bool, lessor: &Lessor) {
-        if nth >= self.on_the_way.len() {
+        if nth >= self.in_flight.len() {
             return;
         }
-        let (term, left) = self.on_the_way.remove(nth);
+        let (term, left) = self.in_flight.remove(nth);
         if applied {
-            lessor.noted(term, left);
+            lessor.checkpoint_applied(term, left);
         } else {
-            lessor.unsettled(term, left.id);
+            lessor.checkpoint_failed(term, left.id);
         }
         if term != self.term {
             return;
@@ -161,8 +162,8 @@ impl Paper {
         }
         if let Some(lease) = self.kept.as_mut().and_then(|all| all.get_mut(&left.id)) {
             lease.log = match (applied, remains) {
-                (true, None) => InLog::Full,
-                _ => InLog::Remainder,
+                (true, None) => CheckpointState::Full,
+                _ => CheckpointState::Remainder,
             };
         }
     }
@@ -183,83 +184,83 @@ impl Paper {
             });
             assert_eq!(lessor.time_to_live(id), Ok(left));
         }
-        let queued = |leading: &Leading| leading.queue.len().max(leading.notes.len());
+        let queued = |leading: &LeaderState| leading.queue.len().max(leading.checkpoints.len());
         let queued = lessor.state.lock().as_ref().map_or(0, queued);
         assert!(queued <= 2 * all.len() + QUEUE_SLACK);
     }
 }
 
-fn note_ms(now_ms: u64, at_ms: u64, ttl_secs: i64) -> Option<u64> {
+fn checkpoint_ms(now_ms: u64, at_ms: u64, ttl_secs: i64) -> Option<u64> {
     let next = now_ms + CHECKPOINT_MS;
     (1000 * ttl_secs as u64 > CHECKPOINT_MS && at_ms > next).then_some(next)
 }
 
 fn run(steps: Vec<Step>) {
-    let clock = Manual::default();
+    let clock = ManualClock::default();
     let lessor = Lessor::with_checkpoints(Box::new(clock.clone()), Duration::from_millis(CHECKPOINT_MS));
-    let mut paper = Paper::default();
+    let mut model = Model::default();
     for step in steps {
         match step {
             Step::Grant(id, ttl_secs) => {
-                paper.stored.insert(id, (ttl_secs, None));
-                paper.keep(id, (ttl_secs, None), 0);
+                model.stored.insert(id, (ttl_secs, None));
+                model.keep(id, (ttl_secs, None), 0);
                 lessor.granted(id, ttl_secs);
             }
             Step::Revoke(id) => {
-                paper.stored.remove(&id);
-                if let Some(all) = &mut paper.kept {
+                model.stored.remove(&id);
+                if let Some(all) = &mut model.kept {
                     all.remove(&id);
                 }
                 lessor.revoked(id);
             }
-            Step::Renew(id) => assert_eq!(lessor.renew(id), paper.renew(id)),
-            Step::Expire(max) => paper.expire(max, lessor.expired(max)),
+            Step::Renew(id) => assert_eq!(lessor.renew(id), model.renew(id)),
+            Step::Expire(max) => model.expire(max, lessor.expired(max)),
             Step::Retry(nth) => {
-                let mut ending = paper.kept.iter_mut().flatten().filter(|(_, lease)| lease.ending);
-                if let Some((id, lease)) = ending.nth(nth) {
-                    lease.ending = false;
+                let mut expired = model.kept.iter_mut().flatten().filter(|(_, lease)| lease.expired);
+                if let Some((id, lease)) = expired.nth(nth) {
+                    lease.expired = false;
                     lessor.retry(*id);
                 }
             }
             Step::Lead(extend_secs) => {
-                paper.term += 1;
-                paper.kept = Some(BTreeMap::new());
-                let stored: Vec<_> = paper.stored.iter().map(|(id, stored)| (*id, *stored)).collect();
+                model.term += 1;
+                model.kept = Some(BTreeMap::new());
+                let stored: Vec<_> = model.stored.iter().map(|(id, stored)| (*id, *stored)).collect();
                 stored
                     .iter()
-                    .for_each(|(id, stored)| paper.keep(*id, *stored, extend_secs));
-                let known = |(id, (ttl_secs, remaining_secs))| Known {
+                    .for_each(|(id, stored)| model.keep(*id, *stored, extend_secs));
+                let known = |(id, (ttl_secs, remaining_secs))| StoredLease {
                     id,
                     ttl_secs,
                     remaining_secs,
                 };
                 let extend = Duration::from_secs(extend_secs);
-                lessor.lead(paper.term, extend, || stored.into_iter().map(known).collect());
+                lessor.lead(model.term, extend, || stored.into_iter().map(known).collect());
             }
             Step::Checkpoint => {
                 let mut named = lessor.checkpoints(usize::MAX);
                 if let Some((_, named)) = &mut named {
                     named.sort_unstable_by_key(|left| left.id);
                 }
-                assert_eq!(named, paper.checkpoint());
+                assert_eq!(named, model.checkpoint());
             }
-            Step::Settle(nth, applied) => paper.settle(nth, applied, &lessor),
+            Step::Settle(nth, applied) => model.settle(nth, applied, &lessor),
             Step::Follow => {
-                paper.kept = None;
+                model.kept = None;
                 lessor.follow();
             }
             Step::Wait(millis) => {
-                paper.now_ms += millis;
+                model.now_ms += millis;
                 clock.advance_ms(millis);
             }
         }
-        paper.compare(&lessor);
+        model.compare(&lessor);
     }
 }
 
 /// Runs the same cases every time. `PROPTEST_CASES` sets their number.
 #[test]
-fn it_keeps_time_as_the_one_on_paper() {
+fn the_lessor_agrees_with_the_model() {
     let config = ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::default()

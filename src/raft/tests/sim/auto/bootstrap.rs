@@ -1,8 +1,10 @@
-//! What the process of a host without data does, until it founds or joins a cluster.
+//! The process of a host without data, until it founds or joins a cluster.
 
 use super::{Disk, World, host_of};
 use crate::machine::Machine;
-use quorate_raft::founding::{Heard, List, Newcomer, Part, Row, Verdict, Word, decide, is_whole};
+use quorate_raft::founding::{
+    ClusterView, FounderList, Newcomer, PeerState, Probe, Row, Verdict, decide, is_complete_list,
+};
 use quorate_types::founding::cluster_id;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,17 +14,17 @@ use tokio::time::{sleep, timeout};
 
 impl World {
     /// The process of a host without data, until it founds or joins a cluster.
-    pub(super) async fn look(self: Arc<Self>, host: u64, expected: Option<u64>) {
+    pub(super) async fn bootstrap(self: Arc<Self>, host: u64, expected: Option<u64>) {
         let mut disk = self.hosts.lock()[&host].disk.clone();
         // With the expected id, the operator also gives the members that were added since.
         let more: Vec<u64> = expected.map_or_else(Vec::new, |_| self.all());
         loop {
             let (contacts, list) = self.sources(host, &disk, &more);
-            let incarnation = disk.incarnation.unwrap_or_else(|| self.dice.seed() | 1);
+            let incarnation = disk.incarnation.unwrap_or_else(|| self.random.seed() | 1);
             if disk.incarnation.is_none() || list.is_some() && list != disk.promised {
                 disk.incarnation = Some(incarnation);
                 disk.promised = list.clone().or(disk.promised);
-                sleep(self.dice.millis(1..30)).await;
+                sleep(self.random.millis(1..30)).await;
                 self.hosts.lock().get_mut(&host).unwrap().disk = disk.clone();
             }
             let expected = expected.or(disk.belongs);
@@ -32,28 +34,28 @@ impl World {
                 expected,
                 add: "etcdctl member add".to_owned(),
             };
-            self.hosts.lock().get_mut(&host).unwrap().says = Some(match own.founds() {
-                Some(list) => Word::Promise {
+            self.hosts.lock().get_mut(&host).unwrap().reports = Some(match own.founds() {
+                Some(list) => PeerState::Promise {
                     cluster: list.cluster,
                     incarnation,
                 },
-                None => Word::Waits,
+                None => PeerState::Waits,
             });
-            let mut heard = Vec::new();
-            // One after the other, so that the answers are of different ages.
+            let mut probes = Vec::new();
+            // One after the other, so that the responses are of different ages.
             for contact in contacts {
                 let is_founder = own.list.as_ref().is_some_and(|list| list.founders.contains(&contact));
-                heard.push(Heard {
-                    who: format!("host {contact}"),
+                probes.push(Probe {
+                    name: format!("host {contact}"),
                     founder: is_founder.then_some(contact),
-                    said: self.ask(host, contact).await,
+                    state: self.probe(host, contact).await,
                 });
             }
-            let verdict = decide(&own, &heard);
+            let verdict = decide(&own, &probes);
             let mut machine = match verdict {
                 Verdict::Wait(reasons) => {
                     self.hosts.lock().get_mut(&host).unwrap().waits = reasons;
-                    sleep(self.dice.millis(50..400)).await;
+                    sleep(self.random.millis(50..400)).await;
                     continue;
                 }
                 Verdict::Found(with) => {
@@ -63,8 +65,8 @@ impl World {
                     (machine.cluster, machine.founded_with) = (list.cluster, with);
                     machine
                 }
-                Verdict::Join { heard: place, member } => {
-                    let Ok(Word::Member(part)) = &heard[place].said else {
+                Verdict::Join { probe: place, member } => {
+                    let Ok(PeerState::Member(part)) = &probes[place].state else {
                         unreachable!()
                     };
                     self.note(format_args!("host {host} joins {:x} as {member}", part.cluster));
@@ -74,20 +76,20 @@ impl World {
                     machine
                 }
             };
-            sleep(self.dice.millis(1..30)).await; // until the identity is synced
-            machine.start(&self.around);
+            sleep(self.random.millis(1..30)).await; // until the identity is synced
+            machine.start(&self.env);
             {
                 let mut hosts = self.hosts.lock();
                 let state = hosts.get_mut(&host).unwrap();
-                (state.says, state.looks, state.machine) = (None, None, Some(machine));
+                (state.reports, state.bootstrap, state.machine) = (None, None, Some(machine));
                 state.waits.clear();
             }
             return self.apply_cuts();
         }
     }
 
-    /// The hosts to ask, and the founders if this host is one of them.
-    fn sources(&self, host: u64, disk: &Disk, more: &[u64]) -> (Vec<u64>, Option<List>) {
+    /// The hosts to query, and the founders if this host is one of them.
+    fn sources(&self, host: u64, disk: &Disk, more: &[u64]) -> (Vec<u64>, Option<FounderList>) {
         let size = self.plan.founders;
         let named = match self.plan.in_dns {
             true => self.resolve(),
@@ -99,25 +101,25 @@ impl World {
             .copied()
             .filter(|other| *other != host)
             .collect();
-        let list = || List {
+        let list = || FounderList {
             cluster: cluster_id(named.iter().copied()),
             own: host,
             founders: named.clone(),
         };
-        let is_list = named.contains(&host) && (!self.plan.in_dns || is_whole(named.len(), size as usize));
-        // The first whole answer of DNS counts, because a promise must not change by itself.
+        let is_list = named.contains(&host) && (!self.plan.in_dns || is_complete_list(named.len(), size as usize));
+        // The first whole response of DNS counts, because a promise must not change by itself.
         let list = is_list.then(list);
-        let is_kept = |list: &List| disk.promised.as_ref().is_none_or(|promised| promised == list);
+        let is_kept = |list: &FounderList| disk.promised.as_ref().is_none_or(|promised| promised == list);
         (contacts.into_iter().collect(), list.filter(is_kept))
     }
 
-    /// An answer of DNS, which may be old or incomplete.
+    /// A response of DNS, which may be old or incomplete.
     fn resolve(&self) -> BTreeSet<u64> {
         let states = self.names.lock();
         let present = &states[states.len() - 1];
-        match self.dice.below(100) {
-            0..15 => states[self.dice.below(states.len() as u64) as usize].clone(),
-            15..35 => present.iter().copied().filter(|_| self.dice.chance(60)).collect(),
+        match self.random.below(100) {
+            0..15 => states[self.random.below(states.len() as u64) as usize].clone(),
+            15..35 => present.iter().copied().filter(|_| self.random.chance(60)).collect(),
             _ => present.clone(),
         }
     }
@@ -129,37 +131,37 @@ impl World {
         states.push(next);
     }
 
-    async fn ask(&self, from: u64, to: u64) -> Result<Word, String> {
-        sleep(self.dice.millis(0..40)).await;
+    async fn probe(&self, from: u64, to: u64) -> Result<PeerState, String> {
+        sleep(self.random.millis(0..40)).await;
         if self.is_cut(from, to) {
             sleep(Duration::from_millis(200)).await;
             return Err("no answer in time".to_owned());
         }
-        let said = self.word(from, to).await;
-        sleep(self.dice.millis(0..40)).await;
+        let state = self.peer_state(from, to).await;
+        sleep(self.random.millis(0..40)).await;
         match self.is_cut(from, to) {
             true => Err("no answer in time".to_owned()),
-            false => said,
+            false => state,
         }
     }
 
-    async fn word(&self, from: u64, of: u64) -> Result<Word, String> {
+    async fn peer_state(&self, from: u64, of: u64) -> Result<PeerState, String> {
         let down = || "connection refused".to_owned();
-        let (life, mut part) = {
+        let (instance, mut part) = {
             let hosts = self.hosts.lock();
             let host = hosts.get(&of).ok_or_else(down)?;
             let Some(machine) = &host.machine else {
-                return host.says.clone().ok_or_else(down);
+                return host.reports.clone().ok_or_else(down);
             };
-            let part = Part {
+            let part = ClusterView {
                 cluster: machine.cluster,
                 founded_with: machine.founded_with.clone(),
                 row: None,
             };
-            (machine.life.clone().ok_or_else(down)?, part)
+            (machine.instance.clone().ok_or_else(down)?, part)
         };
-        let Some(node) = life.node.get().cloned() else {
-            return Ok(Word::Member(part));
+        let Some(node) = instance.node.get().cloned() else {
+            return Ok(PeerState::Member(part));
         };
         let row = async move {
             node.barrier().pass().await.ok()?;
@@ -171,15 +173,15 @@ impl World {
                 incarnation: node.incarnation(member.id),
             }))
         };
-        let (tell, told) = oneshot::channel();
-        life.process.spawn(async move {
-            let _ = tell.send(row.await);
+        let (sender, receiver) = oneshot::channel();
+        instance.process.spawn(async move {
+            let _ = sender.send(row.await);
         });
-        part.row = timeout(Duration::from_millis(500), told)
+        part.row = timeout(Duration::from_millis(500), receiver)
             .await
             .ok()
             .and_then(Result::ok)
             .flatten();
-        Ok(Word::Member(part))
+        Ok(PeerState::Member(part))
     }
 }

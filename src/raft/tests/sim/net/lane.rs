@@ -4,7 +4,7 @@ use super::pipe::{Receiver, Sender, pipe};
 use super::{Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, serve};
 use parking_lot::Mutex;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{Answer, PeerError, Reason, Request};
+use quorate_raft::peer::{PeerError, Reason, Request, Response};
 use quorate_store::planted::{self, Bug};
 use quorate_types::proto::quorate::peer::{Hello, Ping, Refused};
 use std::collections::BTreeMap;
@@ -16,20 +16,20 @@ use tokio::time::{Instant, interval, sleep, timeout};
 /// The same values as in the server.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-const WELCOME_PATIENCE: Duration = Duration::from_secs(5);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the lane checks whether the peer still answers.
+/// How often the lane checks whether the peer still responds.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
-type Answered = oneshot::Sender<Result<Answer, PeerError>>;
-type Call = (Request, Answered);
+type Responder = oneshot::Sender<Result<Response, PeerError>>;
+type Call = (Request, Responder);
 
 /// Accepts calls while the lane is connected.
 #[derive(Default)]
-pub struct Entrance(Mutex<Option<mpsc::UnboundedSender<Call>>>);
+pub struct CallQueue(Mutex<Option<mpsc::UnboundedSender<Call>>>);
 
-impl Entrance {
-    pub fn call(&self, to: u64, request: Request, reply: Answered) {
+impl CallQueue {
+    pub fn call(&self, to: u64, request: Request, reply: Responder) {
         let unsent = match &*self.0.lock() {
             Some(calls) => match calls.send((request, reply)) {
                 Ok(()) => return,
@@ -54,21 +54,21 @@ pub struct Lane {
     pub number: u64,
     pub hello: Hello,
     pub is_known: IsKnown,
-    pub entrance: Arc<Entrance>,
+    pub call_queue: Arc<CallQueue>,
     pub up_since: Arc<Mutex<Option<Instant>>>,
     pub on_refused: OnRefused,
     pub clocks: Arc<Clocks>,
 }
 
 /// Why a connection ended, or could not be made.
-enum Ended {
+enum Closed {
     Refused(Refused),
-    Gone,
+    Disconnected,
 }
 
 struct Connection {
     requests: Sender<(u64, Request)>,
-    answers: Receiver<(u64, Answer)>,
+    responses: Receiver<(u64, Response)>,
     peer: Endpoint,
 }
 
@@ -81,15 +81,15 @@ impl Lane {
                 Ok(connection) => {
                     pause = PAUSE_MIN;
                     let (calls, queue) = mpsc::unbounded_channel();
-                    *self.entrance.0.lock() = Some(calls);
+                    *self.call_queue.0.lock() = Some(calls);
                     *self.up_since.lock() = Some(Instant::now());
                     self.session(connection, queue).await
                 }
                 Err(ended) => ended,
             };
-            *self.entrance.0.lock() = None;
+            *self.call_queue.0.lock() = None;
             *self.up_since.lock() = None;
-            if let Ended::Refused(refused) = &ended {
+            if let Closed::Refused(refused) = &ended {
                 (self.on_refused)(refused.reason(), &refused.text);
             }
             sleep(pause).await;
@@ -97,43 +97,43 @@ impl Lane {
         }
     }
 
-    async fn connect(&self) -> Result<Connection, Ended> {
+    async fn connect(&self) -> Result<Connection, Closed> {
         let (from, to) = (self.hello.from, self.hello.to);
         sleep(self.net.latency(from, to)).await;
         if !self.net.passes(from, to) || !self.net.passes(to, from) {
             // The attempt times out.
             sleep(PING_INTERVAL).await;
-            return Err(Ended::Gone);
+            return Err(Closed::Disconnected);
         }
-        let peer = self.net.endpoint(to).ok_or(Ended::Gone)?;
-        let (requests, asked) = pipe(&self.net, from, to);
-        let (answering, answers) = pipe(&self.net, to, from);
-        let serving = serve::serve(self.net.clone(), self.number, peer.service.clone(), asked, answering);
+        let peer = self.net.endpoint(to).ok_or(Closed::Disconnected)?;
+        let (requests, inbound) = pipe(&self.net, from, to);
+        let (outbound, responses) = pipe(&self.net, to, from);
+        let serving = serve::serve(self.net.clone(), self.number, peer.service.clone(), inbound, outbound);
         peer.process.spawn(serving);
         let mut connection = Connection {
             requests,
-            answers,
+            responses,
             peer,
         };
         connection.requests.send((0, Request::Hello(self.hello)));
-        match timeout(WELCOME_PATIENCE, connection.answers.next()).await {
-            Ok(Some((_, Answer::Welcome(welcome)))) => {
+        match timeout(WELCOME_TIMEOUT, connection.responses.next()).await {
+            Ok(Some((_, Response::Welcome(welcome)))) => {
                 // A member that came back without its data must not speak for what it had acknowledged.
                 let is_same = (self.is_known)(to, welcome.incarnation);
                 if !is_same && !planted::is(Bug::WipedCounted) {
-                    return Err(Ended::Gone);
+                    return Err(Closed::Disconnected);
                 }
-                self.clocks.heard(to, welcome.now);
+                self.clocks.record(to, welcome.now);
                 Ok(connection)
             }
-            Ok(Some((_, Answer::Refused(refused)))) => Err(Ended::Refused(refused)),
-            _ => Err(Ended::Gone),
+            Ok(Some((_, Response::Refused(refused)))) => Err(Closed::Refused(refused)),
+            _ => Err(Closed::Disconnected),
         }
     }
 
-    async fn session(&self, mut connection: Connection, mut queue: mpsc::UnboundedReceiver<Call>) -> Ended {
+    async fn session(&self, mut connection: Connection, mut queue: mpsc::UnboundedReceiver<Call>) -> Closed {
         let (from, to) = (self.hello.from, self.hello.to);
-        let mut waiting: BTreeMap<u64, Answered> = BTreeMap::new();
+        let mut waiting: BTreeMap<u64, Responder> = BTreeMap::new();
         let mut number = 0;
         let mut looks = interval(PING_INTERVAL);
         let reset = self.net.resets(from, to);
@@ -141,27 +141,27 @@ impl Lane {
         let ended = loop {
             tokio::select! {
                 biased;
-                () = &mut resets => break Ended::Gone,
+                () = &mut resets => break Closed::Disconnected,
                 Some((request, reply)) = queue.recv() => {
                     number += 1;
                     waiting.insert(number, reply);
                     connection.requests.send((number, request));
                 }
-                answer = connection.answers.next() => {
-                    let Some((number, answer)) = answer else { break Ended::Gone };
-                    if let Answer::Pong(pong) = &answer {
-                        self.clocks.heard(to, pong.now);
+                response = connection.responses.next() => {
+                    let Some((number, response)) = response else { break Closed::Disconnected };
+                    if let Response::Pong(pong) = &response {
+                        self.clocks.record(to, pong.now);
                     }
                     let reply = waiting.remove(&number);
-                    let Answer::Refused(refused) = answer else {
-                        reply.map(|reply| reply.send(Ok(answer)));
+                    let Response::Refused(refused) = response else {
+                        reply.map(|reply| reply.send(Ok(response)));
                         continue;
                     };
                     let reason = refused.reason();
                     let text = refused.text.clone();
                     reply.map(|reply| reply.send(Err(PeerError::Refused { to, reason, text })));
                     if !matches!(reason, Reason::Malformed | Reason::NotReady) {
-                        break Ended::Refused(refused);
+                        break Closed::Refused(refused);
                     }
                     if reason == Reason::Malformed {
                         self.net.trace.fail(format_args!("{to} calls a message of {from} malformed: {}", refused.text));
@@ -169,16 +169,16 @@ impl Lane {
                 }
                 _ = looks.tick() => {
                     if self.is_silent(&connection.peer) {
-                        break Ended::Gone;
+                        break Closed::Disconnected;
                     }
-                    // The answer may say that this member was removed. A removed member has no other way to learn it.
+                    // The response may say that this member was removed. A removed member has no other way to learn it.
                     number += 1;
                     connection.requests.send((number, Request::Ping(Ping {})));
                 },
             }
         };
-        // Requests that are on their way may still arrive, although no caller waits for their answers.
-        if self.net.dice.chance(50) {
+        // Requests that are on their way may still arrive, although no caller waits for their responses.
+        if self.net.random.chance(50) {
             connection.requests.cut();
         }
         for (_, reply) in waiting {
@@ -194,6 +194,6 @@ impl Lane {
     fn is_silent(&self, peer: &Endpoint) -> bool {
         let (from, to) = (self.hello.from, self.hello.to);
         let long = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() > PEER_TIMEOUT);
-        long(self.net.way(from, to).cut) || long(self.net.way(to, from).cut) || long(peer.process.stopped_since())
+        long(self.net.route(from, to).cut) || long(self.net.route(to, from).cut) || long(peer.process.stopped_since())
     }
 }

@@ -63,7 +63,7 @@ pub struct Receiver<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The next message to arrive. `None`: the sender is gone and everything has arrived, or the rest was discarded.
+    /// The next message to arrive. `None`: the sender is dropped and everything has arrived, or the rest was discarded.
     /// May be dropped and called again.
     pub async fn next(&mut self) -> Option<T> {
         if self.front.is_none() {

@@ -1,10 +1,10 @@
-//! The answering side of one lane of a link.
+//! The serving side of one lane of a link.
 
 use super::Net;
 use super::pipe::{Receiver, Sender};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_raft::node::service::Service;
-use quorate_raft::peer::{Answer, BoxFuture, Reason, Request};
+use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer::Hello;
 use std::sync::Arc;
 
@@ -13,31 +13,31 @@ pub async fn serve(
     lane: u64,
     service: Service,
     mut requests: Receiver<(u64, Request)>,
-    mut answers: Sender<(u64, Answer)>,
+    mut responses: Sender<(u64, Response)>,
 ) {
     let Some((_, Request::Hello(hello))) = requests.next().await else {
         return;
     };
     let welcome = match service.admit(&hello) {
         Ok(()) => service.welcome(),
-        Err(refused) => Answer::Refused(refused),
+        Err(refused) => Response::Refused(refused),
     };
-    let refused = matches!(welcome, Answer::Refused(_));
-    answers.send((0, welcome));
+    let refused = matches!(welcome, Response::Refused(_));
+    responses.send((0, welcome));
     if refused {
         return;
     }
     let hello = Arc::new(hello);
-    let mut working = FuturesUnordered::<BoxFuture<(u64, Answer)>>::new();
+    let mut working = FuturesUnordered::<BoxFuture<(u64, Response)>>::new();
     loop {
         tokio::select! {
             biased;
             // Polled first, because a request takes its place in openraft's queue at its first poll, and requests must
             // keep their order.
-            Some((number, answer)) = working.next(), if !working.is_empty() => {
-                let ends = matches!(&answer, Answer::Refused(refused)
+            Some((number, response)) = working.next(), if !working.is_empty() => {
+                let ends = matches!(&response, Response::Refused(refused)
                     if !matches!(refused.reason(), Reason::NotReady | Reason::Malformed));
-                answers.send((number, answer));
+                responses.send((number, response));
                 if ends {
                     return;
                 }
@@ -47,7 +47,7 @@ pub async fn serve(
                 net.count(&request);
                 net.trace.mark(&[kind(&request), lane, hello.from, hello.to]);
                 if let Request::Forward(forward) = &request {
-                    net.perhaps_again(&hello, forward);
+                    net.maybe_duplicate(&hello, forward);
                 }
                 working.push(handle(service.clone(), hello.clone(), number, request));
             }
@@ -55,7 +55,7 @@ pub async fn serve(
     }
 }
 
-fn handle(service: Service, hello: Arc<Hello>, number: u64, request: Request) -> BoxFuture<(u64, Answer)> {
+fn handle(service: Service, hello: Arc<Hello>, number: u64, request: Request) -> BoxFuture<(u64, Response)> {
     Box::pin(async move { (number, service.handle(&hello, request).await) })
 }
 

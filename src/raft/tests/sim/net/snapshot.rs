@@ -20,7 +20,7 @@ enum Part {
     End,
 }
 
-type Taken = Result<pb::Vote, pb::Refused>;
+type InstallResult = Result<pb::Vote, pb::Refused>;
 
 pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -> Result<Vote, PeerError> {
     let (from, to) = (hello.from, hello.to);
@@ -38,9 +38,9 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
     }
     let peer = net.endpoint(to).ok_or_else(|| unreachable("the peer is down"))?;
     let (mut parts, arriving) = pipe(&net, from, to);
-    let (answering, mut answer) = pipe(&net, to, from);
+    let (outbound, mut response) = pipe(&net, to, from);
     peer.process
-        .spawn(receive(net.clone(), peer.service.clone(), arriving, answering));
+        .spawn(receive(net.clone(), peer.service.clone(), arriving, outbound));
     net.trace
         .note(format_args!("{from} sends {to} a snapshot: {}", snapshot.meta));
     parts.send(Part::Head(pb::SnapshotHead {
@@ -49,7 +49,7 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
         last: snapshot.meta.last_log_id.as_ref().map(message::put_log_id),
     }));
     let reset = net.resets(from, to);
-    let cut_after = net.dice.chance(net.snapshots_cut).then(|| net.dice.below(12));
+    let cut_after = net.random.chance(net.snapshots_cut).then(|| net.random.below(12));
     let sending = async {
         let mut sent = 0;
         for piece in image.read() {
@@ -82,7 +82,7 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
         tokio::select! {
             biased;
             () = &mut resets => return Err(PeerError::Lost { to }),
-            taken = answer.next() => break taken.ok_or(PeerError::Lost { to })?,
+            taken = response.next() => break taken.ok_or(PeerError::Lost { to })?,
             sent = &mut sending, if !all_sent => {
                 sent?;
                 all_sent = true;
@@ -104,15 +104,15 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
     }
 }
 
-async fn receive(net: Arc<Net>, service: Service, parts: Receiver<Part>, mut answer: Sender<Taken>) {
-    let taken = take_in(service, parts).await;
+async fn receive(net: Arc<Net>, service: Service, parts: Receiver<Part>, mut response: Sender<InstallResult>) {
+    let taken = install(service, parts).await;
     if taken.is_ok() {
         net.state.lock().snapshots += 1;
     }
-    answer.send(taken);
+    response.send(taken);
 }
 
-async fn take_in(service: Service, mut parts: Receiver<Part>) -> Taken {
+async fn install(service: Service, mut parts: Receiver<Part>) -> InstallResult {
     let refused = |reason: Reason, text: String| pb::Refused {
         reason: reason as i32,
         text,

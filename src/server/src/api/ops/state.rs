@@ -135,7 +135,7 @@ impl NodeState for State {
         };
         let mut alarms: Vec<_> = member.store.alarms().iter().map(|alarm| kind(alarm.alarm())).collect();
         // The alarm may be disarmed already, while this member still waits for a copy of the data.
-        if member.node.is_in_doubt() && !alarms.contains(&Alarm::Corrupt) {
+        if member.node.is_quarantined() && !alarms.contains(&Alarm::Corrupt) {
             alarms.push(Alarm::Corrupt);
         }
         alarms
@@ -238,7 +238,7 @@ impl NodeState for State {
         let serving = Serving {
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
-            differs: member.node.is_in_doubt(),
+            differs: member.node.is_quarantined(),
             committed_index: raft.committed,
             revision: member.store.revision().0,
             alarms,

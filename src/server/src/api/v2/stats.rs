@@ -21,7 +21,7 @@ impl V2 {
             Some(_) => "StateFollower",
             None => "StateCandidate",
         };
-        let led_for = leader.and_then(|_| member.node.led_for()).unwrap_or_default();
+        let leader_age = leader.and_then(|_| member.node.leader_age()).unwrap_or_default();
         let name = member.store.member(member.id).map(|own| own.name).unwrap_or_default();
         let mut body = String::from(r#"{"name":"#);
         text(&mut body, name.as_bytes());
@@ -31,8 +31,8 @@ impl V2 {
             member.id,
             time_of(self.started),
             leader.unwrap_or_default(),
-            GoDuration(led_for),
-            time_of(SystemTime::now() - led_for),
+            GoDuration(leader_age),
+            time_of(SystemTime::now() - leader_age),
         );
         for (name, appends) in [("recv", &self.peers.received), ("send", &self.peers.sent)] {
             let _ = write!(body, r#","{name}AppendRequestCnt":{}"#, appends.count());

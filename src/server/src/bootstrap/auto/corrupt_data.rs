@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_raft::founding::Heard;
+use quorate_raft::founding::Probe;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::error;
@@ -65,7 +65,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
                 reasons.push(
                     "no quorum of this member's cluster has answered, so it keeps its data as they are".to_owned(),
                 );
-                reasons.extend(reports.iter().filter_map(Heard::silence));
+                reasons.extend(reports.iter().filter_map(Probe::failure));
             }
         }
         if let Some(reasons) = waiting.due_message(&reasons) {

@@ -108,7 +108,7 @@ impl<'a> PeerFinder<'a> {
                 srv::warn_of(warning);
             }
         }
-        let mut candidates = match is_complete && size.is_some_and(|size| founding::is_whole(named, size)) {
+        let mut candidates = match is_complete && size.is_some_and(|size| founding::is_complete_list(named, size)) {
             true => listed(&settings, &self.sources).map_err(|error| error.to_string())?,
             false => Candidates {
                 contacts: others(&settings).map_err(|error| error.to_string())?,

@@ -1,0 +1,84 @@
+//! Tasks that replace the threads of the log, the store and the watch hub.
+
+use super::{DiskSpeed, Environment, Instance};
+use quorate_raft::runtime::watch as cell;
+use quorate_store::testing::{MemDisk, MemPlace};
+use quorate_store::{Store, watch};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+pub async fn drive_log(
+    instance: Arc<Instance>,
+    env: Arc<Environment>,
+    mut disk_speed: cell::Receiver<DiskSpeed>,
+    work: Arc<Notify>,
+) {
+    loop {
+        work.notified().await;
+        loop {
+            let sync_ms = disk_speed.borrow_and_update().sync_ms;
+            sleep(env.random.millis(0..sync_ms + 1)).await;
+            if disk_speed.wait_for(|disk_speed| !disk_speed.hangs).await.is_err() {
+                return;
+            }
+            env.trace.mark(&[8, instance.member]);
+            let more = instance.log_stepper.lock().step();
+            if !more {
+                break;
+            }
+        }
+    }
+}
+
+pub async fn drive_store(
+    (stepper, store, place): (quorate_store::Stepper, Store, MemPlace),
+    env: Arc<Environment>,
+    mut disk_speed: cell::Receiver<DiskSpeed>,
+    work: Arc<Notify>,
+) {
+    loop {
+        // Open reads delay compaction, and there is no notice when they end.
+        let _ = timeout(Duration::from_millis(500), work.notified()).await;
+        let commit_ms = disk_speed.borrow_and_update().commit_ms;
+        sleep(env.random.millis(1..commit_ms + 2)).await;
+        if disk_speed.wait_for(|disk_speed| !disk_speed.hangs).await.is_err() {
+            return;
+        }
+        let done = stepper.commit().and_then(|more| Ok(stepper.compact(5)? | more));
+        if env.random.chance(2) {
+            defragment(&store, &place, &env);
+        }
+        match done {
+            Ok(true) => work.notify_one(),
+            Ok(false) => {}
+            // The code that needs the file reports the error.
+            Err(_) => return,
+        }
+    }
+}
+
+/// Defragments the store. In some cases the disk of the new file fails, which must not harm the store.
+fn defragment(store: &Store, place: &MemPlace, env: &Environment) {
+    const NEVER: u64 = 1 << 60;
+    if env.random.chance(30) && !place.has_incoming() {
+        let disk = MemDisk::crashable();
+        disk.fail_write_after(env.random.below(30));
+        place.make_next_of(disk);
+    }
+    if store.defragment().is_ok() {
+        place.disk().fail_write_after(NEVER);
+        env.defragmented.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+pub async fn drive_hub(mut stepper: watch::Stepper, work: Arc<Notify>) {
+    loop {
+        work.notified().await;
+        while stepper.step() {
+            let _ = timeout(Duration::from_millis(50), work.notified()).await;
+        }
+    }
+}
