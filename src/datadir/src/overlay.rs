@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_store::backend;
-use quorate_store::backend::disk::{Disk, Place};
+use quorate_store::backend::disk::{Disk, Location};
 
 const PAGE: u64 = 4096;
 
@@ -47,7 +47,7 @@ impl Overlay {
     }
 }
 
-impl Place for Overlay {
+impl Location for Overlay {
     fn current(&self) -> Result<Option<Arc<dyn Disk>>, backend::Error> {
         Ok(Some(self.0.clone()))
     }

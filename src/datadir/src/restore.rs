@@ -207,10 +207,14 @@ pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
     let mut database = Database::open(file)?;
     let scratch = Scratch::new(&std::env::temp_dir().join(format!("quorate-hash-{}", std::process::id())))?;
     let (store, mut applier) = open(&scratch.path().join("store.redb"))?;
-    let mut filling = store.fill(FIRST_ENTRY, database.revision, database.compacted)?;
-    database.copy(&mut filling)?;
-    let beside = std::mem::take(&mut database.beside);
-    applier.install(filling.finish(ClusterInit::default(), founding_membership(BTreeSet::new()), beside)?)?;
+    let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
+    database.copy(&mut restorer)?;
+    let system_tables = std::mem::take(&mut database.system_tables);
+    applier.install(restorer.finish(
+        ClusterInit::default(),
+        founding_membership(BTreeSet::new()),
+        system_tables,
+    )?)?;
     Ok(store.hash_now(revision)?)
 }
 
@@ -343,8 +347,8 @@ fn create_member(
     let created = DataDir::open(&target, None)?;
     // Already now, because a repetition after an interruption takes the owner from the directory.
     destination.chown(destination.created.as_ref().unwrap_or(&target))?;
-    let mut beside = std::mem::take(&mut database.beside);
-    beside.v2 = v2;
+    let mut system_tables = std::mem::take(&mut database.system_tables);
+    system_tables.v2 = v2;
     let cluster = ClusterInit {
         cluster_id: founders.cluster_id,
         members: members.clone(),
@@ -352,12 +356,12 @@ fn create_member(
     };
     let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
         let (store, mut applier) = open(file)?;
-        let mut filling = store.fill(FIRST_ENTRY, database.revision, database.compacted)?;
+        let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
         database
-            .copy(&mut filling)
+            .copy(&mut restorer)
             .with_context(|| format!("copy the data of {}", path.display()))?;
         let voters: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
-        applier.install(filling.finish(cluster, founding_membership(voters), beside)?)?;
+        applier.install(restorer.finish(cluster, founding_membership(voters), system_tables)?)?;
         Ok((store, applier))
     };
     let (store, applier) = match etcd

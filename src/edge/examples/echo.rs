@@ -1,4 +1,4 @@
-//! What a unary call costs in the transport alone: CPU of the server per echo, with a client in a process of its own.
+//! The cost of a unary call in the transport alone: CPU of the server per echo, with a client in a process of its own.
 //!
 //! `cargo run --profile quick -p quorate-edge --example echo [calls in flight] [connections] [value bytes] [tls |
 //! bare]`
@@ -81,10 +81,10 @@ async fn server(args: &[String]) {
     let addr = binding.local_addr().expect("an address");
     let dir = tempfile::tempdir().expect("a directory");
     let tls = tls.then(|| {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
         let (cert_file, key_file) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
-        std::fs::write(&cert_file, made.cert.pem()).expect("write");
-        std::fs::write(&key_file, made.signing_key.serialize_pem()).expect("write");
+        std::fs::write(&cert_file, generated.cert.pem()).expect("write");
+        std::fs::write(&key_file, generated.signing_key.serialize_pem()).expect("write");
         let options = ServerTlsOptions {
             cert_file,
             key_file,
@@ -140,7 +140,7 @@ async fn bare(listener: tokio::net::TcpListener) {
                 .await
                 .expect("a handshake");
             while let Some(Ok((request, mut respond))) = h2.accept().await {
-                // Errors mean that the client has gone.
+                // Errors mean that the client has disconnected.
                 tokio::spawn(async move {
                     let mut body = request.into_body();
                     let Some(data) = body.data().await else { return Ok(()) };
@@ -216,11 +216,11 @@ async fn call(h2: &h2::client::SendRequest<Bytes>, uri: &str, body: Bytes) -> Re
     let mut h2 = h2.clone().ready().await?;
     let (response, mut stream) = h2.send_request(request, false)?;
     stream.send_data(body, true)?;
-    let mut answer = response.await?.into_body();
-    while let Some(data) = answer.data().await {
-        answer.flow_control().release_capacity(data?.len())?;
+    let mut response_body = response.await?.into_body();
+    while let Some(data) = response_body.data().await {
+        response_body.flow_control().release_capacity(data?.len())?;
     }
-    answer.trailers().await.map(|_| ())
+    response_body.trailers().await.map(|_| ())
 }
 
 async fn tls(io: tokio::net::TcpStream, cert: &str) -> impl AsyncRead + AsyncWrite + Unpin + Send + 'static {

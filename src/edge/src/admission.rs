@@ -8,10 +8,10 @@
 //!           is short
 //! ```
 //!
-//! A handler gets its request only as a message or a [`RequestBody`](crate::http::RequestBody) that has taken this path.
-//! A caller is anonymous until the entry point has authenticated it.
+//! A handler gets its request only as a message or a [`RequestBody`](crate::http::RequestBody) that has taken this
+//! path. A caller is anonymous until the entry point has authenticated it.
 //!
-//! * `connection`, `ticket`, `upload`, `decoded` — the steps above;
+//! * `connection`, `ticket`, `upload`, `decoded_size` — the steps above;
 //! * `overhead` — the memory of connections and open requests; `meter`, `queue` — budgets that refuse, and that wait;
 //! * `refusal` — the causes, and their texts.
 //!
@@ -19,7 +19,7 @@
 //! client that stalls loses its memory when other requests wait for it. Long-lived requests leave room for short ones.
 
 mod connection;
-mod decoded;
+mod decoded_size;
 mod meter;
 mod overhead;
 mod queue;
@@ -80,7 +80,7 @@ impl Limits {
             overhead_bytes: plan.connection_bytes(),
             body_bytes: plan.requests,
             response_bytes: plan.answers / 2,
-            elements_max: plan.answers / decoded::ELEMENT_BYTES,
+            elements_max: plan.answers / decoded_size::ELEMENT_BYTES,
             body_deadline: Duration::from_secs(60),
         }
     }

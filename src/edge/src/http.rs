@@ -1,25 +1,25 @@
 //! Requests that are not gRPC, over HTTP/1.1 and HTTP/2.
 //!
-//! * [`service`] — what answers them: a router, and the rules of its port;
-//! * [`answer`] — builds answers as etcd's endpoints write them; [`query`] — reads the query of a request;
+//! * [`service`] — serves them: a router, and the rules of its port;
+//! * [`response`] — builds responses as etcd's endpoints write them; [`query`] — reads the query of a request;
 //! * [`body`] — reads the body of a request;
-//! * [`gzip`] — compressed answers;
-//! * [`access`] — rules for browsers: CORS, foreign origins, rebound host names;
+//! * [`gzip`] — compressed responses;
+//! * [`cors`] — rules for browsers: CORS, foreign origins, rebound host names;
 //! * [`paths`] — redirects for paths that are not in their shortest form;
 //! * [`websocket`] — turns a connection into a WebSocket;
 //! * `serve` — HTTP/1.1 connections and their deadlines. `rpc` serves the same requests on HTTP/2 connections.
 
-pub mod access;
-pub mod answer;
 pub mod body;
+pub mod cors;
 pub mod gzip;
 pub mod paths;
 pub mod query;
+pub mod response;
 pub(crate) mod serve;
 pub mod service;
 pub mod websocket;
 
-pub use access::{Cors, HostWhitelist};
 pub use body::RequestBody;
+pub use cors::{Cors, HostWhitelist};
 pub use query::Query;
 pub use service::HttpService;

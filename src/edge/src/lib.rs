@@ -2,17 +2,17 @@
 //! handlers are handed in.
 //!
 //! ```text
-//! listen ─┬─► rpc ──┬─► http ─► admission, remote, stop, parting, rewind
+//! listen ─┬─► rpc ──┬─► http ─► admission, peer_info, stop, lingering_close, rewind
 //!         └─────────┘
 //! ```
 //!
 //! * [`listen`] — ports, and a connection until its protocol is known;
 //! * [`admission`] — memory, limits and deadlines for the connections and requests of every protocol;
 //! * [`rpc`] — gRPC over HTTP/2;
-//! * [`http`] — answers to requests that are not gRPC, and HTTP/1.1 connections;
-//! * [`remote`] — the other end of a connection;
+//! * [`http`] — responses to requests that are not gRPC, and HTTP/1.1 connections;
+//! * [`peer_info`] — the other end of a connection;
 //! * [`stop`] — the signals that end connections;
-//! * `parting` — closes a connection so that the other side can read the last bytes;
+//! * `lingering_close` — closes a connection so that the other side can read the last bytes;
 //! * `rewind` — returns bytes that were read too early.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -20,14 +20,14 @@
 pub mod admission;
 pub mod http;
 pub mod listen;
-pub mod remote;
+pub mod peer_info;
 pub mod rpc;
 pub mod stop;
 
-mod parting;
+mod lingering_close;
 mod rewind;
 
-pub use remote::{PeerInfo, TlsPeer};
+pub use peer_info::{PeerInfo, TlsPeer};
 pub use stop::Stop;
 
 /// Properties of the parsers, for seeded tests and fuzz targets.

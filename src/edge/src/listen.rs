@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! accept ── slot ──► gate ──► first byte ──► half-open permit ─┬─ TLS handshake ─┐
-//!  (one task a port)  (not ready yet: no answer)               └─ plaintext ─────┴─► preface or request line
+//!  (one task a port)  (not ready yet: no response)             └─ plaintext ─────┴─► preface or request line
 //!                                                                                   ├─► rpc::connection (HTTP/2)
 //!                                                                                   └─► http::serve (HTTP/1.1)
 //! ```
@@ -14,8 +14,8 @@
 //! * [`socket`] — bound sockets and accepted ones;
 //! * [`limits`] — deadlines and caps for connections that have not authenticated;
 //! * `accept` — one task per listener;
-//! * `cohort` — tells the connections from before a long pause of the process from later ones;
-//! * `slots` — limits the number of connections;
+//! * `stale_connections` — separates the connections from before a long pause of the process from later ones;
+//! * `connection_limit` — limits the number of connections;
 //! * `connection` — an accepted connection until its protocol is known.
 //!
 //! Invariants: a connection that has not shown its protocol holds little more than its descriptor, and only for a
@@ -26,9 +26,9 @@ pub mod socket;
 pub mod url;
 
 mod accept;
-mod cohort;
 mod connection;
-mod slots;
+mod connection_limit;
+mod stale_connections;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -46,19 +46,19 @@ pub use self::limits::ListenLimits;
 pub use self::socket::{BindError, Binding, SocketOptions, bind};
 pub use self::url::{ListenUrl, Scheme, UrlError};
 
+use self::connection_limit::Slots;
 use self::limits::HalfOpen;
-use self::slots::Slots;
 use crate::admission::Admission;
 use crate::http::HttpService;
-use crate::remote::PeerInfo;
+use crate::peer_info::PeerInfo;
 use crate::rpc::{Api, CallContext, Incoming, Method, Outgoing, Reply, Rpc};
 use crate::stop::Stop;
 
 /// How long tasks may take to end after they were killed.
 const KILL_GRACE: Duration = Duration::from_millis(200);
 
-/// Delays connections until the member can serve them. They are accepted but get no answer, except to the requests that an
-/// [`HttpService`] answers early.
+/// Delays connections until the member can serve them. They are accepted but get no response, except to the requests
+/// that an [`HttpService`] serves early.
 #[derive(Clone, Debug)]
 pub struct Gate(watch::Receiver<Admits>);
 
@@ -83,7 +83,7 @@ impl Gate {
         *self.0.borrow() == Admits::All
     }
 
-    /// A gate for ports that answer from the start.
+    /// A gate for ports that serve from the start.
     pub fn open() -> Gate {
         Gate(watch::channel(Admits::All).1)
     }
@@ -136,9 +136,9 @@ impl Traffic {
     }
 }
 
-/// Who connects to a port. It selects the log messages.
+/// The kind of callers that connect to a port. It selects the log messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum PortKind {
     Client,
     Peer,
     Metrics,
@@ -154,13 +154,13 @@ pub type Served = Pin<Box<dyn Future<Output = Result<(), h2::Error>> + Send>>;
 
 /// Serves the HTTP/2 connections of a port that does not speak gRPC, such as the one for other members.
 pub trait Http2Port: Send + Sync {
-    /// `stop` asks for the connection's end.
+    /// `stop` signals that the connection should close.
     fn serve(&self, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop) -> Served;
 }
 
 /// The handlers behind a port.
 pub struct Service<A> {
-    pub audience: Audience,
+    pub port_kind: PortKind,
     rpc: Option<Arc<Rpc<A>>>,
     http: Option<HttpService>,
     /// Handles HTTP/2 connections if there is no `rpc`.
@@ -173,7 +173,7 @@ impl<A: Api> Service<A> {
     /// A client port. Without `http` it serves gRPC only.
     pub fn client(rpc: Arc<Rpc<A>>, http: Option<HttpService>, tls: Option<Arc<ServerTls>>, gate: Gate) -> Self {
         Self {
-            audience: Audience::Client,
+            port_kind: PortKind::Client,
             rpc: Some(rpc),
             http,
             http2: None,
@@ -195,7 +195,7 @@ impl Service<NoApi> {
     /// A client port for HTTP only, when gRPC has separate ports.
     pub fn client_http(http: HttpService, tls: Option<Arc<ServerTls>>, gate: Gate) -> Self {
         Self {
-            audience: Audience::Client,
+            port_kind: PortKind::Client,
             rpc: None,
             http: Some(http),
             http2: None,
@@ -204,10 +204,10 @@ impl Service<NoApi> {
         }
     }
 
-    /// A peer port: answers from the start. `members` serves the other members.
+    /// A peer port: serves from the start. `members` serves the other members.
     pub fn peer(members: Arc<dyn Http2Port>, http: HttpService, tls: Option<Arc<ServerTls>>) -> Self {
         Self {
-            audience: Audience::Peer,
+            port_kind: PortKind::Peer,
             rpc: None,
             http: Some(http),
             http2: Some(members),
@@ -216,10 +216,10 @@ impl Service<NoApi> {
         }
     }
 
-    /// A metrics port: answers from the start.
+    /// A metrics port: serves from the start.
     pub fn metrics(http: HttpService, tls: Option<Arc<ServerTls>>) -> Self {
         Self {
-            audience: Audience::Metrics,
+            port_kind: PortKind::Metrics,
             rpc: None,
             http: Some(http),
             http2: None,
@@ -327,10 +327,10 @@ async fn announce<A: Api>(listener: Arc<accept::Listener<A>>, address: String) {
         () = listener.stop.drain.cancelled() => return,
     }
     let traffic = listener.service.traffic().name();
-    match listener.service.audience {
-        Audience::Metrics => info!(%address, "serving metrics"),
-        Audience::Peer => info!(%address, "serving peer traffic"),
-        Audience::Client => {
+    match listener.service.port_kind {
+        PortKind::Metrics => info!(%address, "serving metrics"),
+        PortKind::Peer => info!(%address, "serving peer traffic"),
+        PortKind::Client => {
             info!("ready to serve client requests");
             if listener.plaintext {
                 warn!(traffic, %address, "serving client traffic insecurely; this is strongly discouraged!");

@@ -12,16 +12,18 @@
 //!
 //! * [`Api`] — the trait that the handlers implement;
 //! * [`method`] — every RPC and its path;
-//! * [`call`] — metadata and deadline of a call; [`caller`] — who makes it;
-//! * [`reply`] — the forms of a unary handler's answer;
+//! * [`call`] — metadata and deadline of a call; [`caller`] — its caller;
+//! * [`reply`] — the forms of a unary handler's response;
 //! * [`stream`] — both directions of a streaming call, over HTTP/2 or in memory;
 //! * [`local`] — calls that another transport carries;
-//! * [`pace`] — the lowest speed at which a client may read an answer;
+//! * [`slow_readers`] — the lowest speed at which a client may read a response;
 //! * [`observe`] — hooks for metrics;
-//! * `connection`, `conn`, `guard`, `unary`, `send`, `trailers`, `payload` — calls and their answers;
-//! * `not_grpc` — the other requests on the same connections;
+//! * `connection`, `connection_state`, `call_metrics`, `unary`, `send`, `trailers`, `payload` — calls and their
+//!   responses;
+//! * `plain_http` — the other requests on the same connections;
 //! * `framing`, `gzip` — request messages;
-//! * `cork`, `frames`, `authority`, `keepalive`, `resets` — bytes to and from the socket, and protection against abuse.
+//! * `cork`, `frame_tracker`, `authority`, `keepalive`, `rapid_reset` — bytes to and from the socket, and protection
+//!   against abuse.
 //!
 //! Invariants: when a client abandons a call, its handler is dropped. A message that is too long is refused by its
 //! length prefix, before it is buffered. The memory that a connection holds for a client that does not read is bounded,
@@ -32,22 +34,22 @@ pub mod caller;
 pub mod local;
 pub mod method;
 pub mod observe;
-pub mod pace;
 pub mod reply;
+pub mod slow_readers;
 pub mod stream;
 
 pub(crate) mod authority;
-mod conn;
+mod call_metrics;
 pub mod connection;
+mod connection_state;
 mod cork;
-mod frames;
+mod frame_tracker;
 mod framing;
-mod guard;
 mod gzip;
 mod keepalive;
-mod not_grpc;
 mod payload;
-mod resets;
+mod plain_http;
+mod rapid_reset;
 mod send;
 mod trailers;
 mod unary;
@@ -70,7 +72,7 @@ pub use stream::{Incoming, Outgoing};
 
 /// The handlers behind the transport.
 ///
-/// Both futures may be dropped at any await point: when the client resets the call, its connection ends, or its
+/// Both futures may be dropped at any await point: when the client resets the call, its connection closes, or its
 /// deadline passes. Work that must not stop half-way needs a separate task.
 pub trait Api: Send + Sync + 'static {
     /// Whether clients may call this method. Calls of others get the same error as calls of unknown services.
@@ -78,11 +80,11 @@ pub trait Api: Send + Sync + 'static {
         !method.is_reflection()
     }
 
-    /// Recognises the caller from the headers and the certificate, before a message is read. `Ok` also means that no login
-    /// is needed. An error does not end the call: it runs within the limits for anonymous callers.
+    /// Recognises the caller from the headers and the certificate, before a message is read. `Ok` also means that no
+    /// login is needed. An error does not end the call: it runs within the limits for anonymous callers.
     fn authenticate(&self, method: Method, call: &CallContext) -> impl Future<Output = Result<(), Status>> + Send;
 
-    /// Answers a call of kind [`Kind::Unary`]. It runs inside the connection's task, so it must not block or compute
+    /// Handles a call of kind [`Kind::Unary`]. It runs inside the connection's task, so it must not block or compute
     /// for long: that would delay all other calls of the connection.
     fn unary(
         &self,
@@ -128,22 +130,22 @@ pub struct Limits {
     pub unwritten_bytes_max: usize,
     /// Longest time from the first byte of an HTTP/2 frame, or of a header block, to its last.
     pub frame_deadline: Duration,
-    /// How long an answer that is produced while the client reads it may make no progress. Such an answer keeps its
+    /// How long a response that is produced while the client reads it may make no progress. Such a response keeps its
     /// revision readable, so a client that never reads would hold back compaction for ever.
     pub stall_deadline: Duration,
-    /// Lowest average speed at which the client must read such an answer, once `stall_deadline` has passed.
+    /// Lowest average speed at which the client must read such a response, once `stall_deadline` has passed.
     pub body_bytes_per_sec_min: u64,
     /// Decoded size of one header list.
     pub header_bytes_max: u32,
     /// Decoded size of the header lists of all open calls of a connection. Further calls get RESOURCE_EXHAUSTED.
     pub open_header_bytes_max: usize,
-    /// Calls that the client reset before the connection's task accepted them. More at a time end the connection.
-    /// Well-behaved clients cause some: their calls wait behind unread answers, or this machine stood still for a
+    /// Calls that the client reset before the connection's task accepted them. More at a time close the connection.
+    /// Well-behaved clients cause some: their calls wait behind unread responses, or this machine stood still for a
     /// second. `resets` limits the calls that are reset after they were accepted.
     pub pending_resets_max: usize,
     /// Send a ping after the client was silent for this long; `None` means never.
     pub keepalive_interval: Option<Duration>,
-    /// Close the connection when the client does not answer such a ping in time; `None` waits for ever.
+    /// Close the connection when the client does not acknowledge such a ping in time; `None` waits for ever.
     pub keepalive_timeout: Option<Duration>,
     /// A client that pings more often is disconnected with `too_many_pings`. Two pings that come too early are
     /// forgiven.

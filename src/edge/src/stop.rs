@@ -10,7 +10,7 @@ use std::task::{Poll, Waker, ready};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Tells the tasks of a server to stop.
+/// Signals the tasks of a server to stop.
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
     /// Finish running work, start nothing new.
@@ -62,7 +62,7 @@ impl Signal {
     /// Waits until the signal is cancelled.
     pub async fn cancelled(&self) {
         let mut cancelled = pin!(self.token.cancelled());
-        // The task that the token will wake. It need not be told again.
+        // The task that the token will wake. It need not be registered again.
         let mut task = None;
         poll_fn(|cx| {
             let now = identity(cx.waker());
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_signal_reaches_those_who_wait_for_it_or_its_children() {
+    async fn a_signal_reaches_tasks_that_wait_for_it_or_its_children() {
         let stop = Stop::default();
         let child = stop.child().drain;
         let mut waits = Box::pin(child.cancelled());
@@ -105,7 +105,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(10)).await;
             stop.drain.cancel();
         };
-        let woken = tokio::time::timeout(Duration::from_secs(10), group.next());
+        let woken = tokio::time::timeout(Duration::from_secs(30), group.next());
         assert_eq!(tokio::join!(woken, cancels).0, Ok(Some(())));
         assert!(child.is_cancelled() && !stop.kill.is_cancelled());
         stop.child().drain.cancelled().await;

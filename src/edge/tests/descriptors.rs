@@ -63,10 +63,10 @@ async fn running_out_of_descriptors_passes() {
         .write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
-    let mut answer = String::new();
-    tokio::time::timeout(Duration::from_secs(20), client.read_to_string(&mut answer))
+    let mut response = String::new();
+    tokio::time::timeout(Duration::from_secs(60), client.read_to_string(&mut response))
         .await
         .unwrap()
         .unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }

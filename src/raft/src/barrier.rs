@@ -363,7 +363,7 @@ async fn leader_changed(now: &mut LeadershipWatch, leadership: Leadership) {
 
 async fn read_index_as_leader(quorum: &mut Quorum, term: u64) -> ReadIndexResult {
     #[cfg(feature = "planted")]
-    if planted::is(Bug::ReadIndexUnasked) {
+    if planted::is(Bug::ReadIndexUnconfirmed) {
         let metrics = quorum.raft.data_metrics();
         let committed = openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).cluster_committed;
         return committed.map_or(ReadIndexResult::Unconfirmed, |id| {

@@ -121,7 +121,7 @@ pub enum Verdict {
 /// there are.
 pub fn is_complete_list(named: usize, size: usize) -> bool {
     #[cfg(feature = "planted")]
-    if planted::is(Bug::FoundedFromPartialAnswer) {
+    if planted::is(Bug::FoundedFromPartialResponse) {
         return named <= size;
     }
     named == size

@@ -346,7 +346,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.syncs.begin();
         #[cfg(feature = "planted")]
-        let callback = match planted::is(Bug::AnswerBeforeSync) {
+        let callback = match planted::is(Bug::AckBeforeSync) {
             true => {
                 callback.io_completed(Ok(()));
                 IOFlushed::noop()

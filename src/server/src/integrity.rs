@@ -43,7 +43,7 @@ impl OwnHashes {
         let kv = hashed.map_err(anyhow::Error::new).and_then(|hashed| Ok(hashed?))?;
         let (v2_index, v2_sum) = member
             .store
-            .v2(|keys| (keys.index(), keys.history().sum_at(keys.index())));
+            .v2(|keys| (keys.index(), keys.history().checksum_at(keys.index())));
         Ok(Self { kv, v2_index, v2_sum })
     }
 

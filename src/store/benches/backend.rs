@@ -45,8 +45,8 @@ fn resident() -> String {
 
 fn run(value_len: usize) {
     println!("## {COUNT} rows, keys of 64 B, values of {value_len} B");
-    let folder = tempfile::tempdir().expect("folder");
-    let path = folder.path().join("backend");
+    let directory = tempfile::tempdir().expect("folder");
+    let path = directory.path().join("backend");
     let (backend, _) = Backend::open(&path, Options::default()).expect("open");
     let (wall, all, own) = (
         Instant::now(),
@@ -167,20 +167,20 @@ fn run(value_len: usize) {
     );
 }
 
-/// CPU per put for several sizes of redb's cache and of a commit. What does not fit into half of the cache is written
-/// and then read again.
+/// CPU per put for several sizes of redb's cache and of a commit. Data that does not fit into half of the cache is
+/// written and then read again.
 fn sweep() {
     println!("| cache MiB | commit MiB | CPU µs/put of 1 KB |");
     println!("|--:|--:|--:|");
     for cache in [16, 32, 64, 128] {
         for commit in [2, 4, 8, 16, 32] {
-            let folder = tempfile::tempdir().expect("folder");
+            let directory = tempfile::tempdir().expect("folder");
             let options = Options {
                 cache_bytes: cache << 20,
                 commit_bytes: commit << 20,
                 ..Options::default()
             };
-            let (backend, _) = Backend::open(&folder.path().join("backend"), options).expect("open");
+            let (backend, _) = Backend::open(&directory.path().join("backend"), options).expect("open");
             let (all, own) = (cpu(ClockId::ProcessCPUTime), cpu(ClockId::ThreadCPUTime));
             let count = 150_000;
             for first in (0..count).step_by(100) {

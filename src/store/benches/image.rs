@@ -1,5 +1,5 @@
 //! The cost of a snapshot at both ends. A store with `KEYS` values of 1 KiB is read, received by another store, and
-//! finished there; each step is measured by itself. Uses one thread, and the disk of the temporary folder.
+//! finished there; each step is measured by itself. Uses one thread, and the disk of the temporary directory.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,8 +37,8 @@ fn timed<T>(what: &str, bytes: u64, work: impl FnOnce() -> T) -> T {
 fn main() {
     let keys = std::env::var("KEYS").ok().and_then(|keys| keys.parse().ok());
     let keys: u64 = keys.unwrap_or(500_000);
-    let folder = tempfile::tempdir().unwrap();
-    let open = |name: &str| Store::open(&folder.path().join(name), Options::default(), Box::new(())).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let open = |name: &str| Store::open(&directory.path().join(name), Options::default(), Box::new(())).unwrap();
     let (from, mut applier) = open("from");
     for (batch, first) in (0..keys).step_by(BATCH as usize).enumerate() {
         let entry = Applied {

@@ -92,8 +92,8 @@ fn value(revision: u64, out: &mut [u8]) {
 
 fn run(layout: Layout, value_len: usize, batch: u64) {
     let count: u64 = if value_len > 500 { 200_000 } else { 400_000 };
-    let folder = tempfile::tempdir().expect("folder");
-    let path = folder.path().join("db");
+    let directory = tempfile::tempdir().expect("folder");
+    let path = directory.path().join("db");
     let db = open(&path, CACHE_SMALL);
     let mut scratch = vec![0; value_len];
     value(1, &mut scratch);
@@ -295,7 +295,7 @@ fn compaction(path: &Path, layout: Layout, count: u64) -> String {
     let db = open(path, CACHE_SMALL);
     let third = count / 3;
     let goes = |revision: &u64| !revision.is_multiple_of(10);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     // Removes nine of ten rows, in slices of 10,000 revisions with a commit for each slice. Each method works on its
     // own part of the file.
     let ways: &[&str] = if matches!(layout, Layout::Packed(_)) {
@@ -359,9 +359,9 @@ fn compaction(path: &Path, layout: Layout, count: u64) -> String {
         });
         let rows = third as f64 * 0.9;
         let wall = wall.elapsed().as_secs_f64() * 1e6 / rows;
-        told.push(format!("{way} {:.2} (wall {wall:.2})", spent / rows));
+        reported.push(format!("{way} {:.2} (wall {wall:.2})", spent / rows));
     }
-    told.join(", ")
+    reported.join(", ")
 }
 
 fn table_is_meta(table: &redb::Table<'_, &'static [u8; 12], &'static [u8]>) -> bool {

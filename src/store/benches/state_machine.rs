@@ -73,17 +73,17 @@ fn index(keys: u64) {
         (resident_bytes().saturating_sub(before)) / keys,
         key(0).len()
     );
-    let asked: Vec<String> = (0..200_000).map(|n| key(n * 7919 % keys)).collect();
+    let requested: Vec<String> = (0..200_000).map(|n| key(n * 7919 % keys)).collect();
     let std_map: BTreeMap<Box<[u8]>, [u64; 5]> = (0..keys).map(|n| (key(n).into_bytes().into(), [n; 5])).collect();
     for _ in 0..3 {
         let started = cpu();
-        let found = asked
+        let found = requested
             .iter()
             .filter(|key| index.get(key.as_bytes(), i64::MAX).is_some())
             .count();
         per("index: get", found as u64, cpu() - started);
         let started = cpu();
-        let found = asked
+        let found = requested
             .iter()
             .filter(|key| std_map.get(key.as_bytes()).is_some_and(|v| v[0] < keys))
             .count();
@@ -101,8 +101,8 @@ fn apply(applier: &mut Applier, index: &mut u64, commands: Vec<Command>) {
 /// because other programs use the machine too.
 fn origins(keys: u64) {
     const ROUNDS: u64 = 8;
-    let folder = tempfile::tempdir().unwrap();
-    let (store, mut applier) = Store::open(&folder.path().join("store"), Options::default(), Box::new(())).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (store, mut applier) = Store::open(&directory.path().join("store"), Options::default(), Box::new(())).unwrap();
     let mut index = 0;
     let mut took = [(Duration::ZERO, Duration::ZERO); 2];
     let mut outcomes = Vec::new();
@@ -157,8 +157,8 @@ fn main() {
     }
     index(keys);
 
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("store");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
     let (store, mut applier) = Store::open(&path, Options::default(), Box::new(())).unwrap();
     let mut index = 0;
     for (what, round) in [("apply: put of a new key", 0), ("apply: put of a known key", 1)] {
@@ -189,8 +189,8 @@ fn main() {
             .collect();
         let started = cpu();
         for request in &requests {
-            let mut answer = store.range(request).unwrap();
-            assert!(answer.next_chunk(usize::MAX).unwrap().is_some());
+            let mut response = store.range(request).unwrap();
+            assert!(response.next_chunk(usize::MAX).unwrap().is_some());
         }
         per(what, requests.len() as u64, cpu() - started);
     }
@@ -210,23 +210,23 @@ fn main() {
     };
     let started = cpu();
     for _ in 0..100 {
-        let mut answer = store.range(&bounded).unwrap();
-        while answer.next_chunk(1 << 20).unwrap().is_some() {}
+        let mut response = store.range(&bounded).unwrap();
+        while response.next_chunk(1 << 20).unwrap().is_some() {}
     }
     per("range: 500 scattered keys, warm", 100, cpu() - started);
     let started = cpu();
-    let mut answer = store.range(&RangeRequest { limit: 0, ..list }).unwrap();
+    let mut response = store.range(&RangeRequest { limit: 0, ..list }).unwrap();
     let sized = cpu() - started;
     let (mut bytes, mut held) = (0, 0);
-    while let Some(piece) = answer.next_chunk(64 << 10).unwrap() {
+    while let Some(piece) = response.next_chunk(64 << 10).unwrap() {
         bytes += piece.len();
-        held = held.max(answer.memory());
+        held = held.max(response.memory());
     }
     println!(
         "range: all, {bytes} bytes: sized in {sized:?}, sent in {:?}, held {held} bytes",
         cpu() - started
     );
-    drop(answer);
+    drop(response);
 
     let revision = store.revision().0;
     let started = Instant::now();

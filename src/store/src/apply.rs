@@ -1,19 +1,19 @@
 //! The write side: applies committed raft entries in order. The result depends only on state and command: there is no
 //! clock and no randomness, and a refusal follows from applied state alone. So all members reach the same state.
 //!
-//! * [`step`] — applies one entry: runs its commands on keys and tables;
+//! * [`entry`] — applies one entry: runs its commands on keys and tables;
 //! * [`txn`] — transactions: plan, check, execute;
-//! * [`size`] — limits the size of answers, before anything runs;
-//! * [`fill`] — reads the old values that answers need, after the locks are released;
-//! * [`compaction`] — removes compacted versions in slices between the entries; [`removal`] — in which order.
+//! * [`response_limit`] — limits the size of responses, before anything runs;
+//! * [`response_values`] — reads the old values that responses need, after the locks are released;
+//! * [`compaction`] — removes compacted versions in slices between the entries; [`removal`] — the order of removal.
 //!
 //! Invariant: an entry's rows, records, revision and position are in one [`Change`], so a crash can't separate them.
 
 pub(crate) mod compaction;
-mod fill;
+mod entry;
 mod removal;
-mod size;
-mod step;
+mod response_limit;
+mod response_values;
 mod txn;
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use self::compaction::Walk;
-use self::step::{Compaction, Step};
+use self::entry::{Compaction, Step};
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
 use crate::command::{Commands, Outcome};
 use crate::error::Error;
@@ -32,8 +32,8 @@ use crate::mvcc::SLICE_KEYS;
 #[cfg(feature = "planted")]
 use crate::planted::{self, Bug};
 use crate::state::compaction::Progress;
-use crate::state::incoming::Received;
-use crate::state::restored::{RAFT_MEMBERSHIP_RECORD, Restored};
+use crate::state::load::{RAFT_MEMBERSHIP_RECORD, Restored};
+use crate::state::receive_snapshot::Received;
 use crate::state::{Root, Shared};
 use crate::tables::origins::Origin;
 
@@ -101,8 +101,8 @@ impl Applier {
     /// Returns false if the batch is a repeated one, too far behind newer batches of its member, or of a removed
     /// member. Then only the position advances, and there are no outcomes.
     ///
-    /// `has_waiter`: a caller in this process waits for the answers. That is never so for entries of other members or
-    /// from before this start. Their answers are built without key-value pairs, which saves the reads. State changes
+    /// `has_waiter`: a caller in this process waits for the responses. That is never so for entries of other members or
+    /// from before this start. Their responses are built without key-value pairs, which saves the reads. State changes
     /// are the same.
     pub fn apply_once(
         &mut self,
@@ -160,8 +160,8 @@ impl Applier {
     /// changes nothing. Any other error is final: after a restart the file is either the old one or the new one,
     /// complete.
     ///
-    /// A snapshot that is [not loaded](Received::is_loaded) replaces only the file. Readers keep seeing the old state, no
-    /// more entries can be applied, and the sink is asked for a restart.
+    /// A snapshot that is [not loaded](Received::is_loaded) replaces only the file. Readers keep seeing the old state,
+    /// no more entries can be applied, and the sink is notified that a restart is needed.
     pub fn install(&mut self, received: Received) -> Result<(), Error> {
         let mut writer = self.writer.lock();
         if !writer.failed {
@@ -221,7 +221,7 @@ impl Writer {
         let progress = writer.run(|writer| writer.compact_slice(keys_max))?;
         let shared = writer.shared.clone();
         drop(writer);
-        shared.compaction.answer(&shared);
+        shared.compaction.notify_waiters(&shared);
         Ok(progress == Progress::More)
     }
 
@@ -242,14 +242,14 @@ impl Writer {
         entry: Applied,
         origin: Origin,
         commands: Commands,
-        answers: bool,
+        has_waiter: bool,
         out: &mut Vec<Outcome>,
     ) -> Result<bool, Error> {
         self.follows(entry)?;
         let shared = self.shared.clone();
         let first = out.len();
         let users_before = shared.users();
-        let mut step = Step::new(&shared, entry.term, answers);
+        let mut step = Step::new(&shared, entry.term, has_waiter);
         let fresh = step.begin(origin, time);
         #[cfg(feature = "planted")]
         let fresh = fresh || planted::is(Bug::ExecutedTwice);
@@ -295,16 +295,16 @@ impl Writer {
             for Compaction { revision, previous } in done.compactions {
                 // Nothing has been removed for this compaction yet, because removing needs the writer's lock, which is
                 // held here.
-                shared.hashes.owe(revision, previous, shared.reads.pin(previous));
+                shared.hashes.schedule(revision, previous, shared.reads.pin(previous));
             }
             shared.compaction.begin();
         }
-        let unread = fill::fill(&shared, &mut out[first..], &done.fills);
+        let unread = response_values::fill(&shared, &mut out[first..], &done.fills);
         match done.unread.or(unread) {
             // The file as a whole failed, not just one stored value: this member can't continue.
-            Some(error) if !error.is_damage() => Err(error),
-            damaged => {
-                self.unread = damaged.or_else(|| self.unread.take());
+            Some(error) if !error.is_corruption() => Err(error),
+            corrupt => {
+                self.unread = corrupt.or_else(|| self.unread.take());
                 Ok(fresh)
             }
         }
@@ -351,7 +351,7 @@ impl Writer {
 
     fn install(&mut self, received: Received) -> Result<(), Error> {
         if !received.is_loaded() {
-            self.root.place.adopt()?;
+            self.root.location.adopt()?;
             self.unloaded = Some(received);
             self.sink.needs_restart();
             return Ok(());
@@ -360,7 +360,7 @@ impl Writer {
             shared,
             applied,
             membership,
-        } = received.take_place()?;
+        } = received.replace_current()?;
         let old = std::mem::replace(&mut self.shared, shared);
         self.applied = applied;
         self.membership = membership;
@@ -407,193 +407,4 @@ impl Writer {
 const APPLY_SLICE_KEYS: usize = SLICE_KEYS;
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use quorate_types::Error as Answer;
-    use quorate_types::proto::etcdserverpb::request_op::Request;
-    use quorate_types::proto::etcdserverpb::{self as pb};
-
-    use super::*;
-    use crate::backend::RowId;
-    use crate::command::{Command, Reply};
-    use crate::state::Options;
-    use crate::store::Store;
-
-    pub struct Node {
-        pub store: Store,
-        pub applier: Applier,
-        index: u64,
-        _folder: tempfile::TempDir,
-    }
-
-    impl Node {
-        pub fn new() -> Self {
-            let folder = tempfile::tempdir().unwrap();
-            let mut options = Options {
-                background_compaction: false,
-                // Without a cache, so that values are read from the file.
-                value_cache_bytes: 0,
-                ..Options::default()
-            };
-            options.backend.reserve_bytes = 0;
-            let (store, applier) = Store::open(&folder.path().join("store"), options, Box::new(())).unwrap();
-            Self {
-                store,
-                applier,
-                index: 0,
-                _folder: folder,
-            }
-        }
-
-        pub fn next(&mut self) -> Applied {
-            self.index += 1;
-            Applied {
-                index: self.index,
-                term: 1,
-            }
-        }
-
-        pub fn apply(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
-            let entry = self.next();
-            let mut outcomes = Vec::new();
-            self.applier.apply(entry, commands, &mut outcomes).unwrap();
-            outcomes
-        }
-    }
-
-    pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Command {
-        Command::Put(pb::PutRequest {
-            key: key.into(),
-            value: value.into(),
-            ..Default::default()
-        })
-    }
-
-    fn op(request: Request) -> pb::RequestOp {
-        pb::RequestOp { request: Some(request) }
-    }
-
-    /// A damaged value stops neither the node nor the command whose answer would contain it. If no caller waits for the
-    /// answer, the value is not even read. Other answers are complete.
-    #[test]
-    fn a_value_that_cannot_be_read_costs_one_answer() {
-        let put_prev = |key: &'static str| {
-            Command::Put(pb::PutRequest {
-                key: key.into(),
-                value: "new".into(),
-                prev_kv: true,
-                ..Default::default()
-            })
-        };
-        let sorted_by_value = || {
-            Command::Txn(pb::TxnRequest {
-                success: vec![
-                    op(Request::RequestPut(pb::PutRequest {
-                        key: "written".into(),
-                        ..Default::default()
-                    })),
-                    op(Request::RequestRange(pb::RangeRequest {
-                        key: "good".into(),
-                        range_end: "h".into(),
-                        ..Default::default()
-                    })),
-                    op(Request::RequestRange(pb::RangeRequest {
-                        key: "a".into(),
-                        range_end: "z".into(),
-                        sort_target: 4,
-                        sort_order: 1,
-                        ..Default::default()
-                    })),
-                ],
-                ..Default::default()
-            })
-        };
-        let mut node = Node::new();
-        node.apply(vec![put("bad", "1"), put("good", "2")]);
-        let entry = node.next();
-        // Removes the row without the index, as if the file were damaged.
-        let lost = RowId { main: 2, sub: 0 };
-        node.applier
-            .writer
-            .lock()
-            .push_without_revision(entry, vec![lost], Vec::new())
-            .unwrap();
-        node.store.flush().unwrap();
-
-        let outcomes = node.apply(vec![sorted_by_value(), put_prev("bad"), put_prev("good")]);
-        assert_eq!(outcomes[0].result, Err(Answer::AnswerUnreadable));
-        assert_eq!(outcomes[1].result, Err(Answer::AnswerUnreadable));
-        let Ok(Reply::Put(pb::PutResponse {
-            prev_kv: Some(prev), ..
-        })) = &outcomes[2].result
-        else {
-            panic!("{outcomes:?}")
-        };
-        assert_eq!(prev.value, "2");
-        assert_eq!(
-            outcomes.iter().map(|outcome| outcome.revision.0).collect::<Vec<_>>(),
-            [4, 5, 6]
-        );
-        assert!(node.applier.take_unread().is_some(), "the reason must be reported");
-        assert!(node.applier.take_unread().is_none());
-        assert_eq!(node.store.live_keys(), 3);
-
-        let mut node = Node::new();
-        node.apply(vec![put("bad", "1"), put("good", "2")]);
-        let entry = node.next();
-        node.applier
-            .writer
-            .lock()
-            .push_without_revision(entry, vec![lost], Vec::new())
-            .unwrap();
-        node.store.flush().unwrap();
-        let entry = node.next();
-        let mut outcomes = Vec::new();
-        let commands = vec![sorted_by_value(), put_prev("bad"), put_prev("good")];
-        let nobody = Origin::default();
-        node.applier
-            .apply_once(entry, nobody, false, commands, &mut outcomes)
-            .unwrap();
-        assert!(outcomes.iter().all(|outcome| outcome.result.is_ok()));
-        assert_eq!(node.store.revision().0, 6);
-    }
-
-    /// A slice of compaction is bounded by keys and by versions for any history, so that entries are applied in
-    /// between. Entries applied meanwhile don't keep compaction from finishing. In kine, SQLite compactions stalled
-    /// writes for seconds (k3s#13720) and fell behind by 20 GB (k3s#10619).
-    #[test]
-    fn compaction_keeps_up_without_stalls() {
-        const SLICE: usize = 100;
-        let mut node = Node::new();
-        let shared = node.applier.writer.lock().shared.clone();
-        let versions = || -> usize {
-            let index = &shared.mvcc.read().index;
-            index.dump().iter().map(|(_, versions)| versions.len()).sum()
-        };
-        let hot: Vec<Command> = (0..5000).map(|number: u32| put("hot", number.to_string())).collect();
-        let wide = |value: &'static str| (0..1000).map(move |number: u32| put(format!("wide{number}"), value));
-        node.apply(hot);
-        node.apply(wide("old").collect());
-        node.apply(wide("new").collect());
-        node.apply(vec![Command::Compact(pb::CompactionRequest {
-            revision: node.store.revision().0,
-            physical: false,
-        })]);
-        let (all, kept) = (versions(), 1001);
-        let mut slices = 0;
-        loop {
-            let before = versions();
-            let more = node.applier.compact_step(SLICE).unwrap();
-            let removed = before - versions();
-            assert!(removed <= SLICE, "{removed} versions in one slice");
-            slices += 1;
-            if !more {
-                break;
-            }
-            node.apply(vec![put("hot", "meanwhile")]);
-        }
-        assert_eq!(versions(), kept + slices - 1, "every compacted version is removed");
-        // Each row is removed from the index first and from the file later. The index examines whole leaves.
-        let enough = 2 * (all - kept).div_ceil(SLICE) + 2 * 1001 / SLICE;
-        assert!(slices <= enough, "{slices} slices, {enough} would do");
-    }
-}
+pub(crate) mod tests;

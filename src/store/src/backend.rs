@@ -6,31 +6,33 @@
 //!                                       └──► publishes the next View, frees pending rows that no View needs
 //! ```
 //!
-//! Clients wait for the log only. This file follows it in large commits, every second or every 8 MiB.
-//! What holds at every moment, power loss included:
+//! Clients wait for the log only. This file follows it in large commits, every second or every 8 MiB. These invariants
+//! hold at every moment, power loss included:
 //! * a commit ends between two entries and contains both their effects and their applied index;
 //! * a commit that was reported durable is there after a restart, and opening the file takes milliseconds;
 //! * a value that was pushed and not compacted can be read: above a View's bound from memory, else from the file;
-//! * damaged bytes cause an error and are never returned as data;
+//! * corrupt bytes cause an error and are never returned as data;
 //! * after a failed commit nothing more is made durable. A full disk does not count as a failure: see [`disk`].
 
 mod applied_batches;
 pub mod change;
 mod committer;
-mod compose;
+#[cfg(any(test, feature = "testing"))]
+mod corrupt_value;
 mod database;
+mod defragment;
 pub mod disk;
 mod error;
-mod export;
-#[cfg(any(test, feature = "testing"))]
-mod falsify;
 mod format;
-mod import;
+mod observer;
+mod options;
 mod pending;
 mod shared;
 mod size;
+mod snapshot_builder;
+mod snapshot_export;
 mod snapshot_format;
-mod successor;
+mod snapshot_import;
 mod view;
 
 use std::path::Path;
@@ -46,91 +48,26 @@ pub use self::applied_batches::AppliedBatches;
 pub(crate) use self::change::REMOVAL_BYTES_MAX;
 pub use self::change::{Applied, Change, Encode, Record, Row, RowId, SystemTable, SystemWrite};
 use self::committer::Committer;
-pub(crate) use self::compose::Composer;
-use self::database::{Facts, Opened};
-use self::disk::{Disk, FilePlace, Place, WaitingDisk};
-pub use self::error::Error;
-pub(crate) use self::export::{Image, Pieces};
 #[cfg(any(test, feature = "testing"))]
-pub use self::falsify::falsify;
+pub use self::corrupt_value::corrupt_value;
+use self::database::{CommitMetadata, Opened};
+pub(crate) use self::defragment::Adopt;
+use self::defragment::{CheckCancelled, DefragmentCopy, Handover, Touched};
+use self::disk::{Disk, FileLocation, Location, WaitingDisk};
+pub use self::error::Error;
 pub(crate) use self::format::decode_meta;
 pub use self::format::{FORMAT, MetaRow};
-pub(crate) use self::import::{Import, OnRows};
+pub use self::observer::{CommitStats, CompactionSlice, Observer};
+pub use self::options::Options;
 use self::pending::Pending;
 use self::shared::{Control, Queued, Role, Shared, Stop};
+pub(crate) use self::snapshot_builder::SnapshotBuilder;
+pub(crate) use self::snapshot_export::{Image, Pieces};
 pub(crate) use self::snapshot_format::StreamRow;
-pub(crate) use self::successor::Adopt;
-use self::successor::{CheckCancelled, Handover, Successor, Touched};
+pub(crate) use self::snapshot_import::{Import, OnRows};
 use self::view::InUse;
 pub use self::view::View;
 use crate::work::OnWork;
-
-/// Receives events of the backend, on the thread that causes them, so implementations must return quickly.
-pub trait Observer: Send + Sync + 'static {
-    fn committed(&self, _stats: CommitStats) {}
-    /// One slice of a compaction is done. Called on the compacting thread.
-    fn compacted(&self, _slice: CompactionSlice) {}
-    /// All compacted rows are handed to the backend for removal. `took` is the time since the first slice.
-    fn compaction_ended(&self, _took: Duration) {}
-    /// Called once, at the first failure. Nothing is made durable afterwards, so the process should exit.
-    fn fatal(&self, _error: &Error) {}
-}
-
-/// Ignores all events.
-impl Observer for () {}
-
-/// The size of one commit, and how long it took including its syncs.
-#[derive(Clone, Copy, Debug)]
-pub struct CommitStats {
-    pub changes: usize,
-    pub bytes: usize,
-    pub took: Duration,
-}
-
-/// One slice of a compaction, and for how long it blocked apply and reads.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CompactionSlice {
-    pub rows: usize,
-    /// The whole slice. Apply is blocked meanwhile.
-    pub took: Duration,
-    /// The part that holds the index lock. Reads are blocked meanwhile.
-    pub index_took: Duration,
-}
-
-#[derive(Clone)]
-pub struct Options {
-    /// The longest time that a change waits for the next commit. Default 1 s.
-    pub commit_interval: Duration,
-    /// A commit starts as soon as this much is queued, of which records count an eighth. Default 8 MiB. redb buffers
-    /// writes in half of its cache: pages that do not fit are written early, and read again for their checksums within
-    /// the same commit.
-    pub commit_bytes: usize,
-    /// [`Backend::push`] blocks while this much is not durable. Default 256 MiB. Admission control should refuse writes
-    /// long before.
-    pub pending_bytes_max: usize,
-    /// Size of redb's page cache. Default 32 MiB.
-    pub cache_bytes: usize,
-    /// Space kept allocated beside the file, to be used when the disk is full. Default 64 MiB.
-    pub reserve_bytes: u64,
-    /// Read the whole file when it is opened, and refuse it if any of its pages is damaged. Default false: pages are
-    /// checked when they are read.
-    pub check_all: bool,
-    pub observer: Arc<dyn Observer>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            commit_interval: Duration::from_secs(1),
-            commit_bytes: 8 << 20,
-            pending_bytes_max: 256 << 20,
-            cache_bytes: 32 << 20,
-            reserve_bytes: 64 << 20,
-            check_all: false,
-            observer: Arc::new(()),
-        }
-    }
-}
 
 impl Options {
     /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the
@@ -190,7 +127,7 @@ pub struct Backend {
     worker: Worker,
 }
 
-/// Where commits are made.
+/// The thread that commits.
 // A store has one worker, so its size does not matter.
 #[allow(clippy::large_enum_variant)]
 enum Worker {
@@ -202,51 +139,52 @@ enum Worker {
 impl Backend {
     /// Opens the file at `path`, or creates it. A crash during creation leaves either no file or a complete one.
     pub fn open(path: &Path, options: Options) -> Result<(Self, Recovered), Error> {
-        Self::open_in(&FilePlace::new(path), options)
+        Self::open_in(&FileLocation::new(path), options)
     }
 
-    /// Like [`Backend::open`], for any implementation of [`Place`].
-    pub fn open_in(place: &dyn Place, options: Options) -> Result<(Self, Recovered), Error> {
-        Self::open_with(place, options, None)
+    /// Like [`Backend::open`], for any implementation of [`Location`].
+    pub fn open_in(location: &dyn Location, options: Options) -> Result<(Self, Recovered), Error> {
+        Self::open_with(location, options, None)
     }
 
     /// With `on_work`, the backend has no thread of its own and calls `on_work` when there may be something to commit.
     pub(crate) fn open_with(
-        place: &dyn Place,
+        location: &dyn Location,
         options: Options,
         on_work: Option<OnWork>,
     ) -> Result<(Self, Recovered), Error> {
-        let disk = match place.current()? {
+        let disk = match location.current()? {
             Some(disk) => disk,
             None => {
-                let disk = place.incoming()?;
+                let disk = location.incoming()?;
                 drop(database::open(WaitingDisk::new(disk.clone(), 0), options.cache_bytes)?);
-                place.adopt()?;
+                location.adopt()?;
                 disk
             }
         };
-        let (backend, recovered) = Self::open_aside(disk, options, on_work)?;
+        let (backend, recovered) = Self::open_inactive(disk, options, on_work)?;
         backend.activate();
         Ok((backend, recovered))
     }
 
     /// Like [`Backend::open`], for any implementation of [`Disk`].
     pub fn open_disk(disk: Arc<dyn Disk>, options: Options) -> Result<(Self, Recovered), Error> {
-        let (backend, recovered) = Self::open_aside(disk, options, None)?;
+        let (backend, recovered) = Self::open_inactive(disk, options, None)?;
         backend.activate();
         Ok((backend, recovered))
     }
 
-    /// Opens a file that the store does not use yet. A failure is returned to the caller and does not end the process.
-    pub(crate) fn open_aside(
+    /// Opens a file that the store does not use yet. A failure is returned to the caller and does not stop the process.
+    pub(crate) fn open_inactive(
         disk: Arc<dyn Disk>,
         options: Options,
         on_work: Option<OnWork>,
     ) -> Result<(Self, Recovered), Error> {
         let stepped = on_work.is_some();
         let disk = WaitingDisk::new(disk, options.reserve_bytes);
-        let Opened { db, facts, walked } = database::open_with(disk.clone(), options.cache_bytes, options.check_all)?;
-        let Facts {
+        let Opened { db, metadata, walked } =
+            database::open_with(disk.clone(), options.cache_bytes, options.check_all)?;
+        let CommitMetadata {
             applied,
             applied_before,
             revision,
@@ -254,7 +192,7 @@ impl Backend {
             in_use,
             bound: _,
             installed,
-        } = facts;
+        } = metadata;
         let shared = Arc::new(Shared {
             pending: Pending::default(),
             disk: ArcSwap::from_pointee(disk),
@@ -273,7 +211,7 @@ impl Backend {
         let committer = Committer {
             db,
             in_use: Arc::new(InUse),
-            facts,
+            metadata,
             shared: shared.clone(),
             options: options.clone(),
             replaced: Vec::new(),
@@ -366,34 +304,38 @@ impl Backend {
                 Error::Disk { source, .. } if disk::is_no_space(&source) => Error::NoSpaceForCopy,
                 error => error,
             })
-            .and_then(|successor| self.hand_over(successor, adopt, &check_cancelled));
+            .and_then(|copy| self.hand_over(copy, adopt, &check_cancelled));
         self.shared.control.lock().touched = None;
         copied
     }
 
-    fn copy(&self, disk: Arc<dyn Disk>, check_cancelled: CheckCancelled<'_>) -> Result<Successor, Error> {
+    fn copy(&self, disk: Arc<dyn Disk>, check_cancelled: CheckCancelled<'_>) -> Result<DefragmentCopy, Error> {
         check_cancelled()?;
-        let mut successor = Successor::of(&self.shared.image()?, disk, &self.options, check_cancelled)?;
+        let mut copy = DefragmentCopy::of(&self.shared.image()?, disk, &self.options, check_cancelled)?;
         for _ in 0..COPY_ROUNDS_MAX {
             let touched = self.shared.control.lock().touched.replace(Touched::default());
-            let bytes = successor.follow(&self.shared.image()?, touched.unwrap_or_default(), check_cancelled)?;
+            let bytes = copy.follow(&self.shared.image()?, touched.unwrap_or_default(), check_cancelled)?;
             check_cancelled()?;
             if bytes < COPY_LEFT_BYTES {
                 break;
             }
         }
-        Ok(successor)
+        Ok(copy)
     }
 
-    fn hand_over(&self, successor: Successor, adopt: Adopt, check_cancelled: CheckCancelled<'_>) -> Result<(), Error> {
-        let (tell, told) = mpsc::channel();
-        self.shared.control.lock().handover = Some(Box::new(Handover { successor, adopt, tell }));
+    fn hand_over(&self, copy: DefragmentCopy, adopt: Adopt, check_cancelled: CheckCancelled<'_>) -> Result<(), Error> {
+        let (result_sender, result_receiver) = mpsc::channel();
+        self.shared.control.lock().handover = Some(Box::new(Handover {
+            copy,
+            adopt,
+            result_sender,
+        }));
         self.shared.wake();
         loop {
             if let Worker::Stepped(committer) = &self.worker {
                 committer.lock().as_mut().map(Committer::step);
             }
-            match told.recv_timeout(HANDOVER_POLL_INTERVAL) {
+            match result_receiver.recv_timeout(HANDOVER_POLL_INTERVAL) {
                 Ok(done) => return done,
                 Err(mpsc::RecvTimeoutError::Disconnected) => return Err(Error::Closed),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
@@ -463,12 +405,12 @@ impl Backend {
         Ok(())
     }
 
-    /// Waits up to `patience` until less than one full commit is queued. Returns false on a timeout. Returns true at
+    /// Waits up to `timeout` until less than one full commit is queued. Returns false on a timeout. Returns true at
     /// once when the backend accepts no more changes, because the queue would never shrink.
-    pub(crate) fn has_room(&self, patience: Duration) -> bool {
+    pub(crate) fn has_room(&self, timeout: Duration) -> bool {
         let mut control = self.shared.control.lock();
         let is_full = |control: &mut Control| self.options.fills_commit(control) && control.refusal().is_ok();
-        let waited = self.shared.progress.wait_while_for(&mut control, is_full, patience);
+        let waited = self.shared.progress.wait_while_for(&mut control, is_full, timeout);
         !waited.timed_out()
     }
 
@@ -537,12 +479,9 @@ impl Backend {
     }
 
     pub fn sizes(&self) -> Sizes {
-        let (needed, total_bytes) = self
-            .shared
-            .current
-            .load()
-            .as_ref()
-            .map_or((0, 0), |published| (published.tables.facts.in_use, published.allocated));
+        let (needed, total_bytes) = self.shared.current.load().as_ref().map_or((0, 0), |published| {
+            (published.tables.metadata.in_use, published.allocated)
+        });
         Sizes {
             in_use_bytes: (size::EMPTY + needed).min(total_bytes),
             total_bytes,
@@ -561,7 +500,7 @@ impl Backend {
         self.shared.control.lock().failed.clone()
     }
 
-    /// Commits what is queued and ends the thread. On a full disk it does not wait for space: the log still has the
+    /// Commits what is queued and stops the thread. On a full disk it does not wait for space: the log still has the
     /// rest.
     pub fn close(mut self) -> Result<(), Error> {
         let flushed = self.flush();

@@ -1,5 +1,5 @@
 //! The content of log entries. An entry is a batch of commands. It is encoded once, and the same bytes are written to
-//! the log and sent to the peers. Each command has its own revision and its own answer.
+//! the log and sent to the peers. Each command has its own revision and its own reply.
 
 mod class;
 mod principal;
@@ -24,16 +24,16 @@ use quorate_types::{Error, Revision};
 /// proposed, and a refusal during apply is an [`Outcome`].
 pub use wire::command::Kind as Command;
 
-/// The result of a command: the store's revision right after it, and its answer or error. The member that took the
-/// request adds the header to the answer. After an error nothing was changed, except for [`Error::AnswerUnreadable`]:
-/// then the command took effect, and only this member can't answer it.
+/// The result of a command: the store's revision right after it, and its response or error. The member that took the
+/// request adds the header to the response. After an error nothing was changed, except for [`Error::AnswerUnreadable`]:
+/// then the command took effect, and only this member can't build its response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
     pub revision: Revision,
     pub result: Result<Reply, Error>,
 }
 
-/// Answers in the form in which clients get them.
+/// Responses in the form in which clients get them.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     Put(pb::PutResponse),
@@ -50,9 +50,9 @@ pub enum Reply {
     Members(Vec<pb::Member>),
     /// The alarm that the command raised or cleared; `None` if there was nothing to clear.
     Alarm(Option<pb::AlarmMember>),
-    /// What a write of a v2 key did, or why it was refused.
+    /// The event of a write to a v2 key, or its error.
     V2(wire::v2_write::Kind, Result<Arc<v2::event::Event>, v2::event::Error>),
-    /// For commands without an answer: lease checkpoints, the cluster's first entry, a stale revocation, downgrades,
+    /// For commands without a response: lease checkpoints, the cluster's first entry, a stale revocation, downgrades,
     /// changes of users and roles.
     Done,
 }
@@ -110,7 +110,7 @@ impl IntoIterator for Commands {
     }
 }
 
-/// A batch that can't be decoded. Committed bytes that can't be decoded are damaged or of a newer format, and must
+/// A batch that can't be decoded. Committed bytes that can't be decoded are corrupt or of a newer format, and must
 /// never be skipped.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_batches_are_errors() {
+    fn corrupt_batches_are_errors() {
         let mut batch = BytesMut::new();
         encode_into(&mut batch, &put("a"));
         let whole = batch.freeze();

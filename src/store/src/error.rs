@@ -1,19 +1,19 @@
 //! Errors of the store.
 
-use quorate_types::{ClusterId, Code, Error as Answer, Status};
+use quorate_types::{ClusterId, Code, Error as ApiError, Status};
 
 use crate::backend;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// A refusal that the client gets as its answer. Nothing was changed, and the store is healthy.
+    /// A refusal that the client gets as its response. Nothing was changed, and the store is healthy.
     #[error(transparent)]
-    Refused(#[from] Answer),
-    /// The disk failed or its data is damaged. During apply this is final: a member that can't apply entries must stop.
+    Refused(#[from] ApiError),
+    /// The disk failed or its data is corrupt. During apply this is final: a member that can't apply entries must stop.
     #[error("the storage backend failed: {0}")]
     Backend(#[from] backend::Error),
     #[error("stored {what} of {name} can't be read: damaged, or written by a newer version")]
-    Damaged { what: &'static str, name: String },
+    Corrupt { what: &'static str, name: String },
     /// The result of a range, or of a whole transaction, would need more memory than allowed.
     #[error("the result would need more than {budget} bytes of memory; request fewer keys, or no sort order")]
     Memory { budget: usize },
@@ -38,7 +38,7 @@ pub enum Error {
     SnapshotInProgress,
     #[error("defragmentation failed, and the current file stays in use: {0}")]
     NotDefragmented(#[source] backend::Error),
-    /// Only one new file can be made at a time.
+    /// Only one new file can be written at a time.
     #[error("the file is being defragmented; try again after that")]
     Defragmenting,
     /// An earlier apply failed half-way.
@@ -47,22 +47,22 @@ pub enum Error {
 }
 
 impl Error {
-    /// True if a single stored item is damaged, and everything else can still be read.
-    pub fn is_damage(&self) -> bool {
+    /// True if a single stored item is corrupt, and everything else can still be read.
+    pub fn is_corruption(&self) -> bool {
         matches!(
             self,
-            Error::Backend(backend::Error::Corrupt { .. }) | Error::Damaged { .. }
+            Error::Backend(backend::Error::Corrupt { .. }) | Error::Corrupt { .. }
         )
     }
 
     /// The gRPC status that a client gets.
     pub fn status(&self) -> Status {
         match self {
-            Error::Refused(answer) => (*answer).into(),
+            Error::Refused(refusal) => (*refusal).into(),
             Error::Memory { .. } => Status::new(Code::ResourceExhausted, self.to_string()),
             Error::Backend(backend::Error::Corrupt { .. })
             | Error::NotDefragmented(backend::Error::Corrupt { .. })
-            | Error::Damaged { .. } => Status::new(Code::DataLoss, self.to_string()),
+            | Error::Corrupt { .. } => Status::new(Code::DataLoss, self.to_string()),
             Error::NotDefragmented(backend::Error::NoSpaceForCopy) => {
                 Status::new(Code::ResourceExhausted, self.to_string())
             }

@@ -13,7 +13,7 @@ pub struct Event {
     pub kind: EventKind,
     pub key: Bytes,
     /// `mod_revision` of the key's pair before the transaction, even if the transaction has written the key several
-    /// times; `None` if the key was created. The pair itself is read on demand, because few watchers ask for it.
+    /// times; `None` if the key was created. The pair itself is read on demand, because few watchers request it.
     pub prev: Option<Revision>,
 }
 
@@ -42,7 +42,7 @@ pub trait EventSink: Send {
     fn publish(&self, batches: Vec<Arc<EventBatch>>);
     /// Receives changes of the keys of the v2 API.
     fn publish_v2(&self, _changes: Vec<Change>) {}
-    /// Users may have lost rights. Called before readers can see anything that was written since. From now on only
+    /// Users may have lost permissions. Called before readers can see anything that was written since. From now on only
     /// watchers that may still read a key may get its events.
     fn auth_changed(&self) {}
     /// A snapshot has replaced the store, and readers see the new one. Events published before are void, and no event

@@ -7,8 +7,8 @@
 //! * [`apply`] — the write side: [`Applier`];
 //! * [`watch`] — from published changes to the responses of watch streams;
 //! * [`state`] — the state in memory that both sides share;
-//! * [`command`] — what a log entry contains: commands, their encoding, their outcomes, their kinds;
-//!   [`validate`] — checks of a request before it is proposed;
+//! * [`command`] — the content of a log entry: commands, their encoding, their outcomes, their kinds; [`validate`] —
+//!   checks of a request before it is proposed;
 //! * [`tables`] — replicated state beside the keys: leases, members, alarms, origins of batches;
 //! * [`mvcc`] — the index of all versions of all keys;
 //! * [`backend`] — the durable store below all of it: one file, one writer, and consistent views for readers;
@@ -45,13 +45,13 @@ pub use error::Error;
 pub use event::EventSink;
 pub use state::Options;
 pub use state::footprint::Footprint;
-pub use state::hashes::HashKv;
-pub use state::incoming::{Incoming, Received};
+pub use state::hash_kv::HashKv;
+pub use state::receive_snapshot::{Incoming, Received};
 #[cfg(any(test, feature = "testing"))]
 pub use stepper::Stepper;
 pub use store::{
-    Beside, Contents, Demand, Filling, Image, Piece, RangeAnswer, ReadPace, RestoredLease, Selection, Store,
-    StoredVersion, TxnAnswer, Unfinished, VIEW_BYTES_MAX,
+    Contents, Image, MemoryDemand, PartialRange, Piece, RangeResult, ReadPace, RestoredLease, Restorer, Selection,
+    Store, StoredVersion, SystemTables, TxnResult, VIEW_BYTES_MAX,
 };
 pub use tables::leases::LeaseInfo;
 pub use tables::origins::Origin;

@@ -11,7 +11,7 @@ thread_local! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// The log reports an append as durable before it is.
-    AnswerBeforeSync,
+    AckBeforeSync,
     /// A vote is sent before it is durable.
     VoteBeforeSync,
     /// A committed entry is applied before it is durable on this member.
@@ -21,7 +21,7 @@ pub enum Bug {
     /// A read shares a barrier whose message was sent before the read began.
     BarrierJoinedLate,
     /// A leader returns a read index without confirming that it still leads.
-    ReadIndexUnasked,
+    ReadIndexUnconfirmed,
     /// A leader counts the reply of a member that has voted for another candidate since as a confirmation of its
     /// leadership.
     OtherVoteCounted,
@@ -34,7 +34,7 @@ pub enum Bug {
     WipedCounted,
     /// A watcher whose next revision was compacted continues after the gap instead of being cancelled.
     EventDroppedAtCompaction,
-    /// Watchers are not told that a snapshot has skipped revisions.
+    /// Watchers are not notified that a snapshot has skipped revisions.
     InstallWithoutResync,
     /// The applied index and the effects of an entry are committed separately.
     AppliedOutsideCommit,
@@ -50,8 +50,8 @@ pub enum Bug {
     OldBatchTaken,
     /// A member founds a cluster with the word of a quorum instead of that of every founder.
     FoundedByQuorum,
-    /// A member takes an answer of DNS that names too few members for the list of founders.
-    FoundedFromPartialAnswer,
+    /// A member takes a response of DNS that names too few members for the list of founders.
+    FoundedFromPartialResponse,
     /// A member founds a cluster although it expects an existing one.
     ExpectedIdIgnored,
 }

@@ -15,20 +15,20 @@
 //! and replaces the old one with a single pointer store. Reads that began before continue on the old index and file,
 //! which are freed when the last of these reads ends.
 //!
-//! * [`restored`] — loads the state of a file;
+//! * [`load`] — loads the state of a file;
 //! * [`new_file`] — the one file that may be written beside the current one;
-//! * [`incoming`] — receives a snapshot into such a file; [`indexing`] builds its index meanwhile;
+//! * [`receive_snapshot`] — receives a snapshot into such a file; [`indexing`] builds its index meanwhile;
 //! * [`footprint`] — how much memory the state takes;
-//! * [`hashes`] — hashes of compacted revisions, to compare members by;
+//! * [`hash_kv`] — hashes of compacted revisions, to compare members by;
 //! * [`compaction`] — how far the removal of compacted rows is, and who waits for it.
 
 pub(crate) mod compaction;
 pub(crate) mod footprint;
-pub(crate) mod hashes;
-pub(crate) mod incoming;
+pub(crate) mod hash_kv;
 mod indexing;
+pub(crate) mod load;
 pub(crate) mod new_file;
-pub(crate) mod restored;
+pub(crate) mod receive_snapshot;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -36,17 +36,17 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
 
-use crate::backend::disk::Place;
+use crate::backend::disk::Location;
 use crate::backend::{self, Applied, Backend};
 use crate::mvcc::index::Index;
-use crate::mvcc::reads::OpenReads;
-use crate::mvcc::values::Values;
+use crate::mvcc::open_reads::OpenReads;
+use crate::mvcc::value_cache::ValueCache;
 use crate::tables::Tables;
 use crate::tables::v2::Tree;
 use crate::work::OnWork;
 
 use self::compaction::Compaction;
-use self::hashes::Hashes;
+use self::hash_kv::Hashes;
 use self::new_file::NewFileState;
 
 #[derive(Clone)]
@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     /// The keys of the v2 API. The last lock in the order.
     pub v2: RwLock<Tree>,
     pub backend: Backend,
-    pub values: Values,
+    pub values: ValueCache,
     pub reads: Arc<OpenReads>,
     pub hashes: Hashes,
     pub footprint: footprint::Gauges,
@@ -102,9 +102,9 @@ pub(crate) struct Shared {
     pub learners: ArcSwap<Vec<u64>>,
     /// The feature level in `tables`, for the same reason.
     pub level: AtomicU32,
-    /// The auth revision while users have to log in, else 0, for the same reason.
+    /// The auth revision while authentication is enabled, else 0, for the same reason.
     pub auth: AtomicU64,
-    /// The version of the v2 users while they have to log in, else 0, for the same reason.
+    /// The version of the v2 users while v2 authentication is enabled, else 0, for the same reason.
     pub v2_users: AtomicU64,
     /// The compacting thread and its waiters. They stay the same when a snapshot replaces the file.
     pub compaction: Arc<Compaction>,
@@ -115,7 +115,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The users and roles by which this member judges requests, of v3 and v2.
+    /// The users and roles by which this member authorizes requests, of v3 and v2.
     pub fn users(&self) -> (u64, u64) {
         (self.auth.load(Ordering::Acquire), self.v2_users.load(Ordering::Acquire))
     }
@@ -137,10 +137,10 @@ impl Shared {
     }
 }
 
-/// What stays the same when a snapshot replaces the file.
+/// The state that stays the same when a snapshot replaces the file.
 pub(crate) struct Root {
     pub current: ArcSwap<Shared>,
-    pub place: Arc<dyn Place>,
+    pub location: Arc<dyn Location>,
     pub options: Options,
     /// Set for a store without threads, which calls this when it has work.
     pub on_work: Option<OnWork>,

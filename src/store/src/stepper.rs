@@ -5,7 +5,7 @@
 //! ```
 //!
 //! For simulations, in which a whole cluster runs on one thread and every run of a seed is identical. The work is done
-//! by the code that the threads run otherwise. Nothing waits: a caller that asks for a flush, or finds the queue full,
+//! by the code that the threads run otherwise. Nothing waits: a caller that requests a flush, or finds the queue full,
 //! makes the commits itself.
 
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::apply::{Applier, Writer};
-use crate::backend::disk::Place;
+use crate::backend::disk::Location;
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::state::{Options, Root};
@@ -29,12 +29,12 @@ impl Store {
     /// [`Options::background_compaction`] and the commit interval are ignored. The commit size only limits the size
     /// of a single commit.
     pub fn open_stepped(
-        place: Box<dyn Place>,
+        location: Box<dyn Location>,
         options: Options,
         sink: Box<dyn EventSink>,
         on_work: impl Fn() + Send + Sync + 'static,
     ) -> Result<(Store, Applier, Stepper), Error> {
-        let (store, applier) = Self::open_with(place, options, sink, Some(OnWork::new(on_work)))?;
+        let (store, applier) = Self::open_with(location, options, sink, Some(OnWork::new(on_work)))?;
         let stepper = Stepper {
             root: Arc::downgrade(store.root()),
             writer: Arc::downgrade(applier.writer()),

@@ -1,15 +1,15 @@
 //! The read side of the state machine: one handle for ranges, history, images and the tables, and for the upkeep of the
 //! file. [`open`] creates it together with the [`crate::Applier`]. [`crate::state`] has what both share.
 
-mod answer;
 mod contents;
 mod defragment;
-mod demand;
-mod filling;
 mod history;
-mod image;
+mod memory_demand;
 mod open;
+mod range_result;
 mod read;
+mod restore;
+mod snapshot;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -22,22 +22,22 @@ use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 use crate::backend::{self, Applied, Durable, Sizes};
 use crate::command::Principal;
 use crate::error::Error;
-use crate::state::hashes::HashKv;
-use crate::state::incoming::Incoming;
+use crate::state::hash_kv::HashKv;
+use crate::state::receive_snapshot::Incoming;
 use crate::state::{Root, Shared};
 use crate::tables::auth::Auth;
-use crate::tables::auth::rights::{Reader, Rights};
+use crate::tables::auth::permissions::{Permissions, Reader};
 use crate::tables::leases::LeaseInfo;
-use crate::tables::members::Standing;
+use crate::tables::members::MemberStatus;
 use crate::tables::origins::Origin;
 use crate::tables::v2::Tree;
 
-pub use self::answer::{Piece, RangeAnswer};
 pub use self::contents::{Contents, StoredVersion};
-pub use self::demand::Demand;
-pub use self::filling::{Beside, Filling, RestoredLease};
-pub use self::image::{Image, Pieces};
-pub use self::read::{ReadPace, Selection, TxnAnswer, Unfinished, VIEW_BYTES_MAX};
+pub use self::memory_demand::MemoryDemand;
+pub use self::range_result::{Piece, RangeResult};
+pub use self::read::{PartialRange, ReadPace, Selection, TxnResult, VIEW_BYTES_MAX};
+pub use self::restore::{RestoredLease, Restorer, SystemTables};
+pub use self::snapshot::{Image, Pieces};
 
 /// A handle for readers; cheap to clone. It shows only applied state. Each call sees one state, and a later call never
 /// sees an older one.
@@ -84,7 +84,7 @@ impl Store {
         self.root.current.load().tables.read().members.get(id).cloned()
     }
 
-    /// Whether the member exists and has no vote. Takes no lock, because every client request asks.
+    /// Whether the member exists and has no vote. Takes no lock, because every client request calls it.
     pub fn is_learner(&self, id: MemberId) -> bool {
         self.root.current.load().learners.load().contains(&id.0)
     }
@@ -105,8 +105,8 @@ impl Store {
     }
 
     /// Everything known about a member id, read under one lock.
-    pub fn standing(&self, id: MemberId) -> Standing {
-        self.root.current.load().tables.read().members.standing(id)
+    pub fn member_status(&self, id: MemberId) -> MemberStatus {
+        self.root.current.load().tables.read().members.member_status(id)
     }
 
     /// The members, and the removed members whose ids are in `counted`: everyone that raft may still have to reach.
@@ -126,13 +126,13 @@ impl Store {
         tables.members.downgrade_target().map(str::to_owned)
     }
 
-    /// The revision of users and roles; `None` while users do not have to log in. Takes no lock, because every client
-    /// request asks.
+    /// The revision of users and roles; `None` while authentication is disabled. Takes no lock, because every client
+    /// request calls it.
     pub fn auth_revision(&self) -> Option<NonZeroU64> {
         NonZeroU64::new(self.root.current.load().auth.load(Ordering::Acquire))
     }
 
-    /// The version of the users of the v2 API; 0 while they do not have to log in.
+    /// The version of the users of the v2 API; 0 while v2 authentication is disabled.
     pub fn v2_users_version(&self) -> u64 {
         self.root.current.load().v2_users.load(Ordering::Acquire)
     }
@@ -142,9 +142,9 @@ impl Store {
         read(&self.root.current.load().tables.read().auth)
     }
 
-    /// What a user may do; `None` if there is no such user.
-    pub fn rights(&self, user: &[u8]) -> Option<Arc<Rights>> {
-        self.auth(|auth| auth.rights(user))
+    /// The permissions of a user; `None` if there is no such user.
+    pub fn user_permissions(&self, user: &[u8]) -> Option<Arc<Permissions>> {
+        self.auth(|auth| auth.user_permissions(user))
     }
 
     pub fn reader(&self, principal: &Principal) -> Reader {
@@ -227,7 +227,7 @@ impl Store {
         loop {
             match self.shared().backend.flush() {
                 // A snapshot replaced this file meanwhile. The new file is durable and holds what was queued here, so
-                // ask it.
+                // use it.
                 Err(backend::Error::Replaced) => {}
                 result => return Ok(result?),
             }
@@ -240,7 +240,7 @@ impl Store {
     }
 
     /// The snapshot that this file was created from, if any. Until a newer entry is durable, the log may end before
-    /// this snapshot without being damaged, because the node may have crashed before it reset the log.
+    /// this snapshot without being corrupt, because the node may have crashed before it reset the log.
     pub fn installed(&self) -> Option<Applied> {
         self.shared().installed
     }
@@ -263,8 +263,8 @@ impl Store {
         self.shared().hash_kv(revision)
     }
 
-    /// Like [`Store::hash_kv`], but always of what the store holds now. Members that have compacted at the same revision
-    /// then agree, whether they remember the hash of that compaction or not.
+    /// Like [`Store::hash_kv`], but always of what the store holds now. Members that have compacted at the same
+    /// revision then agree, whether they remember the hash of that compaction or not.
     pub fn hash_now(&self, revision: i64) -> Result<HashKv, Error> {
         self.shared().hash_now(revision)
     }
@@ -275,7 +275,7 @@ impl Store {
     }
 
     /// Starts to receive an image, one at a time. It needs disk space for a second file. Does not wait: if a
-    /// defragmentation is running, this fails and tells the defragmentation to abort, so a later call succeeds.
+    /// defragmentation is running, this fails and signals the defragmentation to abort, so a later call succeeds.
     pub fn receive(&self) -> Result<Incoming, Error> {
         Incoming::begin(&self.root)
     }

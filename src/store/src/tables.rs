@@ -1,6 +1,6 @@
-//! Replicated state beside the keys of v3: leases, members, alarms, users and roles, origins of batches. It is small, so all of it is
-//! kept in memory. It is stored as system records. The keys of the v2 API, in [`v2`], have a lock of their own, because
-//! reading many of them takes long.
+//! Replicated state beside the keys of v3: leases, members, alarms, users and roles, origins of batches. It is small,
+//! so all of it is kept in memory. It is stored as system records. The keys of the v2 API, in [`v2`], have a lock of
+//! their own, because reading many of them takes long.
 
 pub mod alarms;
 pub mod auth;
@@ -33,10 +33,11 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// Reads all tables. `scan` passes on all records of one. The keys attached to leases are added later, from the index.
+    /// Reads all tables. `scan` passes on all records of one. The keys attached to leases are added later, from the
+    /// index.
     pub fn restore(scan: impl Fn(SystemTable, Each<'_>) -> Result<(), backend::Error>) -> Result<Self, Error> {
         let mut tables = Self::default();
-        let mut damaged = None;
+        let mut corrupt = None;
         for table in [
             SystemTable::Cluster,
             SystemTable::Member,
@@ -57,13 +58,13 @@ impl Tables {
                     _ => tables.members.restore(table, name, value),
                 };
                 if !read {
-                    damaged = Some(format!("{table:?} {}", name.escape_ascii()));
+                    corrupt = Some(format!("{table:?} {}", name.escape_ascii()));
                 }
             })?;
         }
         tables.auth_bytes = tables.auth.bytes();
-        match damaged {
-            Some(name) => Err(Error::Damaged { what: "record", name }),
+        match corrupt {
+            Some(name) => Err(Error::Corrupt { what: "record", name }),
             None => Ok(tables),
         }
     }

@@ -2,11 +2,11 @@
 //! packages.
 
 mod disk;
-mod place;
+mod location;
 
-pub use crate::backend::falsify;
+pub use crate::backend::corrupt_value;
 pub use disk::{ALL_CASES, MemDisk, Misread, Op, Replay, Survives};
-pub use place::{Fail, MemPlace};
+pub use location::{Fail, MemLocation};
 
 /// A small seeded generator. A seed gives the same sequence on every platform.
 #[derive(Clone, Debug)]

@@ -8,17 +8,17 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as pb};
 use quorate_types::{Error, KeyRange, RangeEnd};
 
-use crate::mvcc::gather::Shape;
+use crate::mvcc::range_scan::RangeOptions;
 use crate::tables::leases::TTL_SECS_MAX;
 
 pub fn range(request: &pb::RangeRequest) -> Result<(), Error> {
     non_empty(&request.key)?;
-    Shape::of(request).map(drop)
+    RangeOptions::of(request).map(drop)
 }
 
 /// True if the request filters pairs by their revisions.
 pub fn is_filtered(request: &pb::RangeRequest) -> bool {
-    Shape::is_filtered(request)
+    RangeOptions::is_filtered(request)
 }
 
 pub fn put(request: &pb::PutRequest) -> Result<(), Error> {
@@ -201,11 +201,11 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
 }
 
 /// The TTL of a new lease: the requested one, but at least the minimum.
-pub fn lease_ttl(asked_secs: i64, min_secs: i64) -> Result<i64, Error> {
-    if asked_secs > TTL_SECS_MAX {
+pub fn lease_ttl(requested_secs: i64, min_secs: i64) -> Result<i64, Error> {
+    if requested_secs > TTL_SECS_MAX {
         return Err(Error::LeaseTtlTooLarge);
     }
-    Ok(asked_secs.max(min_secs))
+    Ok(requested_secs.max(min_secs))
 }
 
 /// The shortest TTL of a lease: one and a half election timeouts, as in etcd, rounded up to seconds.
@@ -214,26 +214,25 @@ pub fn lease_ttl_min(election_ticks: u64, heartbeat_ms: u64) -> i64 {
     i64::try_from(ms.div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
-#[cfg(test)]
-#[path = "validate_tests.rs"]
-mod tests;
-
 /// Checks a revision that a client names outside of a transaction.
-pub(crate) fn readable(asked: i64, revision: i64, compacted: i64) -> Result<i64, Error> {
-    if asked > revision {
+pub(crate) fn readable(requested: i64, revision: i64, compacted: i64) -> Result<i64, Error> {
+    if requested > revision {
         Err(Error::FutureRevision)
-    } else if asked < compacted {
+    } else if requested < compacted {
         Err(Error::Compacted)
     } else {
-        Ok(asked)
+        Ok(requested)
     }
 }
 
 /// Checks a revision that a client names inside a transaction: 0 means the newest (`None`), less is always compacted.
-pub(crate) fn txn_revision(asked: i64, revision: i64, compacted: i64) -> Result<Option<i64>, Error> {
-    match asked {
+pub(crate) fn txn_revision(requested: i64, revision: i64, compacted: i64) -> Result<Option<i64>, Error> {
+    match requested {
         0 => Ok(None),
         ..0 => Err(Error::Compacted),
-        asked => readable(asked, revision, compacted).map(Some),
+        requested => readable(requested, revision, compacted).map(Some),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,7 @@
 //! * The applying thread only queues its batches. All work for watchers is done on the dispatcher's thread, which owns
 //!   them all. So the requests, events and progress of a stream have one order and need no lock between them.
 //! * A *synced* watcher gets events from the dispatcher. A watcher that is *behind* gets them from recent batches or
-//!   from the history reader, one slice at a time, and delays no other watcher. A watcher is behind if it asked for
+//!   from the history reader, one slice at a time, and delays no other watcher. A watcher is behind if it requested
 //!   past revisions, if its client reads slowly, or if a snapshot skipped revisions.
 //! * Memory is bounded. Queued events are charged with their size in memory, not on the wire. If an outbox is full, its
 //!   watchers go back to history until the client reads again. If the inbox is full, all watchers do. No watcher is
@@ -72,7 +72,7 @@ pub struct Options {
     /// How many responses one stream may have queued. Queued events of one watcher share a response, so this also
     /// limits how many watchers of a stream can have queued events.
     pub outbox_responses_max: usize,
-    /// How many requests of one stream may be unanswered, or have an answer that the client has not read yet. At this
+    /// How many requests of one stream may be pending, or have a response that the client has not read yet. At this
     /// limit, [`WatchStream::poll_ready`] stops the stream from reading more requests.
     pub requests_max: usize,
     /// A queued response of this size takes no more events. Also the size of one read of history.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::{Cluster, wait};
-use quorate_store::testing::falsify;
+use quorate_store::testing::corrupt_value;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, HashKvRequest,
@@ -47,7 +47,7 @@ fn a_member_that_holds_something_else_does_not_start() {
 
     cluster[member].terminate();
     let file = cluster[member].config.data_dir().join("member/store.redb");
-    assert!(falsify(&file, revision).unwrap());
+    assert!(corrupt_value(&file, revision).unwrap());
     cluster[member].relaunch();
     let status = cluster[member].wait_end(millis(10_000));
     assert_eq!(status.code(), Some(1));
@@ -110,7 +110,7 @@ fn with_a_wrong_value(cluster: &mut Cluster, member: usize) {
     let revision = cluster.wait_equal();
     cluster[member].terminate();
     let file = cluster[member].config.data_dir().join("member/store.redb");
-    assert!(falsify(&file, revision).unwrap());
+    assert!(corrupt_value(&file, revision).unwrap());
     cluster[member].restart();
 }
 

@@ -77,7 +77,7 @@ fn read_store(paths: &Paths) -> anyhow::Result<Checked<Option<(Store, Applier)>>
         Ok(opened) => return Ok(Ok(Some(opened))),
         Err(error) => error,
     };
-    let (what, has_bad_row) = (format!("{}: {error}", path.display()), error.is_damage());
+    let (what, has_bad_row) = (format!("{}: {error}", path.display()), error.is_corruption());
     match OpenError::of_store(error, path) {
         error if error.is_corrupt() || has_bad_row => Ok(Err(what)),
         error => Err(error.into()),

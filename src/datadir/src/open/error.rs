@@ -83,7 +83,7 @@ impl OpenError {
     }
 
     pub(crate) fn of_store(source: quorate_store::Error, path: &Path) -> Self {
-        let is_corrupt = matches!(&source, quorate_store::Error::Backend(error) if error.is_damage());
+        let is_corrupt = matches!(&source, quorate_store::Error::Backend(error) if error.is_corruption());
         let path = path.to_owned();
         Self::new(is_corrupt, Cause::Store { path, source })
     }

@@ -10,7 +10,7 @@ use quorate_etcdfile::reader::Error as FileError;
 use quorate_etcdfile::{Reader, schema};
 use quorate_store::backend::{Row, RowId};
 use quorate_store::tables::auth::v2::ENABLED;
-use quorate_store::{Beside, Filling, RestoredLease};
+use quorate_store::{RestoredLease, Restorer, SystemTables};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
 
@@ -25,7 +25,7 @@ pub struct Database {
     pub compacted: i64,
     /// The last raft entry that it includes; 0 if it does not say.
     pub applied: u64,
-    pub beside: Beside,
+    pub system_tables: SystemTables,
     pub cluster: OldCluster,
     /// Whether the keys of the v3 API are left out.
     pub is_v3_left_out: bool,
@@ -73,7 +73,7 @@ impl Database {
         let file = Reader::open(path)?;
         let mut visited = file.visited();
         let (mut revision, mut compacted, mut applied) = (1, -1, 0);
-        let mut beside = Beside::default();
+        let mut system_tables = SystemTables::default();
         let mut cluster = OldCluster::default();
         for bucket in file.buckets(&mut visited)? {
             let is_auth = schema::AUTH.iter().any(|name| name.as_bytes() == bucket.name);
@@ -89,7 +89,7 @@ impl Database {
                     (b"lease", _) => {
                         let lease = schema::Lease::decode(value)
                             .map_err(|error| FileError::CorruptDatabase(error.to_string()))?;
-                        beside.leases.push(RestoredLease {
+                        system_tables.leases.push(RestoredLease {
                             id: lease.id,
                             ttl_secs: lease.ttl_secs,
                             remaining_secs: lease.remaining_secs,
@@ -97,7 +97,7 @@ impl Database {
                     }
                     _ if is_auth => {
                         let [bucket, key, value] = [&bucket.name, key, value].map(Bytes::copy_from_slice);
-                        beside.auth.push((bucket, key, value));
+                        system_tables.auth.push((bucket, key, value));
                     }
                     (name, _) => {
                         if cluster.read(name, key, value).is_none() {
@@ -116,7 +116,7 @@ impl Database {
             revision: revision.max(compacted),
             compacted,
             applied,
-            beside,
+            system_tables,
             cluster,
             is_v3_left_out: false,
         })
@@ -154,15 +154,15 @@ impl Database {
 
     /// From now on users do not have to log in.
     pub fn switch_auth_off(&mut self) {
-        self.beside.auth.retain(|entry| !is_auth_on(entry));
-        self.beside.v2_users.retain(|record| record.name != ENABLED);
+        self.system_tables.auth.retain(|entry| !is_auth_on(entry));
+        self.system_tables.v2_users.retain(|record| record.name != ENABLED);
     }
 
     /// Leaves out keys, leases, users and roles of the v3 API.
     pub fn forget_v3(&mut self) {
         (self.revision, self.compacted, self.is_v3_left_out) = (1, -1, true);
-        self.beside.leases.clear();
-        self.beside.auth.clear();
+        self.system_tables.leases.clear();
+        self.system_tables.auth.clear();
     }
 
     /// Increases the revision, and marks everything up to it as compacted.
@@ -174,7 +174,7 @@ impl Database {
     }
 
     /// Copies all versions of all keys.
-    pub fn copy(&self, filling: &mut Filling) -> anyhow::Result<()> {
+    pub fn copy(&self, restorer: &mut Restorer) -> anyhow::Result<()> {
         if self.is_v3_left_out {
             return Ok(());
         }
@@ -199,7 +199,7 @@ impl Database {
                     tombstone,
                     value: pair.value,
                 };
-                filling.version(&row)?;
+                restorer.version(&row)?;
                 Ok::<_, anyhow::Error>(())
             })?;
         }

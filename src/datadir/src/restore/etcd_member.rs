@@ -78,8 +78,8 @@ impl EtcdMember {
         let checks = etcd.replay_v3(|_, _, _| Ok(()))?;
         etcd.check_alarms(&checks)?;
         database.cluster.member = etcd.member();
-        database.beside.auth = checks.users.records();
-        database.beside.v2_users = etcd.keys.users();
+        database.system_tables.auth = checks.users.records();
+        database.system_tables.v2_users = etcd.keys.users();
         Ok((database, etcd))
     }
 

@@ -51,7 +51,7 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::R
     drop(out);
     let mut database = Database::open(&path)?;
     database.cluster.member = record.member.0;
-    database.beside.v2_users = store.auth(|auth| {
+    database.system_tables.v2_users = store.auth(|auth| {
         let record = |(name, value): (&String, &bytes::Bytes)| V2UsersRecord {
             name: name.clone(),
             value: Some(value.clone()),

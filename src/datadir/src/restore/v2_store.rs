@@ -6,7 +6,7 @@ use quorate_etcdfile::raft::{ConfChange, REMOVE_MEMBER, Request, UPDATE_MEMBER, 
 use quorate_etcdfile::schema::{self, StoredMember};
 use quorate_etcdfile::v2::{Node, Store, View};
 use quorate_store::tables::auth::v2::ENABLED;
-use quorate_store::tables::v2::import::{Foreign, ForeignView};
+use quorate_store::tables::v2::import::{ImportedNode, ImportedView};
 use quorate_store::tables::v2::{Condition, Tree, Write};
 use quorate_types::proto::quorate::V2UsersRecord;
 
@@ -33,7 +33,7 @@ impl V2Store {
         add_children(&mut tree, &mut Vec::new(), &store.root);
         for event in store.events() {
             let before = event.before.as_ref().map(view);
-            tree.add_foreign_event(&event.action, view(&event.node), before, event.refresh);
+            tree.import_event(&event.action, view(&event.node), before, event.refresh);
         }
         if !tree.has_whole_history() {
             bail!("the events of the v2 store are incomplete");
@@ -232,9 +232,9 @@ fn add_children(tree: &mut Tree, at: &mut Vec<u8>, node: &Node) {
         at.push(b'/');
         at.extend_from_slice(name.as_bytes());
         let value = child.children.is_none().then(|| child.value.as_bytes().into());
-        tree.add_foreign(
+        tree.import_node(
             at,
-            Foreign {
+            ImportedNode {
                 value,
                 created: child.created,
                 modified: child.modified,
@@ -246,12 +246,12 @@ fn add_children(tree: &mut Tree, at: &mut Vec<u8>, node: &Node) {
     }
 }
 
-fn view(view: &View) -> ForeignView {
-    ForeignView {
+fn view(view: &View) -> ImportedView {
+    ImportedView {
         path: view.key.clone().into_bytes(),
         is_dir: view.dir,
         ttl_secs: view.ttl,
-        node: Foreign {
+        node: ImportedNode {
             value: view.value.as_ref().map(|value| value.as_bytes().into()),
             created: view.created,
             modified: view.modified,

@@ -80,7 +80,8 @@ impl Admission {
         }
     }
 
-    /// Admits a connection to the peer port. It never waits and is never evicted, because clients must not stop consensus.
+    /// Admits a connection to the peer port. It never waits and is never evicted, because clients must not stop
+    /// consensus.
     pub(crate) fn connect_peer(self: &Arc<Self>) -> Arc<Connection> {
         self.connection(self.overhead.force(CONNECTION_BYTES))
     }
@@ -150,8 +151,8 @@ impl Admission {
 }
 
 impl Connection {
-    /// Returns when the connection is to be closed. Its task polls this after its socket and has the last word, because on
-    /// a busy member a connection may only seem idle.
+    /// Returns when the connection is to be closed. Its task polls this after its socket and has the last word, because
+    /// on a busy member a connection may only seem idle.
     pub(crate) async fn evicted(&self) {
         loop {
             self.eviction.notified().await;
@@ -207,8 +208,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Refuses a connection that opens over a thousand calls at once while the process is full. Refusing each call is not
-    /// enough, because the HTTP/2 library keeps memory for refused calls, too.
+    /// Refuses a connection that opens over a thousand calls at once while the process is full. Refusing each call is
+    /// not enough, because the HTTP/2 library keeps memory for refused calls, too.
     pub(crate) fn check_burst(&self) -> Result<(), Refusal> {
         match self.admission.overhead.process_has_room(0, Priority::Request) {
             true => Ok(()),

@@ -26,7 +26,7 @@ pub(super) enum Priority {
 }
 
 impl Priority {
-    /// How full the share and the process may get, in percent.
+    /// The limits of the share and of the process, in percent.
     fn ceilings(self) -> (usize, u64) {
         match self {
             Self::LongLived => (94, 75),

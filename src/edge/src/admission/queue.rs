@@ -30,7 +30,7 @@ struct State {
     progress: i64,
 }
 
-/// A place in the queue, and then the reserved memory.
+/// A position in the queue, and then the reserved memory.
 pub(super) struct Permit {
     queue: Arc<Queue>,
     id: u64,

@@ -1,4 +1,4 @@
-//! Why a request is not admitted. Each protocol puts the [`Status`] into its own form of an error.
+//! The reason why a request is not admitted. Each protocol puts the [`Status`] into its own form of an error.
 
 use http::StatusCode;
 use quorate_types::{Code, Error, Status};

@@ -9,7 +9,7 @@ use quorate_types::{Error, Status};
 use tokio::time::Instant;
 
 use super::connection::{CONNECTION_BYTES, EVICTION_INTERVAL};
-use super::decoded::{self, ELEMENT_BYTES};
+use super::decoded_size::{self, ELEMENT_BYTES};
 use super::overhead::Priority;
 use super::{ANONYMOUS_BYTES_MAX, Admission, Budgets, Cause, Charge, Connection, Limits, Refusal};
 use crate::rpc::Method;
@@ -88,8 +88,8 @@ impl Ticket {
         &self.admission().limits
     }
 
-    /// Records the result of the authentication. `Ok` also means that no login is needed. After an error the caller stays
-    /// anonymous, and gets this error for a long body.
+    /// Records the result of the authentication. `Ok` also means that no login is needed. After an error the caller
+    /// stays anonymous, and gets this error for a long body.
     pub fn authenticate(&self, result: Result<(), Status>) {
         // The first result stands.
         let _ = self.0.authentication.set(result);
@@ -147,13 +147,13 @@ impl Ticket {
 
     /// Charges the memory that a protobuf message will take when it is decoded.
     pub fn charge_decoding(&self, method: Method, message: &Bytes) -> Result<Option<Charge>, Status> {
-        if method == Method::Watch && decoded::creates_watcher(message) {
+        if method == Method::Watch && decoded_size::creates_watcher(message) {
             self.add_watcher(message.len())?;
         }
         if message.len() <= TINY_BYTES {
             return Ok(None);
         }
-        let elements = decoded::count_elements(method, message, self.limits().elements_max);
+        let elements = decoded_size::count_elements(method, message, self.limits().elements_max);
         let elements = elements.ok_or(match method {
             Method::KvTxn => Error::TooManyOps,
             _ => Error::RequestTooLarge,

@@ -1,8 +1,8 @@
 //! Collects a body, or one message of a stream.
 //!
-//! The buffer grows with the bytes that arrive, and never waits for that memory. If there is none, the upload waits once
-//! in a second budget, for all that it can still need. Holders of the second budget need nothing more, so uploads can't
-//! block each other.
+//! The buffer grows with the bytes that arrive, and never waits for that memory. If there is none, the upload waits
+//! once in a second budget, for all that it can still need. Holders of the second budget need nothing more, so uploads
+//! can't block each other.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -19,7 +19,7 @@ use super::{ANONYMOUS_BYTES_MAX, Cause, Charge, Refusal, Ticket};
 
 /// Bodies up to this length count as overhead of their request, so they never wait behind large ones.
 const SMALL_BYTES: usize = 4 << 10;
-/// What a client has sent, in the socket or in the window of HTTP/2, while its upload waits for memory.
+/// The bytes that a client has sent, in the socket or in the window of HTTP/2, while its upload waits for memory.
 const UNREAD_BYTES: usize = 96 << 10;
 /// How many uploads of one connection may wait for memory. Their unread bytes occupy the connection's window of HTTP/2,
 /// which the other uploads need to finish.

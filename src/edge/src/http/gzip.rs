@@ -1,4 +1,4 @@
-//! Compresses answers for clients that accept gzip. A page of metrics shrinks to a tenth.
+//! Compresses responses for clients that accept gzip. A page of metrics shrinks to a tenth.
 
 use std::io::{self, Write as _};
 
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_is_used_where_it_is_asked_for() {
+    fn gzip_is_used_where_it_is_requested() {
         for list in ["gzip", "deflate, GZIP", "gzip;q=0.5, identity"] {
             assert!(takes(list), "{list}");
         }

@@ -180,7 +180,7 @@ mod tests {
         Some(response.headers()[LOCATION].to_str().unwrap().to_owned())
     }
 
-    /// The answers of etcd 3.7.1.
+    /// The responses of etcd 3.7.1.
     #[test]
     fn a_path_is_cleaned_as_go_does() {
         for (target, to) in [

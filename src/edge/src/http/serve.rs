@@ -40,7 +40,7 @@ use super::websocket::{self, Upgrade};
 use super::{HttpService, RequestBody};
 use crate::admission::Connection;
 use crate::listen::Gate;
-use crate::remote::PeerInfo;
+use crate::peer_info::PeerInfo;
 use crate::stop::Stop;
 
 /// Most bytes of a request's head.
@@ -49,7 +49,7 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the requests of one connection share.
+/// State shared by the requests of one connection.
 pub(crate) struct Http1 {
     service: HttpService,
     gate: Gate,
@@ -71,7 +71,7 @@ impl Http1 {
         }
     }
 
-    /// Serves the connection until it ends, a request's head misses its deadline, or `stop` asks for its end.
+    /// Serves the connection until it closes, a request's head misses its deadline, or `stop` is signalled.
     pub async fn serve<S>(self, io: S, header_deadline: Duration, stop: Stop) -> Result<(), hyper::Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -147,7 +147,7 @@ impl Http1 {
         .await
     }
 
-    /// Tells the socket of a request. This can't wait for the first poll of `respond`, because the library reads on.
+    /// Notifies the socket of a request. This can't wait for the first poll of `respond`, because the library reads on.
     fn begin(&self, request: &Request<Incoming>) -> Busy {
         let len = request.body().size_hint().exact();
         let allows_half_close = self.service.allows_half_close(request.uri().path()) && self.gate.is_open();
@@ -201,14 +201,14 @@ impl Http1 {
     }
 }
 
-/// Discards the rest of a body, such as the last chunk after a JSON text. Returns whether the body has ended, so that the
-/// connection can carry another request.
+/// Discards the rest of a body, such as the last chunk after a JSON text. Returns whether the body has ended, so that
+/// the connection can carry another request.
 async fn drain(body: Body) -> bool {
     if body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
         return false;
     }
     let mut body = Limited::new(body, DRAIN_BYTES_MAX);
-    let ends = async {
+    let reaches_end = async {
         while let Some(frame) = body.frame().await {
             if frame.is_err() {
                 return false;
@@ -216,7 +216,7 @@ async fn drain(body: Body) -> bool {
         }
         true
     };
-    timeout(DRAIN_TIMEOUT, ends).await.unwrap_or(false)
+    timeout(DRAIN_TIMEOUT, reaches_end).await.unwrap_or(false)
 }
 
 /// Marks the connection as busy until this is dropped.

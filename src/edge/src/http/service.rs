@@ -1,4 +1,4 @@
-//! What answers the requests of a port that are not gRPC: a router, and the rules for all of its paths.
+//! Serves the requests of a port that are not gRPC: a router, and the rules for all of its paths.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -15,11 +15,11 @@ use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use quorate_types::Status;
 
-use super::access::{Cors, CorsVerdict, HostWhitelist, allow_headers, misdirected_text};
-use super::answer::{not_found, plain_error};
+use super::cors::{Cors, CorsVerdict, HostWhitelist, allow_headers, misdirected_text};
+use super::response::{not_found, plain_error};
 use super::{RequestBody, paths};
 use crate::admission::Refusal;
-use crate::remote::PeerInfo;
+use crate::peer_info::PeerInfo;
 
 /// Rules of the client port that other ports don't have.
 #[derive(Clone, Debug, Default)]
@@ -38,15 +38,15 @@ pub struct HttpService {
     early: Option<&'static str>,
 }
 
-/// What [`Handler::answer`] returns.
-pub type Answer<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
+/// The future that [`Handler::handle`] returns.
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
 
-/// An entry point: it answers all requests below a path itself, and also redirects.
+/// An entry point: it handles all requests below a path itself, and also redirects.
 ///
 /// Each request has been admitted. Its caller is anonymous until the handler calls
 /// [`Ticket::authenticate`](crate::admission::Ticket::authenticate).
 pub trait Handler: Send + Sync {
-    fn answer<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a>;
+    fn handle<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a>;
 
     /// The response to a request that admission has refused, in the form that this entry point's clients can read.
     fn refuse(&self, refusal: Refusal) -> Response;
@@ -56,8 +56,8 @@ pub trait Handler: Send + Sync {
 }
 
 impl HttpService {
-    /// Serves the paths of `router`, and answers all others with 404. Request bodies may have `body_bytes_max` bytes.
-    /// A route gets its body complete, and the [`Ticket`](crate::admission::Ticket) as an extension.
+    /// Serves the paths of `router`, and responds to all others with 404. Request bodies may have `body_bytes_max`
+    /// bytes. A route gets its body complete, and the [`Ticket`](crate::admission::Ticket) as an extension.
     pub fn new(router: Router, body_bytes_max: usize) -> Self {
         Self {
             router: router.fallback(not_found),
@@ -74,13 +74,13 @@ impl HttpService {
         self
     }
 
-    /// Answers requests for this path even before the member serves.
+    /// Responds to requests for this path even before the member serves.
     pub fn with_early(mut self, path: &'static str) -> Self {
         self.early = Some(path);
         self
     }
 
-    pub(crate) fn answers_early(&self) -> bool {
+    pub(crate) fn serves_early(&self) -> bool {
         self.early.is_some()
     }
 
@@ -88,7 +88,7 @@ impl HttpService {
         self.early == Some(request.uri().path())
     }
 
-    /// Whether a handler answers this path. Its answers may last long, and are not buffered whole.
+    /// Whether a handler serves this path. Its responses may last long, and are not buffered whole.
     pub(crate) fn has_handler(&self, path: &str) -> bool {
         self.handler(path).is_some()
     }
@@ -115,15 +115,15 @@ impl HttpService {
         self
     }
 
-    /// Answers one request. Without TLS the host name is checked.
+    /// Responds to one request. Without TLS the host name is checked.
     pub(crate) fn call<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Call<'a> {
         let refused = |response| Call {
-            answer: Box::pin(ready(response)),
+            future: Box::pin(ready(response)),
             allows: None,
         };
         let Some(access) = &self.access else {
             return Call {
-                answer: self.route(request, peer),
+                future: self.route(request, peer),
                 allows: None,
             };
         };
@@ -133,7 +133,7 @@ impl HttpService {
             let text = misdirected_text(&host);
             return refused(plain_error(StatusCode::MISDIRECTED_REQUEST, text.trim_end()));
         }
-        let allows = match access.cors.judge(&request) {
+        let allows = match access.cors.check(&request) {
             CorsVerdict::Forbid => {
                 return refused(plain_error(
                     StatusCode::FORBIDDEN,
@@ -143,21 +143,21 @@ impl HttpService {
             CorsVerdict::Allow(origin) => Some(origin),
             CorsVerdict::Silent => None,
         };
-        let answer = match *request.method() {
+        let future = match *request.method() {
             Method::OPTIONS => Box::pin(ready(Response::new(Body::empty()))),
             _ => self.route(request, peer),
         };
-        Call { answer, allows }
+        Call { future, allows }
     }
 
-    fn route<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn route<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
         match self.handler(request.uri().path()) {
-            Some(handler) => handler.answer(request, peer),
-            None => Box::pin(self.ask_router(request, peer)),
+            Some(handler) => handler.handle(request, peer),
+            None => Box::pin(self.call_router(request, peer)),
         }
     }
 
-    async fn ask_router(&self, mut request: Request<RequestBody>, peer: &Arc<PeerInfo>) -> Response {
+    async fn call_router(&self, mut request: Request<RequestBody>, peer: &Arc<PeerInfo>) -> Response {
         request.extensions_mut().insert(Arc::clone(peer));
         if let Some(redirect) = paths::redirect(request.method(), request.uri()) {
             return redirect;
@@ -172,8 +172,8 @@ impl HttpService {
             Err(refusal) => return self.refuse(head.uri.path(), refusal),
         };
         let request = Request::from_parts(head, Body::from(received.bytes.clone()));
-        let answer: Result<Response, Infallible> = TowerToHyperService::new(self.router.clone()).call(request).await;
-        answer.unwrap_or_else(|never| match never {})
+        let result: Result<Response, Infallible> = TowerToHyperService::new(self.router.clone()).call(request).await;
+        result.unwrap_or_else(|never| match never {})
     }
 }
 
@@ -188,10 +188,10 @@ pub(crate) fn header_bytes<B>(request: &http::Request<B>) -> usize {
     })
 }
 
-/// The answer to a request, with the headers for browsers.
+/// The response to a request, with the headers for browsers.
 pub(crate) struct Call<'a> {
-    answer: Answer<'a>,
-    /// The origin whose pages may read the answer.
+    future: ResponseFuture<'a>,
+    /// The origin whose pages may read the response.
     allows: Option<HeaderValue>,
 }
 
@@ -199,7 +199,7 @@ impl Future for Call<'_> {
     type Output = Response;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
-        self.answer.as_mut().poll(cx).map(|mut response| {
+        self.future.as_mut().poll(cx).map(|mut response| {
             if let Some(origin) = self.allows.take() {
                 allow_headers(response.headers_mut(), origin);
             }

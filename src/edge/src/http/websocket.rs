@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! GET with "Upgrade: websocket" ─► accept ─► 101 ─► Socket ─┬─ Reader: parts of messages, pings, the end
-//!                                                           └─ Writer: parts of messages, answers to pings, the end
+//!                                                           └─ Writer: parts of messages, pongs, the close frame
 //! ```
 //!
 //! Whether a text is UTF-8 is not checked here, because the caller has to parse it anyway.
@@ -30,11 +30,11 @@ use parking_lot::Mutex;
 use sha1::{Digest, Sha1};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
-use super::answer::plain_error;
+use super::response::plain_error;
 
 /// The only version of the protocol.
 const VERSION: &str = "13";
-/// The protocol's constant for the answer to a client's key.
+/// The protocol's constant for the response to a client's key.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Bytes read from the socket at a time.
 const READ_BYTES: usize = 8 * 1024;
@@ -50,11 +50,11 @@ const CLOSE: u8 = 0x8;
 const PING: u8 = 0x9;
 const PONG: u8 = 0xA;
 
-/// Why a connection is closed.
+/// The status code of a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Closing(u16);
+pub struct CloseCode(u16);
 
-impl Closing {
+impl CloseCode {
     pub const NORMAL: Self = Self(1000);
     pub const PROTOCOL_ERROR: Self = Self(1002);
 
@@ -84,7 +84,8 @@ fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
 type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Serve = Box<dyn FnOnce(Socket) -> Serving + Send>;
 
-/// What serves the connection once the answer was sent. It travels in the answer's extensions, which must be cloneable.
+/// The function that serves the connection once the response was sent. It travels in the response's extensions, which
+/// must be cloneable.
 #[derive(Clone)]
 pub(crate) struct Upgrade(Arc<Mutex<Option<Serve>>>);
 
@@ -97,8 +98,8 @@ impl Upgrade {
     }
 }
 
-/// Answers a request to become a WebSocket. `serve` gets the socket when the client has got the answer. `protocol` is
-/// the one of the client's sub-protocols that the server selects.
+/// Responds to a request to become a WebSocket. `serve` gets the socket when the client has got the response.
+/// `protocol` is the one of the client's sub-protocols that the server selects.
 pub fn accept<B, F>(
     request: &Request<B>,
     protocol: Option<&'static str>,
@@ -126,8 +127,8 @@ where
     if STANDARD.decode(key).map_or(0, |key| key.len()) != 16 {
         return refuse("Sec-WebSocket-Key must be 16 bytes in base64");
     }
-    let answer = Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize();
-    let Ok(answer) = HeaderValue::try_from(STANDARD.encode(answer)) else {
+    let accept_key = Sha1::new().chain_update(key).chain_update(KEY_SUFFIX).finalize();
+    let Ok(accept_key) = HeaderValue::try_from(STANDARD.encode(accept_key)) else {
         return refuse("Sec-WebSocket-Key is invalid");
     };
     let mut response = Response::new(Body::empty());
@@ -135,7 +136,7 @@ where
     let headers = response.headers_mut();
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(SEC_WEBSOCKET_ACCEPT, answer);
+    headers.insert(SEC_WEBSOCKET_ACCEPT, accept_key);
     if let Some(protocol) = protocol {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
     }
@@ -164,24 +165,24 @@ impl Socket {
     }
 }
 
-/// What the client has sent.
+/// Data or a control frame from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Received {
     /// A part of a message.
     Part(Bytes),
     /// The message is complete.
     End,
-    /// To be answered with [`Writer::pong`].
+    /// Reply with [`Writer::pong`].
     Ping(Bytes),
-    /// The client sends nothing more. To be answered with [`Writer::close`].
-    Close(Closing),
+    /// The client sends nothing more. Reply with [`Writer::close`].
+    Close(CloseCode),
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("the connection has ended")]
     Ended(#[from] io::Error),
-    /// The client has to be told with [`Closing::PROTOCOL_ERROR`].
+    /// The connection has to be closed with [`CloseCode::PROTOCOL_ERROR`].
     #[error("{0}")]
     Protocol(&'static str),
 }
@@ -287,7 +288,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let mut payload = self.buffer.split_to(len);
         unmask(&mut payload, &mut mask);
         Ok(match kind {
-            CLOSE => Some(Received::Close(Closing::read(&payload)?)),
+            CLOSE => Some(Received::Close(CloseCode::read(&payload)?)),
             PING => Some(Received::Ping(payload.freeze())),
             _ => None,
         })
@@ -345,7 +346,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 
     /// Says that nothing more comes, and closes the connection.
-    pub async fn close(&mut self, why: Closing) -> io::Result<()> {
+    pub async fn close(&mut self, why: CloseCode) -> io::Result<()> {
         self.frame(CLOSE, true, &why.0.to_be_bytes()).await?;
         self.io.shutdown().await
     }
@@ -410,7 +411,7 @@ mod tests {
                 part(&long),
                 Received::End,
                 Received::End,
-                Received::Close(Closing::NORMAL)
+                Received::Close(CloseCode::NORMAL)
             ]
         );
         assert!(matches!(end, ReadError::Ended(_)));
@@ -446,7 +447,7 @@ mod tests {
         writer.text(b"", true).await.unwrap();
         writer.text(&[b'c'; 126], true).await.unwrap();
         writer.pong(b"p").await.unwrap();
-        writer.close(Closing::NORMAL).await.unwrap();
+        writer.close(CloseCode::NORMAL).await.unwrap();
         let expected = [
             &[TEXT, 2, b'a', b'b'][..],
             &[0x80 | CONTINUATION, 0],
@@ -460,8 +461,8 @@ mod tests {
 
     /// The example of RFC 6455, §1.3.
     #[test]
-    fn a_request_is_answered_with_its_key() {
-        let ask = |key: &str| {
+    fn the_handshake_response_has_the_accept_key() {
+        let respond_to = |key: &str| {
             let request = Request::builder()
                 .header("connection", "keep-alive, Upgrade")
                 .header("upgrade", "WebSocket")
@@ -472,11 +473,11 @@ mod tests {
             assert!(is_upgrade(&request));
             accept(&request, Some("Bearer"), |_| async {})
         };
-        let accepted = ask("dGhlIHNhbXBsZSBub25jZQ==");
+        let accepted = respond_to("dGhlIHNhbXBsZSBub25jZQ==");
         assert_eq!(accepted.status(), StatusCode::SWITCHING_PROTOCOLS);
         assert_eq!(accepted.headers()[SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(accepted.headers()[SEC_WEBSOCKET_PROTOCOL], "Bearer");
-        assert_eq!(ask("c2hvcnQ=").status(), StatusCode::BAD_REQUEST);
+        assert_eq!(respond_to("c2hvcnQ=").status(), StatusCode::BAD_REQUEST);
         assert!(!is_upgrade(
             &Request::builder().header("upgrade", "websocket").body(()).unwrap()
         ));

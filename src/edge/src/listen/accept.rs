@@ -8,10 +8,10 @@ use quorate_runtime::pause;
 use quorate_runtime::tls::ServerTls;
 use tracing::warn;
 
-use super::cohort::Cohort;
+use super::connection_limit::Slots;
 use super::limits::{HalfOpen, ListenLimits};
-use super::slots::Slots;
-use super::{Audience, Binding, Service, connection};
+use super::stale_connections::Cohort;
+use super::{Binding, PortKind, Service, connection};
 use crate::admission::{Admission, Connection};
 use crate::rpc::Api;
 use crate::stop::Stop;
@@ -35,9 +35,9 @@ pub(super) struct Listener<A> {
 
 impl<A> Listener<A> {
     async fn admit(&self) -> Arc<Connection> {
-        match self.service.audience {
-            Audience::Peer => self.admission.connect_peer(),
-            Audience::Client | Audience::Metrics => self.admission.connect().await,
+        match self.service.port_kind {
+            PortKind::Peer => self.admission.connect_peer(),
+            PortKind::Client | PortKind::Metrics => self.admission.connect().await,
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
     let mut backoff = BACKOFF_MIN;
     let mut reported = None;
     let mut crowded = None;
-    let serves_clients = listener.service.audience == Audience::Client;
+    let serves_clients = listener.service.port_kind == PortKind::Client;
     let mut cohort = Cohort::new(
         listener.limits.pauses.clone().filter(|_| serves_clients),
         &listener.stop,

@@ -15,12 +15,12 @@ use tracing::{debug, warn};
 
 use super::accept::Listener;
 use super::socket::Socket;
-use super::{Audience, Traffic};
+use super::{PortKind, Traffic};
 use crate::admission::Connection;
 use crate::http::HttpService;
 use crate::http::serve::Http1;
-use crate::parting::close_gracefully;
-use crate::remote::{PeerInfo, TlsPeer};
+use crate::lingering_close::close_gracefully;
+use crate::peer_info::{PeerInfo, TlsPeer};
 use crate::rewind::Rewind;
 use crate::rpc::{self, Api};
 use crate::stop::Stop;
@@ -32,7 +32,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// How long a refused client may take to read the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a connection was not served.
+/// The reason why a connection was not served.
 #[derive(Debug, thiserror::Error)]
 enum Rejected {
     #[error("the connection was closed before a request arrived")]
@@ -99,23 +99,23 @@ pub(super) async fn run<A: Api>(
         Rejected::Handshake { server_name, .. } => server_name.as_deref().unwrap_or_default(),
         _ => "",
     };
-    match (&rejected, listener.service.audience) {
-        (gone, _) if gone.is_hang_up() => {
-            debug!(remote_addr = %remote, error = %gone, "the other side closed the connection before it was served");
+    match (&rejected, listener.service.port_kind) {
+        (hang_up, _) if hang_up.is_hang_up() => {
+            debug!(remote_addr = %remote, error = %hang_up, "the other side closed the connection before it was served");
         }
-        (_, Audience::Client) => warn!(
+        (_, PortKind::Client) => warn!(
             "remote-addr" = %remote,
             "server-name" = server_name,
             error = %rejected,
             "rejected connection on client endpoint"
         ),
-        (_, Audience::Peer) => warn!(
+        (_, PortKind::Peer) => warn!(
             "remote-addr" = %remote,
             "server-name" = server_name,
             error = %rejected,
             "rejected connection on peer endpoint"
         ),
-        (_, Audience::Metrics) => warn!(
+        (_, PortKind::Metrics) => warn!(
             "remote-addr" = %remote,
             "server-name" = server_name,
             error = %rejected,
@@ -132,13 +132,13 @@ async fn serve<A: Api>(
     stop: &Stop,
 ) -> Result<(), Rejected> {
     let mut gate = listener.service.gate.clone();
-    let answers_early = listener.service.http.as_ref().is_some_and(HttpService::answers_early);
+    let serves_early = listener.service.http.as_ref().is_some_and(HttpService::serves_early);
     // Deadlines start when the member serves, or when the client speaks.
     let first = tokio::select! {
         biased;
         () = gate.pass_grpc() => None,
         () = stop.drain.cancelled() => return Ok(()),
-        first = first_bytes(&mut socket), if answers_early => Some(first?),
+        first = first_bytes(&mut socket), if serves_early => Some(first?),
     };
     // Boxed, because a task always takes the memory of its largest future. Otherwise each idle connection would keep
     // the 16 KiB of a TLS handshake.
@@ -226,9 +226,9 @@ async fn open<A: Api>(
             .await?;
             // Without ALPN the protocol is HTTP/1.1, except on peer ports. Other members know which protocol the port
             // speaks, so their first bytes decide.
-            let known = match (offered_h2, listener.service.audience) {
+            let known = match (offered_h2, listener.service.port_kind) {
                 (true, _) => Some(Protocol::Http2),
-                (false, Audience::Peer) => None,
+                (false, PortKind::Peer) => None,
                 (false, _) => Some(Protocol::Http1),
             };
             let (head, protocol) = within(

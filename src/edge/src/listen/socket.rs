@@ -114,27 +114,30 @@ impl Drop for SocketFile {
 /// Binds each address once. `http` and `https` URLs with the same address share it. Must be called within a tokio
 /// runtime.
 pub fn bind(urls: &[ListenUrl], options: SocketOptions) -> Result<Vec<Binding>, BindError> {
-    let mut places: Vec<(&BindAddress, bool, bool)> = Vec::new();
+    let mut bind_addresses: Vec<(&BindAddress, bool, bool)> = Vec::new();
     for url in urls {
         let tls = url.scheme().is_tls();
-        match places.iter_mut().find(|(place, ..)| *place == url.place()) {
+        match bind_addresses
+            .iter_mut()
+            .find(|(bind_address, ..)| *bind_address == url.bind_address())
+        {
             Some(entry) => {
                 entry.1 |= !tls;
                 entry.2 |= tls;
             }
-            None => places.push((url.place(), !tls, tls)),
+            None => bind_addresses.push((url.bind_address(), !tls, tls)),
         }
     }
-    let all: Vec<&BindAddress> = places.iter().map(|(place, ..)| *place).collect();
-    places
+    let all: Vec<&BindAddress> = bind_addresses.iter().map(|(bind_address, ..)| *bind_address).collect();
+    bind_addresses
         .into_iter()
-        .map(|(place, plaintext, tls)| {
-            let listener = match place {
+        .map(|(bind_address, plaintext, tls)| {
+            let listener = match bind_address {
                 BindAddress::Tcp { host, port } => Listener::Tcp(bind_tcp(host, *port, &all, options)?),
                 BindAddress::File(path) => bind_unix(path)?,
             };
             Ok(Binding {
-                address: place.to_string(),
+                address: bind_address.to_string(),
                 plaintext,
                 tls,
                 listener,
@@ -154,7 +157,7 @@ fn bind_tcp(host: &str, port: u16, others: &[&BindAddress], options: SocketOptio
     // The first IPv4 address of the name, or its first address if it has none.
     let address = addresses.iter().find(|address| address.is_ipv4());
     let address = *address.or_else(|| addresses.first()).ok_or_else(no_address)?;
-    let has_ipv6 = |place: &&BindAddress| match place {
+    let has_ipv6 = |bind_address: &&BindAddress| match bind_address {
         BindAddress::Tcp { host, port: other } => port != 0 && *other == port && host.contains(':'),
         BindAddress::File(_) => false,
     };
@@ -247,7 +250,7 @@ impl Binding {
         self.tls
     }
 
-    /// Whether a connection may wait to be accepted. This asks the kernel, because the runtime learns of it later.
+    /// Whether a connection may wait to be accepted. This queries the kernel, because the runtime learns of it later.
     pub(super) fn has_backlog(&self) -> bool {
         let listener = match &self.listener {
             Listener::Tcp(listener) => PollFd::new(listener, PollFlags::IN),
@@ -345,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_taken_port_is_told_in_gos_words() {
+    async fn a_taken_port_is_reported_in_gos_words() {
         let first = bind_one("http://127.0.0.1:0").unwrap();
         let port = first.local_addr().unwrap().port();
         for host in ["127.0.0.1", "localhost"] {
@@ -379,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_without_ipv6_is_told_from_a_taken_port() {
+    fn a_machine_without_ipv6_is_distinguished_from_a_taken_port() {
         use rustix::io::Errno;
         let is_for_want = |step, errno: Errno| {
             let error = BindError::Io {

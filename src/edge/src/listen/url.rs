@@ -12,7 +12,7 @@ use quorate_types::Url;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ListenUrl {
     scheme: Scheme,
-    place: BindAddress,
+    bind_address: BindAddress,
 }
 
 /// The address of a socket.
@@ -33,14 +33,14 @@ impl ListenUrl {
         self.scheme
     }
 
-    pub fn place(&self) -> &BindAddress {
-        &self.place
+    pub fn bind_address(&self) -> &BindAddress {
+        &self.bind_address
     }
 }
 
 impl From<&Url> for ListenUrl {
     fn from(url: &Url) -> Self {
-        let place = match url.socket_path() {
+        let bind_address = match url.socket_path() {
             Some(path) => BindAddress::File(path.to_owned()),
             None => BindAddress::Tcp {
                 host: url.host.clone(),
@@ -49,7 +49,7 @@ impl From<&Url> for ListenUrl {
         };
         Self {
             scheme: url.scheme,
-            place,
+            bind_address,
         }
     }
 }
@@ -74,7 +74,7 @@ impl fmt::Display for BindAddress {
 
 impl fmt::Display for ListenUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}", self.scheme.name(), self.place)
+        write!(f, "{}://{}", self.scheme.name(), self.bind_address)
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
             assert_eq!(raw.parse::<ListenUrl>().unwrap().to_string(), raw);
         }
         let opaque: ListenUrl = "unix:rel.sock".parse().unwrap();
-        assert_eq!(opaque.place(), &BindAddress::File(PathBuf::from("rel.sock")));
+        assert_eq!(opaque.bind_address(), &BindAddress::File(PathBuf::from("rel.sock")));
     }
 
     #[test]

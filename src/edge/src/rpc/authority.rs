@@ -30,7 +30,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
 use self::block::Table;
-use super::frames::{CONTINUATION, END_HEADERS, HEAD_LEN, HEADERS, PREFACE_LEN};
+use super::frame_tracker::{CONTINUATION, END_HEADERS, HEAD_LEN, HEADERS, PREFACE_LEN};
 
 const END_STREAM: u8 = 0x1;
 const PADDED: u8 = 0x8;
@@ -40,7 +40,7 @@ const PRIORITY_LEN: usize = 5;
 
 /// Longest frame payload that the library accepts by default.
 const FRAME_BYTES_MAX: usize = 16_384;
-/// Most CONTINUATION frames of a header block. The library's own limit is lower, so it ends the connection first.
+/// Most CONTINUATION frames of a header block. The library's own limit is lower, so it closes the connection first.
 const CONTINUATIONS_MAX: usize = 16;
 /// How much is read at a time while a header block is incomplete.
 const READ_BYTES: usize = 4096;
@@ -49,7 +49,7 @@ const READ_BYTES: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct AuthorityFilter {
     frames: Frames,
-    /// Starts with a frame that cannot be judged before more bytes arrive.
+    /// Starts with a frame that cannot be classified before more bytes arrive.
     waiting: BytesMut,
     /// Checked bytes that the library has not read yet.
     ready: BytesMut,

@@ -8,7 +8,7 @@ use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
 
 use super::Caller;
-use crate::remote::PeerInfo;
+use crate::peer_info::PeerInfo;
 
 /// Marks the calls of JSON gateways, also of those outside of this process.
 pub(super) const GATEWAY_MARK: &str = "grpcgateway-accept";
@@ -17,7 +17,7 @@ pub(super) const GATEWAY_MARK: &str = "grpcgateway-accept";
 #[derive(Clone)]
 pub struct CallContext {
     pub peer: Arc<PeerInfo>,
-    /// When the caller gives up. At that time the transport answers the call and drops the handler.
+    /// When the caller gives up. At that time the transport fails the call and drops the handler.
     pub deadline: Option<Instant>,
     metadata: HeaderMap,
 }
@@ -73,15 +73,28 @@ pub(crate) fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Sta
     timeout(raw.as_bytes()).map(Some).map_err(malformed)
 }
 
-/// A timeout as gRPC writes it: up to eight digits and a unit. The error says what is wrong.
-pub fn timeout(text: &[u8]) -> Result<Duration, &'static str> {
+/// A malformed `grpc-timeout`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeoutError {
+    #[error("timeout string is too short")]
+    TooShort,
+    #[error("timeout string is too long")]
+    TooLong,
+    #[error("timeout is not a number")]
+    NotANumber,
+    #[error("timeout unit is not recognized")]
+    UnknownUnit,
+}
+
+/// Parses a timeout as gRPC writes it: up to eight digits and a unit.
+pub fn timeout(text: &[u8]) -> Result<Duration, TimeoutError> {
     let Some((unit, digits)) = text.split_last().filter(|(_, digits)| !digits.is_empty()) else {
-        return Err("timeout string is too short");
+        return Err(TimeoutError::TooShort);
     };
     if digits.len() > 8 {
-        return Err("timeout string is too long");
+        return Err(TimeoutError::TooLong);
     }
-    let amount = decimal(digits).ok_or("timeout is not a number")?;
+    let amount = decimal(digits).ok_or(TimeoutError::NotANumber)?;
     Ok(match unit {
         b'H' => Duration::from_secs(amount * 3600),
         b'M' => Duration::from_secs(amount * 60),
@@ -89,7 +102,7 @@ pub fn timeout(text: &[u8]) -> Result<Duration, &'static str> {
         b'm' => Duration::from_millis(amount),
         b'u' => Duration::from_micros(amount),
         b'n' => Duration::from_nanos(amount),
-        _ => return Err("timeout unit is not recognized"),
+        _ => return Err(TimeoutError::UnknownUnit),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Who makes a request, as far as the connection and the call's metadata tell.
+//! The caller of a request, as identified by the connection and the call's metadata.
 
 use std::net::SocketAddr;
 
@@ -9,11 +9,11 @@ use super::call::GATEWAY_MARK;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientApi {
     Grpc,
-    /// A gateway that translates JSON into gRPC, and calls in its client's place.
+    /// A gateway that translates JSON into gRPC, and calls on its client's behalf.
     JsonGateway,
 }
 
-/// The caller of a request. Its methods look the facts up when they are called, so passing it on costs nothing.
+/// The caller of a request. Its methods look each attribute up when they are called, so passing it on costs nothing.
 #[derive(Clone, Copy)]
 pub struct Caller<'a>(&'a CallContext);
 
@@ -82,7 +82,7 @@ impl<'a> Caller<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::remote::{PeerInfo, TlsPeer};
+    use crate::peer_info::{PeerInfo, TlsPeer};
     use http::{HeaderMap, HeaderValue};
     use std::sync::Arc;
 
@@ -114,8 +114,8 @@ mod tests {
         assert_eq!(token(&[("token", b"\xff")]).unwrap(), "\u{fffd}");
     }
 
-    /// etcd's gateway dialled with the server's certificate, so its callers got the rights of that certificate's name
-    /// (CVE-2018-16886).
+    /// etcd's gateway dialled with the server's certificate, so its callers got the permissions of that certificate's
+    /// name (CVE-2018-16886).
     #[test]
     fn a_gateway_call_has_no_common_name() {
         let direct = call(&[]);

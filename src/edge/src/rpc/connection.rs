@@ -26,17 +26,17 @@ use quorate_types::{Code, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
-use super::conn::{Conn, HeaderCharge, path};
+use super::connection_state::{ConnectionState, HeaderCharge, path};
 use super::cork::{Cork, cork};
-use super::frames::FrameWatch;
+use super::frame_tracker::FrameTracker;
 use super::framing::MessageReader;
-use super::keepalive::{Keepalive, PingWatch, TOO_MANY_PINGS};
+use super::keepalive::{Keepalive, PingPolicy, TOO_MANY_PINGS};
 use super::payload::Payload;
-use super::{Api, CallContext, Kind, Limits, Method, RpcObserver, call, not_grpc, stream, trailers, unary};
+use super::{Api, CallContext, Kind, Limits, Method, RpcObserver, call, plain_http, stream, trailers, unary};
 use crate::admission::{Connection, WAITING_MAX};
 use crate::http::HttpService;
-use crate::parting::close_gracefully;
-use crate::remote::PeerInfo;
+use crate::lingering_close::close_gracefully;
+use crate::peer_info::PeerInfo;
 use crate::stop::Stop;
 
 /// Most bytes that a connection buffers for one call whose handler does not read.
@@ -100,7 +100,7 @@ enum Route {
 }
 
 /// Classifies a request. The checks have the order of Go's server, so that clients get the same error.
-fn route(request: &mut Request<RecvStream>, conn: &Conn, api: &impl Api, has_http: bool) -> Route {
+fn route(request: &mut Request<RecvStream>, conn: &ConnectionState, api: &impl Api, has_http: bool) -> Route {
     let refuse = |http, status: &Status| Route::Refuse(Box::new(trailers::only(http, status)));
     let content_type = request
         .headers()
@@ -162,7 +162,7 @@ fn unknown(path: &str, api: &impl Api) -> Status {
     }
 }
 
-/// Serves one connection until it ends, `stop` asks for its end, or the client breaks a limit.
+/// Serves one connection until it closes, `stop` is signalled, or the client breaks a limit.
 pub(crate) async fn serve<A, S>(
     rpc: Arc<Rpc<A>>,
     io: S,
@@ -175,9 +175,9 @@ where
     A: Api,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let conn = Conn::new(Arc::clone(&rpc.observer), peer, &rpc.limits, admitted);
-    let pings = PingWatch::new(rpc.limits.ping_interval_min);
-    let (io, cork) = cork(io, FrameWatch::new(pings));
+    let conn = ConnectionState::new(Arc::clone(&rpc.observer), peer, &rpc.limits, admitted);
+    let pings = PingPolicy::new(rpc.limits.ping_interval_min);
+    let (io, cork) = cork(io, FrameTracker::new(pings));
     let mut h2 = rpc.builder().handshake::<_, Payload>(io).await?;
     cork.close();
     let mut keepalive = match (rpc.limits.keepalive_interval, h2.ping_pong()) {
@@ -197,14 +197,14 @@ where
             h2.graceful_shutdown();
         }
         // Whether HTTP/2 may have something to read or to frame.
-        let mut stirred = true;
+        let mut has_progress = true;
         loop {
             // Poll a new call before accepting the next one, so that the check of `blocked_bytes` below counts its
             // reply.
             while let Poll::Ready(Some(())) = calls.poll_next_unpin(cx) {
-                stirred = true;
+                has_progress = true;
             }
-            if !std::mem::take(&mut stirred) {
+            if !std::mem::take(&mut has_progress) {
                 break;
             }
             // Start no further calls while too many reply bytes wait, or when the connection is about to end.
@@ -226,7 +226,7 @@ where
                     Poll::Ready(None) => return Poll::Ready(Ok(())),
                     Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                     Poll::Ready(Some(Ok((mut request, respond)))) => {
-                        stirred = true;
+                        has_progress = true;
                         let headers = HeaderCharge::new(&conn, &request).filter(|_| !gated);
                         let Some(headers) = headers else {
                             refuse(respond, too_many_calls());
@@ -253,7 +253,7 @@ where
                             (Route::Http, admitted) => {
                                 if let Some(http) = http.clone() {
                                     let conn = Arc::clone(&conn);
-                                    let serve = not_grpc::serve(http, conn, admitted, request, respond, headers);
+                                    let serve = plain_http::serve(http, conn, admitted, request, respond, headers);
                                     stop.tasks.spawn(pause::inherit(serve));
                                 }
                             }
@@ -301,7 +301,7 @@ where
         }
     })
     .await;
-    drop((calls, h2)); // unfinished calls can't be answered any more
+    drop((calls, h2)); // unfinished calls can't get a response any more
     if ended.is_ok() {
         // The client may be sending its next request. It must still read our last frame, which says that this request
         // was not processed.
@@ -315,7 +315,7 @@ fn refuse(mut respond: SendResponse<Payload>, response: Response<()>) {
     let _ = respond.send_response(response, true);
 }
 
-/// Ends the connection of a client that does something too often. If the socket has no room for the last frame, the
+/// Closes the connection of a client that does something too often. If the socket has no room for the last frame, the
 /// frame is lost.
 fn disconnect<S: AsyncRead + AsyncWrite + Unpin>(
     cork: &Cork<S>,

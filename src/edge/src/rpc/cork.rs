@@ -2,8 +2,8 @@
 //! record, however many responses it contains. Large payloads are not copied: they are written at once, together with
 //! the bytes collected before them.
 //!
-//! Received bytes pass a [`FrameWatch`] and [`AuthorityFilter`] before the library reads them. Sent bytes pass the
-//! [`FrameWatch`] too.
+//! Received bytes pass a [`FrameTracker`] and [`AuthorityFilter`] before the library reads them. Sent bytes pass the
+//! [`FrameTracker`] too.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
-use super::frames::FrameWatch;
+use super::frame_tracker::FrameTracker;
 
 /// When more bytes than this are collected, HTTP/2 has to wait for the socket.
 const HIGH_BYTES: usize = 64 * 1024;
@@ -41,11 +41,11 @@ struct Inner<S> {
     /// Whether `io` has unflushed bytes.
     dirty: bool,
     reads: u64,
-    frames: FrameWatch,
+    frames: FrameTracker,
     authorities: AuthorityFilter,
 }
 
-pub(crate) fn cork<S>(io: S, frames: FrameWatch) -> (CorkIo<S>, Cork<S>) {
+pub(crate) fn cork<S>(io: S, frames: FrameTracker) -> (CorkIo<S>, Cork<S>) {
     let inner = Arc::new(Mutex::new(Inner {
         io,
         out: BytesMut::new(),
@@ -80,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Cork<S> {
     }
 
     /// Gives access to the state of the client's frames.
-    pub(crate) fn with_frames<T>(&self, look: impl FnOnce(&mut FrameWatch) -> T) -> T {
+    pub(crate) fn with_frames<T>(&self, look: impl FnOnce(&mut FrameTracker) -> T) -> T {
         look(&mut self.0.lock().frames)
     }
 

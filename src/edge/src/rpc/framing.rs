@@ -12,13 +12,13 @@ use h2::RecvStream;
 use quorate_types::error::transport;
 use quorate_types::{Code, Error, Status};
 
-use super::conn::Conn;
+use super::connection_state::ConnectionState;
 use super::gzip::{self, Encoding, InflateError};
 use super::payload::PREFIX_LEN;
 use super::{CallContext, Kind, Method};
 use crate::admission::{Charge, Received, Refusal, Ticket, Upload};
 
-/// Why a message could not be read.
+/// The reason why a message could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("the client reset the call or its connection ended")]
@@ -93,7 +93,7 @@ pub(crate) struct MessageReader {
     pub ticket: Ticket,
     method: Method,
     state: State,
-    /// The memory of the last message. It is held until the handler asks for the next one, so large writes that wait for
+    /// The memory of the last message. It is held until the handler reads the next one, so large writes that wait for
     /// consensus delay the reading of others.
     held: Option<(Received, Option<Charge>)>,
 }
@@ -115,7 +115,13 @@ struct Frames {
 }
 
 impl MessageReader {
-    pub(crate) fn new(body: RecvStream, ticket: Ticket, method: Method, call: &CallContext, conn: &Conn) -> Self {
+    pub(crate) fn new(
+        body: RecvStream,
+        ticket: Ticket,
+        method: Method,
+        call: &CallContext,
+        conn: &ConnectionState,
+    ) -> Self {
         let frames = Frames {
             body,
             chunk: Bytes::new(),

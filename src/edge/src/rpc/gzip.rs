@@ -1,4 +1,4 @@
-//! Decompresses gzip requests. Answers are never compressed, which gRPC allows.
+//! Decompresses gzip requests. Responses are never compressed, which gRPC allows.
 
 use std::io::{self, Read};
 
@@ -24,7 +24,7 @@ impl Encoding {
     }
 }
 
-/// Why a message could not be inflated. The texts are those of Go's library.
+/// The reason why a message could not be inflated. The texts are those of Go's library.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum InflateError {
     /// The message does not start with a gzip header.
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
+    fn corruption_is_reported() {
         let packed = gzip(b"some message or other");
         assert_eq!(inflate(b"", 100), Err(InflateError::Header("EOF")));
         assert_eq!(inflate(&packed[..5], 100), Err(InflateError::Header("unexpected EOF")));

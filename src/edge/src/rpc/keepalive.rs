@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 use h2::{Ping, PingPong};
 use tokio::time::Sleep;
 
-/// Number of pings that may come too early before the connection ends.
+/// Number of pings that may come too early before the connection is closed.
 const STRIKES_MAX: u32 = 2;
 /// Shortest interval of pings on a connection without calls.
 const IDLE_PING_INTERVAL: Duration = Duration::from_secs(2 * 3600);
 
 /// Counts a client's pings that come too early.
 #[derive(Debug)]
-pub(crate) struct PingWatch {
+pub(crate) struct PingPolicy {
     interval_min: Duration,
     last_ping: Option<Instant>,
     strikes: u32,
     /// Whether a call is open, or has begun since the last ping.
     active: bool,
     /// Whether we have sent a frame of a call since the last ping. Then the next ping is always allowed, because
-    /// clients that receive long answers send a ping every round trip to measure the bandwidth.
+    /// clients that receive long responses send a ping every round trip to measure the bandwidth.
     sent: bool,
 }
 
-impl PingWatch {
+impl PingPolicy {
     pub(crate) fn new(interval_min: Duration) -> Self {
         Self {
             interval_min,
@@ -70,12 +70,12 @@ impl PingWatch {
             self.strikes = 0;
             return;
         }
-        let welcome = if self.active {
+        let allowed_interval = if self.active {
             self.interval_min
         } else {
             IDLE_PING_INTERVAL
         };
-        if since.is_some_and(|since| since < welcome) {
+        if since.is_some_and(|since| since < allowed_interval) {
             self.strikes += 1;
         }
     }
@@ -108,11 +108,11 @@ impl Keepalive {
         }
     }
 
-    /// Ready when the client has not answered a ping in time. `reads` is the number of reads that returned bytes so
+    /// Ready when the client has not acknowledged a ping in time. `reads` is the number of reads that returned bytes so
     /// far.
     pub(crate) fn poll_dead(&mut self, cx: &mut Context<'_>, reads: u64) -> Poll<()> {
         loop {
-            // Any received bytes count as an answer.
+            // Any received bytes count as a response.
             if self.waiting && (reads != self.reads || self.pings.poll_pong(cx).is_ready()) {
                 self.waiting = false;
                 self.reads = reads;
@@ -129,8 +129,8 @@ impl Keepalive {
                 self.set(self.interval);
                 continue;
             }
-            // Take a late answer to the previous ping, so that it does not count for the next one. `send_ping` fails if
-            // the previous ping is still unanswered; then an answer to that one will do.
+            // Take a late acknowledgement of the previous ping, so that it does not count for the next one. `send_ping`
+            // fails if the previous ping is still unacknowledged; then a response to that one will do.
             let _ = self.pings.poll_pong(cx);
             let _ = self.pings.send_ping(Ping::opaque());
             self.waiting = true;
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn frequent_pings_are_abuse_after_two_strikes() {
-        let mut watch = PingWatch::new(Duration::from_secs(3600));
+        let mut watch = PingPolicy::new(Duration::from_secs(3600));
         watch.update(true);
         for _ in 0..3 {
             assert!(!watch.is_abused());
@@ -167,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_pinger_with_calls_is_welcome_and_without_is_not() {
-        let mut watch = PingWatch::new(Duration::ZERO);
+    fn a_slow_pinger_with_calls_is_allowed_and_without_is_not() {
+        let mut watch = PingPolicy::new(Duration::ZERO);
         watch.update(true);
         (0..10).for_each(|_| watch.ping(Instant::now()));
         assert_eq!(watch.strikes, 0);

@@ -10,7 +10,7 @@ use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
 
 use super::connection::Rpc;
-use super::pace::{Pace, PaceLimits};
+use super::slow_readers::{Pace, PaceLimits};
 use super::{Api, CallContext, Incoming, Limits, Method, Outgoing, Reply, RpcObserver};
 use crate::admission::{Charge, Ticket};
 
@@ -19,7 +19,7 @@ impl<A: Api> Rpc<A> {
         &self.limits
     }
 
-    /// Measures how fast a client reads an answer that is produced meanwhile.
+    /// Measures how fast a client reads a response that is produced meanwhile.
     pub fn pace(&self) -> Pace {
         Pace::new(PaceLimits::of(&self.limits))
     }
@@ -45,9 +45,9 @@ impl<A: Api> Rpc<A> {
     }
 
     /// Begins a call, for the metrics.
-    pub fn begin(&self, method: Method, call: &CallContext) -> Counted {
+    pub fn begin(&self, method: Method, call: &CallContext) -> CallMetrics {
         self.observer.started(method, call);
-        Counted {
+        CallMetrics {
             observer: Arc::clone(&self.observer),
             method,
             started: Instant::now(),
@@ -83,14 +83,14 @@ async fn in_time<T>(deadline: Option<Instant>, work: impl Future<Output = Result
 }
 
 /// Reports a call to the metrics. One that is dropped before its end counts as cancelled.
-pub struct Counted {
+pub struct CallMetrics {
     observer: Arc<dyn RpcObserver>,
     method: Method,
     started: Instant,
     code: Code,
 }
 
-impl Counted {
+impl CallMetrics {
     /// Counts a message from the client.
     pub fn received(&self, bytes: usize) {
         self.observer.received(self.method, bytes);
@@ -107,7 +107,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for CallMetrics {
     fn drop(&mut self) {
         self.observer.handled(self.method, self.code, self.started.elapsed());
     }

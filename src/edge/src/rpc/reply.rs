@@ -1,4 +1,4 @@
-//! The answers of unary handlers.
+//! The responses of unary handlers.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use quorate_types::Status;
 /// A future for the next piece of a [`ReplyBody`].
 pub type PieceFuture<'a> = Pin<Box<dyn Future<Output = Option<Result<Bytes, Status>>> + Send + 'a>>;
 
-/// The answer to a unary call.
+/// The response to a unary call.
 pub enum Reply {
     /// One encoded message. Suitable for up to some tens of KiB.
     Message(Bytes),

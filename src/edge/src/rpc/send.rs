@@ -1,17 +1,17 @@
-//! Passes the bytes of answers to HTTP/2 as fast as the client and the connection have room.
+//! Passes the bytes of responses to HTTP/2 as fast as the client and the connection have room.
 
 use std::task::{Context, Poll};
 
 use bytes::Buf;
 use h2::SendStream;
 
-use super::conn::Conn;
+use super::connection_state::ConnectionState;
 use super::payload::Payload;
 
 /// Most bytes handed to HTTP/2 in one go.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The client has reset the call, or its connection has ended.
+/// The client has reset the call, or its connection has closed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Abandoned;
 
@@ -38,7 +38,7 @@ pub(crate) fn poll_room(
 /// Sends a payload as fast as the client and the connection have room. The order of the waits is that of
 /// `unary::send_at_once`.
 pub(crate) async fn send_pieces(
-    conn: &Conn,
+    conn: &ConnectionState,
     stream: &mut SendStream<Payload>,
     mut rest: Payload,
 ) -> Result<(), Abandoned> {

@@ -19,7 +19,7 @@ use quorate_types::Status;
 
 pub use super::payload::Message;
 
-use super::pace::Pace;
+use super::slow_readers::Pace;
 
 /// The messages received from the client.
 pub struct Incoming(Source);
@@ -81,7 +81,7 @@ impl Outgoing {
         }
     }
 
-    /// A [`Pace`] for an answer of several messages that keeps a revision readable until it is sent.
+    /// A [`Pace`] for a response of several messages that keeps a revision readable until it is sent.
     pub fn pace(&self) -> Pace {
         Pace::new(match &self.0 {
             Sink::Http2(sink) => sink.pace(),

@@ -14,13 +14,13 @@ use http::StatusCode;
 use quorate_types::{Code, Error, Status};
 use tokio::time::Sleep;
 
-use super::conn::{Conn, HeaderCharge};
+use super::call_metrics::CallGuard;
+use super::connection_state::{ConnectionState, HeaderCharge};
 use super::framing::{MessageReader, ReadError};
-use super::guard::CallGuard;
-use super::pace::Pace;
 use super::payload::Payload;
 use super::reply::{Reply, ReplyBody};
 use super::send::{Abandoned, poll_room, send_pieces};
+use super::slow_readers::Pace;
 use super::{Api, CallContext, Method, admit, trailers};
 
 /// Replies up to this size are passed to HTTP/2 whole if there is room for them.
@@ -38,7 +38,7 @@ enum Outcome {
 
 pub(crate) async fn serve<A: Api>(
     api: Arc<A>,
-    conn: Arc<Conn>,
+    conn: Arc<ConnectionState>,
     method: Method,
     call: CallContext,
     mut reader: MessageReader,
@@ -132,12 +132,12 @@ fn refuse(respond: &mut SendResponse<Payload>, status: &Status) {
 
 /// Counts reply bytes that wait for the client. While there are too many, the connection starts no further calls.
 struct Blocked<'a> {
-    conn: &'a Conn,
+    conn: &'a ConnectionState,
     bytes: usize,
 }
 
 impl<'a> Blocked<'a> {
-    fn new(conn: &'a Conn, bytes: usize) -> Self {
+    fn new(conn: &'a ConnectionState, bytes: usize) -> Self {
         conn.blocked_bytes.fetch_add(bytes, Ordering::Relaxed);
         Self { conn, bytes }
     }
@@ -150,7 +150,7 @@ impl Drop for Blocked<'_> {
 }
 
 async fn write(
-    conn: &Conn,
+    conn: &ConnectionState,
     method: Method,
     call: &CallContext,
     respond: &mut SendResponse<Payload>,
@@ -236,7 +236,11 @@ async fn write(
 /// All senders of replies reserve the client's window first and take the lease second. So a holder of a lease never
 /// waits for the client, and leases return as the socket drains. In the other order, replies without window could hold
 /// the leases that replies with window wait for, and neither would ever be sent.
-fn send_at_once(conn: &Conn, stream: &mut SendStream<Payload>, payload: Payload) -> Result<Option<Payload>, Abandoned> {
+fn send_at_once(
+    conn: &ConnectionState,
+    stream: &mut SendStream<Payload>,
+    payload: Payload,
+) -> Result<Option<Payload>, Abandoned> {
     let len = payload.remaining();
     if len > SMALL_BYTES {
         return Ok(Some(payload));
@@ -266,7 +270,7 @@ impl From<Abandoned> for SendError {
 }
 
 async fn send_body(
-    conn: &Conn,
+    conn: &ConnectionState,
     stream: &mut SendStream<Payload>,
     mut body: Box<dyn ReplyBody>,
 ) -> Result<(), SendError> {
@@ -288,7 +292,7 @@ async fn send_body(
 /// Sends the next piece of a body of which `left` of `total` bytes are missing. Returns how many are missing
 /// afterwards.
 async fn send_piece(
-    conn: &Conn,
+    conn: &ConnectionState,
     stream: &mut SendStream<Payload>,
     body: &mut dyn ReplyBody,
     total: usize,

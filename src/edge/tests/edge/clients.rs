@@ -50,8 +50,8 @@ async fn unary(channel: &Channel, path: &'static str, message: &[u8]) -> Result<
     let mut grpc = Grpc::new(channel.clone());
     soon(grpc.ready()).await.unwrap();
     let request = Request::new(Bytes::copy_from_slice(message));
-    let answer = grpc.unary(request, http::uri::PathAndQuery::from_static(path), Raw);
-    soon(answer).await.map(tonic::Response::into_inner)
+    let response = grpc.unary(request, http::uri::PathAndQuery::from_static(path), Raw);
+    soon(response).await.map(tonic::Response::into_inner)
 }
 
 async fn exercise(channel: Channel) {
@@ -72,14 +72,14 @@ async fn exercise(channel: Channel) {
     soon(grpc.ready()).await.unwrap();
     let messages = futures_util::stream::iter(["one", "two", "three"].map(Bytes::from_static_str));
     let path = http::uri::PathAndQuery::from_static(WATCH);
-    let mut answers = soon(grpc.streaming(Request::new(messages), path, Raw))
+    let mut responses = soon(grpc.streaming(Request::new(messages), path, Raw))
         .await
         .unwrap()
         .into_inner();
     for expected in ["one", "two", "three"] {
-        assert_eq!(soon(answers.message()).await.unwrap().unwrap(), expected);
+        assert_eq!(soon(responses.message()).await.unwrap().unwrap(), expected);
     }
-    assert_eq!(soon(answers.message()).await.unwrap(), None);
+    assert_eq!(soon(responses.message()).await.unwrap(), None);
 }
 
 trait FromStaticStr {
@@ -122,6 +122,6 @@ async fn unix_sockets_serve_and_clean_up() {
     let client = h2_over(tokio::net::UnixStream::connect(&path).await.unwrap()).await;
     assert_eq!(&call(&client, PUT, b"ex").await.message()[..], b"x");
     drop(client);
-    assert!(server.shutdown(std::time::Duration::from_secs(5)).await);
+    assert!(server.shutdown(HANG_TIMEOUT).await);
     assert!(!path.exists());
 }

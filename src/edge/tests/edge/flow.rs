@@ -7,16 +7,16 @@ use tokio::net::TcpStream;
 
 use crate::kit::*;
 
-/// Sends `count` unary calls and keeps their answers unread.
-async fn unread(client: &H2, count: usize, ask: &[u8]) -> Vec<h2::client::ResponseFuture> {
-    let mut answers = Vec::new();
+/// Sends `count` unary calls and keeps their responses unread.
+async fn unread(client: &H2, count: usize, instruction: &[u8]) -> Vec<h2::client::ResponseFuture> {
+    let mut responses = Vec::new();
     for _ in 0..count {
         let mut ready = client.clone().ready().await.unwrap();
         let (response, mut stream) = ready.send_request(request(RANGE), false).unwrap();
-        stream.send_data(frame(ask), true).unwrap();
-        answers.push(response);
+        stream.send_data(frame(instruction), true).unwrap();
+        responses.push(response);
     }
-    answers
+    responses
 }
 
 /// Waits until a counter has stopped changing, and returns its value.
@@ -32,35 +32,35 @@ async fn settled(read: impl Fn() -> usize) -> usize {
     last
 }
 
-/// Bodies are produced while the client reads them, and only a few at a time, so that unread answers don't fill the
+/// Bodies are produced while the client reads them, and only a few at a time, so that unread responses don't fill the
 /// memory.
 #[tokio::test]
-async fn unread_answers_are_bounded() {
+async fn unread_responses_are_bounded() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answers = unread(&client, 1000, b"b1000000").await;
+    let responses = unread(&client, 1000, b"b1000000").await;
     let pieces = settled(|| edge.seen.pieces.load(Ordering::SeqCst)).await;
     // The 64 KiB of the window, and eight bodies with a piece of 16 KiB each.
     assert!(
         (1..=20).contains(&pieces),
         "{pieces} pieces of 16 KiB for a client that reads nothing"
     );
-    // A client that reads gets everything. Cancelled answers free their memory for others.
-    let mut answers = answers.into_iter();
-    let first = answers.next().unwrap();
-    drop(answers);
-    let answer = soon(async { collect(first.await.unwrap()).await.unwrap() }).await;
-    assert_eq!(answer.message().len(), 1_000_000);
+    // A client that reads gets everything. Cancelled responses free their memory for others.
+    let mut responses = responses.into_iter();
+    let first = responses.next().unwrap();
+    drop(responses);
+    let response = soon(async { collect(first.await.unwrap()).await.unwrap() }).await;
+    assert_eq!(response.message().len(), 1_000_000);
 }
 
-/// An answer pins the data that it reads, so the server must end one that the client never reads.
+/// A response pins the data that it reads, so the server must end one that the client never reads.
 #[tokio::test]
-async fn an_answer_that_is_never_read_ends() {
+async fn a_response_that_is_never_read_is_aborted() {
     let mut setup = Setup::default();
     setup.rpc.stall_deadline = std::time::Duration::from_millis(200);
     let edge = setup.start();
     let client = h2(edge.addr).await;
-    let _answers = unread(&client, 20, b"b1000000").await;
+    let _responses = unread(&client, 20, b"b1000000").await;
     let ended = async {
         while edge.seen.handled(quorate_types::Code::DeadlineExceeded) < 20 {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
@@ -69,16 +69,16 @@ async fn an_answer_that_is_never_read_ends() {
     soon(ended).await;
 }
 
-/// The server must also end an answer that is read so slowly that it would last for days.
+/// The server must also end a response that is read so slowly that it would last for days.
 #[tokio::test]
-async fn an_answer_that_is_read_by_drops_ends() {
+async fn a_response_that_is_read_too_slowly_is_aborted() {
     let mut setup = Setup::default();
     setup.rpc.stall_deadline = std::time::Duration::from_secs(1);
     setup.rpc.body_bytes_per_sec_min = 1 << 20;
     let edge = setup.start();
     let client = h2(edge.addr).await;
-    let answer = unread(&client, 1, b"b4000000").await.remove(0);
-    let mut body = soon(answer).await.unwrap().into_body();
+    let response = unread(&client, 1, b"b4000000").await.remove(0);
+    let mut body = soon(response).await.unwrap().into_body();
     let reading = async {
         // Read a few KiB at a time, with short pauses.
         while let Some(Ok(data)) = body.data().await {
@@ -93,20 +93,20 @@ async fn an_answer_that_is_read_by_drops_ends() {
     .await;
 }
 
-/// An answer that is a single message waits in memory as a whole, so calls are not started while too many bytes wait.
+/// A response that is a single message waits in memory as a whole, so calls are not started while too many bytes wait.
 #[tokio::test]
 async fn unread_messages_hold_back_further_calls() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answers = unread(&client, 1000, b"m60000").await;
+    let responses = unread(&client, 1000, b"m60000").await;
     let started = settled(|| edge.seen.started.load(Ordering::SeqCst)).await;
     assert!((2..=16).contains(&started), "{started} of 1000 calls started");
-    // Read all answers at once. Reading them one by one would leave the window to the unread ones.
-    let reading = answers
+    // Read all responses at once. Reading them one by one would leave the window to the unread ones.
+    let reading = responses
         .into_iter()
         .map(|response| async { collect(response.await.unwrap()).await.unwrap() });
-    for answer in soon(futures_util::future::join_all(reading)).await {
-        assert_eq!(answer.message().len(), 60_000);
+    for reply in soon(futures_util::future::join_all(reading)).await {
+        assert_eq!(reply.message().len(), 60_000);
     }
 }
 
@@ -121,13 +121,13 @@ async fn an_unread_socket_is_bounded_whatever_the_window() {
         .initial_connection_window_size((1 << 31) - 1);
     let (mut client, mut connection) = builder.handshake::<_, Bytes>(io).await.unwrap();
     // Drive the connection only until the requests are sent. After that it is not read any more.
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let sending = async {
         for _ in 0..200 {
             client = client.clone().ready().await.unwrap();
             let (response, mut stream) = client.send_request(request(SNAPSHOT), false).unwrap();
             stream.send_data(frame(b"100000 60000"), true).unwrap();
-            answers.push(response);
+            responses.push(response);
         }
         until("all calls to start", || edge.seen.started.load(Ordering::SeqCst) == 200).await;
     };
@@ -159,25 +159,27 @@ async fn a_stalled_stream_does_not_stall_its_neighbours() {
     settled(|| edge.seen.pieces.load(Ordering::SeqCst)).await;
     for len in [10, 100_000, 1_000_000] {
         for kind in ["m", "b"] {
-            let answer = call(&client, RANGE, format!("{kind}{len}").as_bytes()).await;
-            assert_eq!(answer.message().len(), len);
+            let reply = call(&client, RANGE, format!("{kind}{len}").as_bytes()).await;
+            assert_eq!(reply.message().len(), len);
         }
     }
-    let answer = soon(collect(stalled)).await.unwrap();
-    assert_eq!(answer.data.len(), 1000 * 60_005);
-    assert_eq!(answer.trailers["grpc-status"], "0");
+    let reply = soon(collect(stalled)).await.unwrap();
+    assert_eq!(reply.data.len(), 1000 * 60_005);
+    assert_eq!(reply.trailers["grpc-status"], "0");
 }
 
-/// All answers are read at once, with windows of 64 KiB. They exceed both the window and the connection's budget of
-/// unwritten bytes. An answer that holds one of the two while it waits for the other must not block the rest.
+/// All responses are read at once, with windows of 64 KiB. They exceed both the window and the connection's budget of
+/// unwritten bytes. A response that holds one of the two while it waits for the other must not block the rest.
 #[tokio::test]
-async fn many_answers_share_a_small_window() {
+async fn many_responses_share_a_small_window() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let read = async |path: &str, ask: &str, len: usize| {
-        let answer = try_send(&client, request(path), frame(ask.as_bytes())).await.unwrap();
-        assert_eq!(answer.trailers["grpc-status"], "0");
-        assert_eq!(answer.data.len(), len);
+    let read = async |path: &str, instruction: &str, len: usize| {
+        let response = try_send(&client, request(path), frame(instruction.as_bytes()))
+            .await
+            .unwrap();
+        assert_eq!(response.trailers["grpc-status"], "0");
+        assert_eq!(response.data.len(), len);
     };
     for _ in 0..3 {
         soon(futures_util::future::join_all(
@@ -199,14 +201,14 @@ async fn many_answers_share_a_small_window() {
 async fn unread_bodies_hold_back_further_calls() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answers = unread(&client, 1000, b"b100000").await;
+    let responses = unread(&client, 1000, b"b100000").await;
     let started = settled(|| edge.seen.started.load(Ordering::SeqCst)).await;
     assert!((2..=40).contains(&started), "{started} of 1000 calls started");
-    let reading = answers
+    let reading = responses
         .into_iter()
         .map(|response| async { collect(response.await.unwrap()).await.unwrap() });
-    for answer in soon(futures_util::future::join_all(reading)).await {
-        assert_eq!(answer.message().len(), 100_000);
+    for reply in soon(futures_util::future::join_all(reading)).await {
+        assert_eq!(reply.message().len(), 100_000);
     }
 }
 
@@ -249,13 +251,13 @@ async fn headers_of_open_calls_are_bounded() {
     let started = settled(|| edge.seen.started.load(Ordering::SeqCst)).await;
     assert!((150..=220).contains(&started), "{started} of 300 calls started");
     let (last, _stream) = open.pop().unwrap();
-    let answer = soon(async { collect(last.await.unwrap()).await.unwrap() }).await;
+    let reply = soon(async { collect(last.await.unwrap()).await.unwrap() }).await;
     let text = "too many calls at a time on this connection, try again later";
-    assert_eq!(answer.status(), (8, text.into()));
+    assert_eq!(reply.status(), (8, text.into()));
     drop(open);
     until("the calls to end", || edge.seen.running.load(Ordering::SeqCst) == 0).await;
-    let answer = send(&client, with_header(request(PUT), "token", &large), frame(b"ex")).await;
-    assert_eq!(&answer.message()[..], b"x");
+    let reply = send(&client, with_header(request(PUT), "token", &large), frame(b"ex")).await;
+    assert_eq!(&reply.message()[..], b"x");
 }
 
 /// An announced length takes no memory from other requests. Bytes that have arrived do, until their client has stalled.
@@ -297,9 +299,9 @@ async fn a_burst_of_large_requests_is_served() {
     let client = h2(edge.addr).await;
     let large = frame(&vec![b'f'; 1_000_000]);
     let burst = (0..100).map(|_| try_send(&client, request("/etcdserverpb.KV/DeleteRange"), large.clone()));
-    for answer in soon(futures_util::future::join_all(burst)).await {
+    for response in soon(futures_util::future::join_all(burst)).await {
         // The fake handler fails with the text that it received.
-        assert_eq!(answer.unwrap().status().0, 2);
+        assert_eq!(response.unwrap().status().0, 2);
     }
 }
 
@@ -318,18 +320,18 @@ async fn a_message_that_never_comes_is_not_waited_for() {
     let (watch, mut watching) = open(WATCH).await;
     for path in [PUT, SNAPSHOT] {
         let (response, _stream) = open(path).await;
-        let answer = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
-        assert_eq!(answer.status(), (4, "context deadline exceeded".into()), "{path}");
+        let reply = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
+        assert_eq!(reply.status(), (4, "context deadline exceeded".into()), "{path}");
     }
     watching.send_data(frame(b"still here"), true).unwrap();
-    let answer = soon(async { collect(watch.await.unwrap()).await.unwrap() }).await;
-    assert_eq!(answer.data, frame(b"still here"));
+    let reply = soon(async { collect(watch.await.unwrap()).await.unwrap() }).await;
+    assert_eq!(reply.data, frame(b"still here"));
 }
 
-/// HTTP/2 requests other than gRPC are served a few at a time, because their answers are in memory as a whole until
+/// HTTP/2 requests other than gRPC are served a few at a time, because their responses are in memory as a whole until
 /// they are sent.
 #[tokio::test]
-async fn unread_http_answers_are_bounded() {
+async fn unread_http_responses_are_bounded() {
     let ca = crate::certificates::Authority::new();
     let mut setup = Setup {
         schemes: vec!["https"],
@@ -339,15 +341,15 @@ async fn unread_http_answers_are_bounded() {
     setup.rpc.stall_deadline = std::time::Duration::from_secs(3);
     let edge = setup.start();
     let client = ca.h2(edge.addr).await;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..100 {
         let mut ready = client.clone().ready().await.unwrap();
         let get = http::Request::get("https://edge/large").body(()).unwrap();
-        answers.push(ready.send_request(get, true).unwrap().0);
+        responses.push(ready.send_request(get, true).unwrap().0);
     }
     let started = settled(|| edge.seen.started.load(Ordering::SeqCst)).await;
     assert!((2..=10).contains(&started), "{started} of 100 requests are served");
-    // Answers that are not read are ended, so that the next requests are served.
+    // Responses that are not read are aborted, so that the next requests are served.
     until("more to be served", || edge.seen.started.load(Ordering::SeqCst) > 12).await;
-    drop(answers);
+    drop(responses);
 }

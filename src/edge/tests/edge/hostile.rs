@@ -29,7 +29,7 @@ fn goaway(mut bytes: &[u8]) -> Option<(u8, Vec<u8>)> {
     found
 }
 
-/// Sends bytes and returns the answer. Fails unless the server closes the connection.
+/// Sends bytes and returns the response. Fails unless the server closes the connection.
 async fn closed_with(edge: &Edge, bytes: Vec<u8>) -> Vec<u8> {
     let (mut read, mut write) = TcpStream::connect(edge.addr).await.unwrap().into_split();
     let writing = tokio::spawn(async move {
@@ -37,10 +37,10 @@ async fn closed_with(edge: &Edge, bytes: Vec<u8>) -> Vec<u8> {
         let _ = write.write_all(&bytes).await;
         write
     });
-    let (answer, closed) = read_until_closed(&mut read, Duration::from_secs(15)).await;
+    let (response, closed) = read_until_closed(&mut read, HANG_TIMEOUT).await;
     assert!(closed, "the connection was left open");
     writing.abort();
-    answer
+    response
 }
 
 async fn is_alive(edge: &Edge) {
@@ -57,8 +57,8 @@ async fn http2_rapid_reset_is_bounded() {
         bytes.extend(h2_frame(1, 4, 2 * i + 1, &put_headers()));
         bytes.extend(h2_frame(3, 0, 2 * i + 1, &[0, 0, 0, 8]));
     }
-    let answer = closed_with(&edge, bytes).await;
-    if let Some((reason, _)) = goaway(&answer) {
+    let response = closed_with(&edge, bytes).await;
+    if let Some((reason, _)) = goaway(&response) {
         assert_eq!(reason, ENHANCE_YOUR_CALM);
     }
     let started = edge.seen.started.load(Ordering::SeqCst);
@@ -150,7 +150,7 @@ async fn any_authority_is_as_good_as_a_host() {
     const PLAIN: &[u8] = b"\x83\x86\xc1\x01\x16https://127.0.0.1:2379\xbf\xbe";
     let edge = start();
     let (mut read, mut write) = TcpStream::connect(edge.addr).await.unwrap().into_split();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     write.write_all(&[PREFACE, SETTINGS].concat()).await.unwrap();
     let mut blocks = [FIRST, AGAIN, PLAIN].map(<[u8]>::to_vec).to_vec();
     for authority in [
@@ -177,16 +177,19 @@ async fn any_authority_is_as_good_as_a_host() {
             .write_all(&h2_frame(0, 1, stream, &frame(text.as_bytes())))
             .await
             .unwrap();
-        let answer = h2_frame(0, 0, stream, &frame(&text.as_bytes()[1..]));
+        let response = h2_frame(0, 0, stream, &frame(&text.as_bytes()[1..]));
         soon(async {
-            while !answers.windows(answer.len()).any(|window| window == answer) {
+            while !responses.windows(response.len()).any(|window| window == response) {
                 let mut buffer = [0; 4096];
                 let got = tokio::io::AsyncReadExt::read(&mut read, &mut buffer).await.unwrap();
-                assert_ne!(got, 0, "closed after {answers:?}");
-                answers.extend_from_slice(&buffer[..got]);
-                // The h2 library resets calls with such an authority (RST_STREAM). Ours must be answered.
+                assert_ne!(got, 0, "closed after {responses:?}");
+                responses.extend_from_slice(&buffer[..got]);
+                // The h2 library resets calls with such an authority (RST_STREAM). Ours must be acknowledged.
                 let reset = [&[0, 0, 4, 3, 0][..], &stream.to_be_bytes()].concat();
-                assert!(!answers.windows(9).any(|window| window == reset), "call {n} was reset");
+                assert!(
+                    !responses.windows(9).any(|window| window == reset),
+                    "call {n} was reset"
+                );
             }
         })
         .await;
@@ -226,13 +229,13 @@ async fn a_client_that_pings_too_often_is_sent_away() {
     for _ in 0..10 {
         bytes.extend(h2_frame(6, 0, 0, b"12345678"));
     }
-    let answer = closed_with(&edge, bytes).await;
-    assert_eq!(goaway(&answer), Some((ENHANCE_YOUR_CALM, b"too_many_pings".to_vec())));
+    let response = closed_with(&edge, bytes).await;
+    assert_eq!(goaway(&response), Some((ENHANCE_YOUR_CALM, b"too_many_pings".to_vec())));
     is_alive(&edge).await;
 }
 
-/// A client that does not answer our pings is disconnected. One that answers them stays connected, even if it sends
-/// nothing else.
+/// A client that does not acknowledge our pings is disconnected. One that acknowledges them stays connected, even if it
+/// sends nothing else.
 #[tokio::test]
 async fn a_vanished_client_is_noticed() {
     let setup = Setup {
@@ -246,10 +249,13 @@ async fn a_vanished_client_is_noticed() {
     let edge = setup.start();
     let client = h2(edge.addr).await;
     call(&client, PUT, b"ex").await;
-    let answer = closed_with(&edge, [PREFACE, SETTINGS].concat()).await;
+    let response = closed_with(&edge, [PREFACE, SETTINGS].concat()).await;
     // The server sent SETTINGS and a PING without the ACK flag.
-    assert!(answer.windows(5).any(|window| window == [0, 0, 8, 6, 0]), "{answer:?}");
-    // By then the other client has answered several pings.
+    assert!(
+        response.windows(5).any(|window| window == [0, 0, 8, 6, 0]),
+        "{response:?}"
+    );
+    // By then the other client has acknowledged several pings.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(&call(&client, PUT, b"ex").await.message()[..], b"x");
 }
@@ -266,7 +272,7 @@ async fn oversized_headers_are_refused() {
     ))
     .await
     {
-        Ok(answer) => assert_eq!(answer.http, 431),
+        Ok(response) => assert_eq!(response.http, 431),
         Err(error) => assert!(error.is_reset() || error.is_go_away() || error.is_io(), "{error}"),
     }
     assert_eq!(edge.seen.started.load(Ordering::SeqCst), 0);
@@ -279,8 +285,12 @@ async fn an_oversized_window_is_an_error() {
     let edge = start();
     let mut bytes = [PREFACE, SETTINGS].concat();
     bytes.extend(h2_frame(8, 0, 0, &[0x7f, 0xff, 0xff, 0xff]));
-    let answer = closed_with(&edge, bytes).await;
-    assert_eq!(goaway(&answer).map(|(reason, _)| reason), Some(3), "FLOW_CONTROL_ERROR");
+    let response = closed_with(&edge, bytes).await;
+    assert_eq!(
+        goaway(&response).map(|(reason, _)| reason),
+        Some(3),
+        "FLOW_CONTROL_ERROR"
+    );
 }
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);

@@ -10,7 +10,7 @@ fn assert_plain(head: &str, status: &str) {
 }
 
 #[tokio::test]
-async fn cors_headers_are_on_every_answer_of_the_client_port() {
+async fn cors_headers_are_on_every_response_of_the_client_port() {
     let edge = start();
     for (method, target) in [
         ("GET", "/livez"),
@@ -18,8 +18,8 @@ async fn cors_headers_are_on_every_answer_of_the_client_port() {
         ("POST", "/livez"),
         ("OPTIONS", "/x"),
     ] {
-        let answer = http1(edge.addr, method, target, "").await;
-        let (head, body) = split(&answer);
+        let response = http1(edge.addr, method, target, "").await;
+        let (head, body) = split(&response);
         for header in [
             "Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE",
             "Access-Control-Allow-Origin: *",
@@ -43,22 +43,22 @@ async fn browsers_are_kept_out_by_origin_and_host() {
         ..Setup::default()
     };
     let edge = setup.start();
-    let answer = http1(edge.addr, "POST", "/v3/kv/put", "Origin: http://evil.example:80\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
-    let answer = http1(edge.addr, "GET", "/livez", "Origin: http://evil.example:80\r\n").await;
+    let response = http1(edge.addr, "POST", "/v3/kv/put", "Origin: http://evil.example:80\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 403"), "{response}");
+    let response = http1(edge.addr, "GET", "/livez", "Origin: http://evil.example:80\r\n").await;
     assert!(
-        answer.starts_with("HTTP/1.1 200") && !answer.contains("Access-Control"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200") && !response.contains("Access-Control"),
+        "{response}"
     );
-    let answer = http1(edge.addr, "POST", "/v3/kv/put", "Origin: http://page.example:80\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+    let response = http1(edge.addr, "POST", "/v3/kv/put", "Origin: http://page.example:80\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 404"), "{response}");
     assert!(
-        answer.contains("Access-Control-Allow-Origin: http://page.example:80"),
-        "{answer}"
+        response.contains("Access-Control-Allow-Origin: http://page.example:80"),
+        "{response}"
     );
     let bytes = b"GET /livez HTTP/1.1\r\nHost: evil.example:2379\r\nConnection: close\r\n\r\n";
-    let answer = String::from_utf8(raw(edge.addr, bytes, std::time::Duration::from_secs(10)).await).unwrap();
-    let (head, body) = split(&answer);
+    let response = String::from_utf8(raw(edge.addr, bytes, HANG_TIMEOUT).await).unwrap();
+    let (head, body) = split(&response);
     assert_plain(head, "421 Misdirected Request");
     assert!(!head.contains("Access-Control"), "{head}");
     assert!(
@@ -72,26 +72,29 @@ async fn browsers_are_kept_out_by_origin_and_host() {
 #[tokio::test]
 async fn a_path_that_is_not_clean_leads_to_the_one_that_is() {
     let edge = start();
-    let answer = http1(edge.addr, "GET", "//livez?exclude=NOSPACE", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(edge.addr, "GET", "//livez?exclude=NOSPACE", "").await;
+    let (head, body) = split(&response);
     assert!(head.starts_with("HTTP/1.1 307 Temporary Redirect"), "{head}");
     assert!(head.contains("Location: /livez?exclude=NOSPACE"), "{head}");
     assert!(head.contains("Content-Type: text/html; charset=utf-8"), "{head}");
     assert_eq!(body, "<a href=\"/livez?exclude=NOSPACE\">Temporary Redirect</a>.\n\n");
-    let answer = http1(edge.addr, "HEAD", "/./livez", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(edge.addr, "HEAD", "/./livez", "").await;
+    let (head, body) = split(&response);
     assert!(head.contains("Location: /livez"), "{head}");
     assert_eq!(body, "");
-    let answer = http1(edge.addr, "POST", "/x/../v3/kv/put", "").await;
-    let (head, body) = split(&answer);
+    let response = http1(edge.addr, "POST", "/x/../v3/kv/put", "").await;
+    let (head, body) = split(&response);
     assert!(
         head.starts_with("HTTP/1.1 307") && head.contains("Location: /v3/kv/put"),
         "{head}"
     );
-    assert!(!head.contains("Content-Type") && body.is_empty(), "{answer}");
+    assert!(!head.contains("Content-Type") && body.is_empty(), "{response}");
     for (target, status) in [("/%6civez", "200"), ("/livez/", "404"), ("/livez%2F", "404")] {
-        let answer = http1(edge.addr, "GET", target, "").await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{target}: {answer}");
+        let response = http1(edge.addr, "GET", target, "").await;
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}")),
+            "{target}: {response}"
+        );
     }
 }
 

@@ -9,13 +9,15 @@ use axum::Router;
 use axum::routing::{any, get, post};
 use bytes::Bytes;
 use http::StatusCode;
-use quorate_edge::http::{Cors, HostWhitelist, HttpService, answer};
+use quorate_edge::http::{Cors, HostWhitelist, HttpService, response};
 use quorate_edge::listen::{Gate, ListenLimits, Server, Service, bind};
 use quorate_edge::rpc::{
     Api, CallContext, Incoming, Limits, Method, Outgoing, PieceFuture, Reply, ReplyBody, Rpc, RpcObserver,
 };
 use quorate_runtime::tls::ServerTls;
 use quorate_types::{Code, Error, Status};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 
 pub use crate::wire::*;
 
@@ -163,10 +165,10 @@ impl Api for FakeApi {
             match method {
                 // The message is `COUNT SIZE`: send COUNT messages of SIZE bytes.
                 Method::MaintenanceSnapshot => {
-                    let Some(ask) = incoming.message().await? else {
+                    let Some(instruction) = incoming.message().await? else {
                         return Ok(());
                     };
-                    let text = String::from_utf8_lossy(&ask).into_owned();
+                    let text = String::from_utf8_lossy(&instruction).into_owned();
                     let (count, size) = text.split_once(' ').unwrap();
                     for _ in 0..number(count.as_bytes()) {
                         outgoing.send(vec![b'x'; number(size.as_bytes())]).await?;
@@ -265,7 +267,8 @@ impl Setup {
     }
 }
 
-/// Endpoints: one that answers at once, one that does so even before the member serves, one that reads its body, and one with a large answer that counts its requests.
+/// Endpoints: one that responds at once, one that does so even before the member serves, one that reads its body, and
+/// one with a large response that counts its requests.
 pub fn http(seen: &Arc<Seen>) -> HttpService {
     let seen = Arc::clone(seen);
     let large = async move || {
@@ -273,10 +276,13 @@ pub fn http(seen: &Arc<Seen>) -> HttpService {
         vec![b'x'; 60_000]
     };
     let router = Router::new()
-        .route("/livez", any(async || answer::plain(StatusCode::OK, "ok\n".to_owned())))
+        .route(
+            "/livez",
+            any(async || response::plain(StatusCode::OK, "ok\n".to_owned())),
+        )
         .route(
             "/early",
-            any(async || answer::plain(StatusCode::OK, "early\n".to_owned())),
+            any(async || response::plain(StatusCode::OK, "early\n".to_owned())),
         )
         .route("/echo", post(async |body: Bytes| body))
         .route("/large", get(large));
@@ -285,4 +291,22 @@ pub fn http(seen: &Arc<Seen>) -> HttpService {
 
 pub fn start() -> Edge {
     Setup::default().start()
+}
+
+/// Deadlines that no test reaches, so that they can't be the reason why a connection closes.
+pub fn long_deadlines() -> ListenLimits {
+    ListenLimits {
+        handshake_deadline: Duration::from_secs(3600),
+        header_deadline: Duration::from_secs(3600),
+        ..ListenLimits::default()
+    }
+}
+
+/// Reads a frame and returns its kind and payload.
+pub async fn next_frame(io: &mut TcpStream) -> (u8, Vec<u8>) {
+    let mut head = [0; 9];
+    io.read_exact(&mut head).await.unwrap();
+    let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+    io.read_exact(&mut payload).await.unwrap();
+    (head[3], payload)
 }

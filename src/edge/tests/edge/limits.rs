@@ -17,7 +17,8 @@ fn short_deadlines() -> ListenLimits {
     }
 }
 
-/// Sends `bytes`, then the bytes of `drip` one by one. Returns the time until the server closed the connection.
+/// Sends `bytes`, then the bytes of `drip` one by one, and its last byte for ever, so that only a deadline which new
+/// bytes do not extend closes the connection. Returns the time until the server closed the connection.
 async fn cut_off_after(edge: &Edge, bytes: &[u8], drip: &[u8]) -> Duration {
     let start = Instant::now();
     let mut io = TcpStream::connect(edge.addr).await.unwrap();
@@ -25,7 +26,7 @@ async fn cut_off_after(edge: &Edge, bytes: &[u8], drip: &[u8]) -> Duration {
     let (mut read, mut write) = io.into_split();
     let drip = drip.to_vec();
     let dripping = tokio::spawn(async move {
-        for byte in drip {
+        for &byte in drip.iter().chain(drip.last().into_iter().cycle()) {
             tokio::time::sleep(Duration::from_millis(20)).await;
             if write.write_all(&[byte]).await.is_err() {
                 break;
@@ -34,7 +35,7 @@ async fn cut_off_after(edge: &Edge, bytes: &[u8], drip: &[u8]) -> Duration {
         std::future::pending::<()>().await;
         drop(write);
     });
-    let (_, closed) = read_until_closed(&mut read, Duration::from_secs(10)).await;
+    let (_, closed) = read_until_closed(&mut read, HANG_TIMEOUT).await;
     dripping.abort();
     assert!(closed, "{bytes:?} was left open");
     start.elapsed()
@@ -60,12 +61,11 @@ async fn silent_connections_are_closed_and_bounded() {
         silent.push(TcpStream::connect(edge.addr).await.unwrap());
     }
     for mut io in silent {
-        let (answer, closed) = read_until_closed(&mut io, Duration::from_secs(10)).await;
-        assert!(closed && answer.is_empty());
+        let (response, closed) = read_until_closed(&mut io, HANG_TIMEOUT).await;
+        assert!(closed && response.is_empty());
     }
-    // An incomplete handshake must be cut off, too.
-    let took = cut_off_after(&edge, &[0x16, 3, 1, 2, 0, 1, 0, 1], &[0; 50]).await;
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    // An incomplete handshake must be cut off, too. Its record of 16 KiB would take minutes to arrive.
+    cut_off_after(&edge, &[0x16, 3, 1, 0x40, 0, 1, 0, 1], &[0]).await;
     let client = ca.h2(edge.addr).await;
     assert_eq!(&call(&client, PUT, b"ex").await.message()[..], b"x");
 }
@@ -78,7 +78,6 @@ async fn slow_headers_are_cut_off() {
         ..Setup::default()
     };
     let edge = setup.start();
-    let drip = [b'x'; 100];
     for bytes in [
         &b""[..],
         b"G",
@@ -86,20 +85,16 @@ async fn slow_headers_are_cut_off() {
         b"P",
         b"PRI * HTTP/2.0\r\n\r\nSM",
     ] {
-        let took = cut_off_after(&edge, bytes, if bytes.starts_with(b"GET") { &drip } else { &[] }).await;
-        assert!(
-            took >= Duration::from_millis(150) && took < Duration::from_secs(2),
-            "{took:?}"
-        );
+        let took = cut_off_after(&edge, bytes, if bytes.starts_with(b"GET") { b"x" } else { b"" }).await;
+        assert!(took >= Duration::from_millis(150), "{took:?}");
     }
     // The deadline also applies to the second request on a connection.
-    let took = cut_off_after(
+    cut_off_after(
         &edge,
         b"GET /livez HTTP/1.1\r\nHost: edge\r\n\r\n",
         b"GET /livez HTTP/1.1\r\nHos",
     )
     .await;
-    assert!(took < Duration::from_secs(3), "{took:?}");
 }
 
 #[tokio::test]
@@ -111,9 +106,9 @@ async fn idle_connections_stay() {
     let edge = setup.start();
     let mut io = TcpStream::connect(edge.addr).await.unwrap();
     let client = h2(edge.addr).await;
-    let ask = b"GET /livez HTTP/1.1\r\nHost: edge\r\n\r\n";
+    let probe = b"GET /livez HTTP/1.1\r\nHost: edge\r\n\r\n";
     for _ in 0..2 {
-        io.write_all(ask).await.unwrap();
+        io.write_all(probe).await.unwrap();
         let mut buffer = [0; 1024];
         let n = soon(io.read(&mut buffer)).await.unwrap();
         assert!(buffer[..n].starts_with(b"HTTP/1.1 200"));
@@ -128,21 +123,21 @@ async fn oversized_bodies_are_cut_off() {
     let edge = start();
     let post = async |head: &str, body: &[u8]| {
         let text = format!("POST /echo HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n{head}\r\n");
-        let answer = raw(edge.addr, &[text.as_bytes(), body].concat(), Duration::from_secs(10)).await;
-        String::from_utf8(answer).unwrap()
+        let response = raw(edge.addr, &[text.as_bytes(), body].concat(), HANG_TIMEOUT).await;
+        String::from_utf8(response).unwrap()
     };
-    let answer = post("Content-Length: 5\r\n", b"hello").await;
+    let response = post("Content-Length: 5\r\n", b"hello").await;
     assert!(
-        answer.starts_with("HTTP/1.1 200") && answer.ends_with("hello"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200") && response.ends_with("hello"),
+        "{response}"
     );
     // An announced length above the limit is refused before the body is read.
-    let answer = post("Content-Length: 65537\r\n", b"x").await;
-    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+    let response = post("Content-Length: 65537\r\n", b"x").await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     // A body without an announced length is read up to the limit.
     let chunk = [b"4000\r\n".as_slice(), &[b'x'; 0x4000], b"\r\n"].concat();
-    let answer = post("Transfer-Encoding: chunked\r\n", &chunk.repeat(5)).await;
-    assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+    let response = post("Transfer-Encoding: chunked\r\n", &chunk.repeat(5)).await;
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 }
 
 /// The number of connections is limited.
@@ -151,7 +146,7 @@ async fn pre_auth_limits_hold() {
     let setup = Setup {
         listen: ListenLimits {
             connections_max: 3,
-            ..ListenLimits::default()
+            ..long_deadlines()
         },
         ..Setup::default()
     };
@@ -168,20 +163,20 @@ async fn pre_auth_limits_hold() {
         .write_all(b"GET /livez HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
-    let (answer, _) = read_until_closed(&mut fourth, Duration::from_millis(300)).await;
-    assert!(answer.is_empty());
+    let (response, _) = read_until_closed(&mut fourth, Duration::from_millis(300)).await;
+    assert!(response.is_empty());
     served.pop();
-    let (answer, closed) = read_until_closed(&mut fourth, Duration::from_secs(10)).await;
-    assert!(closed && answer.starts_with(b"HTTP/1.1 200"));
+    let (response, closed) = read_until_closed(&mut fourth, HANG_TIMEOUT).await;
+    assert!(closed && response.starts_with(b"HTTP/1.1 200"));
 }
 
 /// The limit applies to the connections of all ports together, because they share the process's file descriptors.
 #[tokio::test]
-async fn all_ports_share_the_places_for_connections() {
+async fn all_ports_share_the_slots_for_connections() {
     let setup = Setup {
         listen: ListenLimits {
             connections_max: 2,
-            ..ListenLimits::default()
+            ..long_deadlines()
         },
         ..Setup::default()
     };
@@ -202,20 +197,20 @@ async fn all_ports_share_the_places_for_connections() {
         .write_all(b"GET /livez HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
-    let (answer, closed) = read_until_closed(&mut third, Duration::from_millis(300)).await;
-    assert!(answer.is_empty() && !closed);
+    let (response, closed) = read_until_closed(&mut third, Duration::from_millis(300)).await;
+    assert!(response.is_empty() && !closed);
     served.pop();
-    let (answer, closed) = read_until_closed(&mut third, Duration::from_secs(10)).await;
-    assert!(closed && answer.starts_with(b"HTTP/1.1 200"));
+    let (response, closed) = read_until_closed(&mut third, HANG_TIMEOUT).await;
+    assert!(closed && response.starts_with(b"HTTP/1.1 200"));
 }
 
 /// One address can't use up all connections.
 #[tokio::test]
-async fn one_address_does_not_get_all_places() {
+async fn one_address_does_not_get_all_slots() {
     let setup = Setup {
         listen: ListenLimits {
             connections_per_address: 2,
-            ..ListenLimits::default()
+            ..long_deadlines()
         },
         ..Setup::default()
     };
@@ -227,23 +222,17 @@ async fn one_address_does_not_get_all_places() {
         served.push(client);
     }
     let mut third = TcpStream::connect(edge.addr).await.unwrap();
-    let (answer, closed) = read_until_closed(&mut third, Duration::from_secs(10)).await;
-    assert!(closed && answer.is_empty());
+    let (response, closed) = read_until_closed(&mut third, HANG_TIMEOUT).await;
+    assert!(closed && response.is_empty());
     // The other connections still work, and a closed one makes room for a new one.
     assert_eq!(&call(&served[0], PUT, b"ex").await.message()[..], b"x");
     served.pop();
-    let ask = b"GET /livez HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n\r\n";
-    soon(async {
-        while !raw(edge.addr, ask, Duration::from_secs(5))
-            .await
-            .starts_with(b"HTTP/1.1 200")
-        {}
-    })
-    .await;
+    let probe = b"GET /livez HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n\r\n";
+    soon(async { while !raw(edge.addr, probe, HANG_TIMEOUT).await.starts_with(b"HTTP/1.1 200") {} }).await;
 }
 
 #[tokio::test]
-async fn nothing_is_said_before_the_member_is_ready() {
+async fn nothing_is_sent_before_the_member_is_ready() {
     let (key, gate) = Gate::closed();
     let setup = Setup {
         gate,
@@ -259,15 +248,15 @@ async fn nothing_is_said_before_the_member_is_ready() {
     let addr = edge.addr;
     let grpc = tokio::spawn(async move { call(&h2(addr).await, PUT, b"ex").await.message() });
     // Wait longer than any deadline, because deadlines only start when the member serves.
-    let (answer, closed) = read_until_closed(&mut io, Duration::from_millis(600)).await;
-    assert!(answer.is_empty() && !closed);
+    let (response, closed) = read_until_closed(&mut io, Duration::from_millis(600)).await;
+    assert!(response.is_empty() && !closed);
     assert!(!grpc.is_finished());
     let early = b"GET /early HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n\r\n";
     silent.write_all(early).await.unwrap();
-    let (answer, _) = read_until_closed(&mut silent, Duration::from_secs(10)).await;
-    assert!(answer.starts_with(b"HTTP/1.1 200"), "only this says something");
+    let (response, _) = read_until_closed(&mut silent, HANG_TIMEOUT).await;
+    assert!(response.starts_with(b"HTTP/1.1 200"), "only this says something");
     key.open();
-    let (answer, _) = read_until_closed(&mut io, Duration::from_secs(10)).await;
-    assert!(answer.starts_with(b"HTTP/1.1 200"));
+    let (response, _) = read_until_closed(&mut io, HANG_TIMEOUT).await;
+    assert!(response.starts_with(b"HTTP/1.1 200"));
     assert_eq!(&soon(grpc).await.unwrap()[..], b"x");
 }

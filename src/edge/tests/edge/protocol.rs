@@ -5,20 +5,22 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::Request;
 use quorate_types::Code;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use crate::kit::*;
 
 #[tokio::test]
-async fn a_unary_call_is_answered_with_exact_head_and_trailers() {
+async fn a_unary_response_has_exact_head_and_trailers() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answer = call(&client, PUT, b"ehello").await;
-    assert_eq!(answer.http, 200);
-    assert_eq!(answer.headers.len(), 1);
-    assert_eq!(answer.headers["content-type"], "application/grpc");
-    assert_eq!(&answer.message()[..], b"hello");
-    assert_eq!(answer.trailers.len(), 1);
-    assert_eq!(answer.trailers["grpc-status"], "0");
+    let response = call(&client, PUT, b"ehello").await;
+    assert_eq!(response.http, 200);
+    assert_eq!(response.headers.len(), 1);
+    assert_eq!(response.headers["content-type"], "application/grpc");
+    assert_eq!(&response.message()[..], b"hello");
+    assert_eq!(response.trailers.len(), 1);
+    assert_eq!(response.trailers["grpc-status"], "0");
     assert_eq!(edge.seen.handled(Code::Ok), 1);
 }
 
@@ -26,12 +28,12 @@ async fn a_unary_call_is_answered_with_exact_head_and_trailers() {
 async fn an_error_is_nothing_but_trailers() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answer = call(&client, PUT, "f100% über".as_bytes()).await;
-    assert_eq!(answer.http, 200);
-    assert!(answer.data.is_empty() && answer.trailers.is_empty());
-    assert_eq!(answer.headers["content-type"], "application/grpc");
-    assert_eq!(answer.headers["grpc-status"], "2");
-    assert_eq!(answer.headers["grpc-message"], "100%25 %C3%BCber");
+    let response = call(&client, PUT, "f100% über".as_bytes()).await;
+    assert_eq!(response.http, 200);
+    assert!(response.data.is_empty() && response.trailers.is_empty());
+    assert_eq!(response.headers["content-type"], "application/grpc");
+    assert_eq!(response.headers["grpc-status"], "2");
+    assert_eq!(response.headers["grpc-message"], "100%25 %C3%BCber");
     assert_eq!(edge.seen.handled(Code::Unknown), 1);
 }
 
@@ -44,8 +46,8 @@ async fn every_reply_shape_arrives_whole() {
     assert_eq!(&call(&client, PUT, b"s").await.message()[..], b"");
     for len in [0, 1, 250, 16_379, 16_380, 65_530, 65_536, 1_000_000] {
         for kind in ["m", "b"] {
-            let answer = call(&client, RANGE, format!("{kind}{len}").as_bytes()).await;
-            assert_eq!(answer.message().len(), len, "{kind}{len}");
+            let response = call(&client, RANGE, format!("{kind}{len}").as_bytes()).await;
+            assert_eq!(response.message().len(), len, "{kind}{len}");
         }
     }
     // If a body breaks off, its message is incomplete, so the server must reset the stream instead of sending trailers.
@@ -55,7 +57,7 @@ async fn every_reply_shape_arrives_whole() {
 }
 
 #[tokio::test]
-async fn unknown_methods_and_services_are_told_apart() {
+async fn unknown_methods_and_services_are_distinguished() {
     let edge = start();
     let client = h2(edge.addr).await;
     let text = async |path: &str| call(&client, path, b"").await.status();
@@ -72,7 +74,7 @@ async fn unknown_methods_and_services_are_told_apart() {
     );
     assert_eq!(text("/nope").await, (12, "malformed method name: \"/nope\"".into()));
     // As in Go, a query belongs to the method's name.
-    for (path, said) in [
+    for (path, reported) in [
         (
             "/etcdserverpb.KV/Put?x=1",
             "unknown method Put?x=1 for service etcdserverpb.KV",
@@ -88,7 +90,7 @@ async fn unknown_methods_and_services_are_told_apart() {
         ("/etcdserverpb.KV?x/Put", "unknown service etcdserverpb.KV?x"),
         ("/a?b", "malformed method name: \"/a?b\""),
     ] {
-        assert_eq!(text(path).await, (12, said.into()), "{path}");
+        assert_eq!(text(path).await, (12, reported.into()), "{path}");
     }
     assert_eq!(edge.seen.started.load(std::sync::atomic::Ordering::SeqCst), 0);
 }
@@ -99,9 +101,9 @@ async fn bad_input_gets_etcds_error() {
     let edge = start();
     let client = h2(edge.addr).await;
     let status = async |path: &str, body: &'static [u8]| {
-        let answer = send(&client, request(path), Bytes::from_static(body)).await;
-        assert_eq!(answer.http, 200);
-        answer.status()
+        let response = send(&client, request(path), Bytes::from_static(body)).await;
+        assert_eq!(response.http, 200);
+        response.status()
     };
     let lease = "/etcdserverpb.Lease/LeaseKeepAlive";
     assert_eq!(status(PUT, b"").await, (2, "EOF".into()));
@@ -161,19 +163,19 @@ async fn requests_may_be_compressed_by_gzip() {
     rand::Rng::fill_bytes(&mut rand::rng(), &mut noise[1..]);
     assert_eq!(send(&client, gzipped(PUT), gzip(&noise)).await.message(), noise[1..]);
     let two = Bytes::from([gzip(b"one"), frame(b"two")].concat());
-    let answer = send(&client, gzipped(WATCH), two).await;
-    assert_eq!(answer.data, [frame(b"one"), frame(b"two")].concat());
+    let response = send(&client, gzipped(WATCH), two).await;
+    assert_eq!(response.data, [frame(b"one"), frame(b"two")].concat());
 
     let bomb = gzip(&vec![0; 2_097_153]);
     assert!(bomb.len() < 10_000);
     let too_large = "grpc: received message after decompression larger than max 2097152";
-    let answer = send(&client, gzipped(PUT), bomb.clone()).await;
-    assert_eq!(answer.status(), (8, too_large.into()));
-    let answer = send(&client, gzipped(WATCH), bomb).await;
-    assert_eq!(answer.status(), (8, too_large.into()));
-    let answer = send(&client, gzipped(PUT), Bytes::from_static(b"\x01\0\0\0\x0bno gzip, no")).await;
+    let response = send(&client, gzipped(PUT), bomb.clone()).await;
+    assert_eq!(response.status(), (8, too_large.into()));
+    let response = send(&client, gzipped(WATCH), bomb).await;
+    assert_eq!(response.status(), (8, too_large.into()));
+    let response = send(&client, gzipped(PUT), Bytes::from_static(b"\x01\0\0\0\x0bno gzip, no")).await;
     assert_eq!(
-        answer.status(),
+        response.status(),
         (
             13,
             "grpc: failed to decompress the message: gzip: invalid header".into()
@@ -190,13 +192,13 @@ async fn inflated_messages_share_memory() {
     let small = gzip(b"w5");
     let gzipped = || with_header(request(PUT), "grpc-encoding", b"gzip");
     let calls = (0..300).map(|_| try_send(&client, gzipped(), small.clone()));
-    for answer in soon(futures_util::future::join_all(calls)).await {
-        assert_eq!(&answer.unwrap().message()[..], b"waited");
+    for response in soon(futures_util::future::join_all(calls)).await {
+        assert_eq!(&response.unwrap().message()[..], b"waited");
     }
     let large = gzip(&vec![b'f'; 2_000_000]);
     let calls = (0..100).map(|_| try_send(&client, gzipped(), large.clone()));
-    for answer in soon(futures_util::future::join_all(calls)).await {
-        assert_eq!(answer.unwrap().status().0, 2);
+    for response in soon(futures_util::future::join_all(calls)).await {
+        assert_eq!(response.unwrap().status().0, 2);
     }
 }
 
@@ -205,9 +207,9 @@ async fn other_compressions_are_refused_and_plain_messages_pass() {
     let edge = start();
     let client = h2(edge.addr).await;
     let snappy = || with_header(request(PUT), "grpc-encoding", b"snappy");
-    let answer = send(&client, snappy(), Bytes::from_static(b"\x01\0\0\0\x01e")).await;
+    let response = send(&client, snappy(), Bytes::from_static(b"\x01\0\0\0\x01e")).await;
     assert_eq!(
-        answer.status(),
+        response.status(),
         (
             12,
             "grpc: Decompressor is not installed for grpc-encoding \"snappy\"".into()
@@ -221,47 +223,47 @@ async fn what_is_no_grpc_call_is_refused_by_http_status() {
     let edge = start();
     let client = h2(edge.addr).await;
     let get = Request::get("http://edge/livez").body(()).unwrap();
-    let answer = send(&client, get, Bytes::new()).await;
-    assert_eq!(answer.http, 415);
-    assert_eq!(answer.headers["content-type"], "application/grpc");
-    assert_eq!(answer.status(), (3, "invalid gRPC request content-type \"\"".into()));
+    let response = send(&client, get, Bytes::new()).await;
+    assert_eq!(response.http, 415);
+    assert_eq!(response.headers["content-type"], "application/grpc");
+    assert_eq!(response.status(), (3, "invalid gRPC request content-type \"\"".into()));
     for kind in ["text/plain", "application/grpcx", "application/json"] {
-        let answer = send(
+        let response = send(
             &client,
             with_header(request(PUT), "content-type", kind.as_bytes()),
             frame(b"e"),
         )
         .await;
-        assert_eq!(answer.http, 415);
+        assert_eq!(response.http, 415);
         assert_eq!(
-            answer.status(),
+            response.status(),
             (3, format!("invalid gRPC request content-type \"{kind}\""))
         );
     }
     for kind in ["application/grpc+proto", "application/grpc;charset=utf-8"] {
-        let answer = send(
+        let response = send(
             &client,
             with_header(request(PUT), "content-type", kind.as_bytes()),
             frame(b"ex"),
         )
         .await;
-        assert_eq!(&answer.message()[..], b"x");
+        assert_eq!(&response.message()[..], b"x");
     }
     let mut get = request(PUT);
     *get.method_mut() = http::Method::GET;
-    let answer = send(&client, get, Bytes::new()).await;
-    assert_eq!(answer.http, 405);
+    let response = send(&client, get, Bytes::new()).await;
+    assert_eq!(response.http, 405);
     assert_eq!(
-        answer.status(),
+        response.status(),
         (
             13,
             "Received a HEADERS frame with :method \"GET\" which should be POST".into()
         )
     );
-    let answer = send(&client, with_header(request(PUT), "grpc-timeout", b"S"), frame(b"e")).await;
-    assert_eq!(answer.http, 400);
+    let response = send(&client, with_header(request(PUT), "grpc-timeout", b"S"), frame(b"e")).await;
+    assert_eq!(response.http, 400);
     assert_eq!(
-        answer.status(),
+        response.status(),
         (
             13,
             "malformed grpc-timeout: transport: timeout string is too short: \"S\"".into()
@@ -273,10 +275,15 @@ async fn what_is_no_grpc_call_is_refused_by_http_status() {
 async fn a_deadline_ends_the_call_and_its_handler() {
     let edge = start();
     let client = h2(edge.addr).await;
-    for (path, ask) in [(PUT, &b"h"[..]), (WATCH, b"hang")] {
+    for (path, instruction) in [(PUT, &b"h"[..]), (WATCH, b"hang")] {
         let began = Instant::now();
-        let answer = send(&client, with_header(request(path), "grpc-timeout", b"100m"), frame(ask)).await;
-        assert_eq!(answer.status(), (4, "context deadline exceeded".into()));
+        let response = send(
+            &client,
+            with_header(request(path), "grpc-timeout", b"100m"),
+            frame(instruction),
+        )
+        .await;
+        assert_eq!(response.status(), (4, "context deadline exceeded".into()));
         assert!(began.elapsed() >= Duration::from_millis(100));
     }
     until("handlers to be dropped", || {
@@ -284,13 +291,13 @@ async fn a_deadline_ends_the_call_and_its_handler() {
     })
     .await;
     assert_eq!(edge.seen.handled(Code::DeadlineExceeded), 2);
-    let answer = send(
+    let response = send(
         &client,
         with_header(request(PUT), "grpc-timeout", b"99999999H"),
         frame(b"ex"),
     )
     .await;
-    assert_eq!(&answer.message()[..], b"x");
+    assert_eq!(&response.message()[..], b"x");
 }
 
 /// In etcd#13560 an invalid `client-api-version` header crashed the server. Here the caller must get an error.
@@ -298,20 +305,20 @@ async fn a_deadline_ends_the_call_and_its_handler() {
 async fn a_header_that_is_no_text_is_an_error() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answer = send(
+    let response = send(
         &client,
         with_header(request(PUT), "client-api-version", b"\xff\xfe"),
         frame(b"v"),
     )
     .await;
-    assert_eq!(answer.status(), (3, "etcdserver: invalid client api version".into()));
-    let answer = send(
+    assert_eq!(response.status(), (3, "etcdserver: invalid client api version".into()));
+    let response = send(
         &client,
         with_header(request(PUT), "client-api-version", b"3.7"),
         frame(b"v"),
     )
     .await;
-    assert_eq!(&answer.message()[..], b"3.7");
+    assert_eq!(&response.message()[..], b"3.7");
 }
 
 /// A `:path` without leading slash must not bypass checks by path, as it did in grpc-go (CVE-2026-33186).
@@ -329,8 +336,10 @@ async fn path_without_slash_reaches_no_handler() {
     bytes.extend_from_slice(&block);
     bytes.extend_from_slice(&[0, 0, 7, 0, 1, 0, 0, 0, 1]);
     bytes.extend_from_slice(&frame(b"ex"));
-    let answer = raw(edge.addr, &bytes, Duration::from_millis(500)).await;
-    assert!(!answer.is_empty());
+    let mut io = TcpStream::connect(edge.addr).await.unwrap();
+    io.write_all(&bytes).await.unwrap();
+    // The server has decided when it sends HEADERS, RST_STREAM or GOAWAY.
+    while !matches!(soon(next_frame(&mut io)).await.0, 1 | 3 | 7) {}
     assert_eq!(edge.seen.started.load(std::sync::atomic::Ordering::SeqCst), 0);
 }
 
@@ -342,8 +351,8 @@ async fn many_calls_share_a_connection() {
         let client = client.clone();
         async move {
             let text = format!("e{i}");
-            let answer = call(&client, PUT, text.as_bytes()).await;
-            assert_eq!(answer.message(), text[1..]);
+            let response = call(&client, PUT, text.as_bytes()).await;
+            assert_eq!(response.message(), text[1..]);
         }
     });
     futures_util::future::join_all(calls).await;
@@ -368,7 +377,7 @@ async fn a_message_may_come_in_any_pieces() {
             stream.send_data(Bytes::copy_from_slice(rest), true).unwrap();
         };
         sending.await;
-        let answer = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
-        assert_eq!(answer.message().len(), 40_000, "pieces of {size}");
+        let reply = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
+        assert_eq!(reply.message().len(), 40_000, "pieces of {size}");
     }
 }

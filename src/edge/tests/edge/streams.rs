@@ -34,19 +34,19 @@ async fn a_stream_echoes_until_half_close() {
 async fn a_stream_ends_as_its_handler_says() {
     let edge = start();
     let client = h2(edge.addr).await;
-    let answer = call(&client, WATCH, b"fail").await;
-    assert_eq!(answer.status(), (14, "etcdserver: no leader".into()));
-    assert!(answer.trailers.is_empty(), "nothing was sent before");
+    let reply = call(&client, WATCH, b"fail").await;
+    assert_eq!(reply.status(), (14, "etcdserver: no leader".into()));
+    assert!(reply.trailers.is_empty(), "nothing was sent before");
     let body = Bytes::from([frame(b"x"), frame(b"fail")].concat());
-    let answer = send(&client, request(WATCH), body).await;
-    assert_eq!(answer.data, frame(b"x"));
-    assert_eq!(answer.trailers["grpc-status"], "14");
+    let reply = send(&client, request(WATCH), body).await;
+    assert_eq!(reply.data, frame(b"x"));
+    assert_eq!(reply.trailers["grpc-status"], "14");
     // A handler may end while the client is still sending.
     let mut ready = client.clone().ready().await.unwrap();
     let (response, mut stream) = ready.send_request(request(WATCH), false).unwrap();
     stream.send_data(frame(b"end"), false).unwrap();
-    let answer = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
-    assert_eq!(answer.status(), (0, String::new()));
+    let reply = soon(async { collect(response.await.unwrap()).await.unwrap() }).await;
+    assert_eq!(reply.status(), (0, String::new()));
 }
 
 /// Each waiter of etcd's lock recipe watches the key before its own, and cancels its stream when that key is deleted.
@@ -78,10 +78,10 @@ async fn messages_that_are_sent_together_count_as_several() {
     let edge = start();
     let client = h2(edge.addr).await;
     let body = Bytes::from([frame(b"batch"), frame(b"end")].concat());
-    let answer = send(&client, request(WATCH), body).await;
+    let response = send(&client, request(WATCH), body).await;
     let want = [&b""[..], b"small", &[b'x'; 100_000]].map(frame).concat();
-    assert!(answer.data == want, "{} bytes", answer.data.len());
-    assert_eq!(answer.status(), (0, String::new()));
+    assert!(response.data == want, "{} bytes", response.data.len());
+    assert_eq!(response.status(), (0, String::new()));
     let sent = edge.seen.sent.each_ref().map(|count| count.load(Ordering::SeqCst));
     assert_eq!(sent, [3, 5 + 100_000]);
 }
@@ -90,10 +90,10 @@ async fn messages_that_are_sent_together_count_as_several() {
 async fn client_reset_drops_the_handler() {
     let edge = start();
     let client = h2(edge.addr).await;
-    for (round, (path, ask)) in [(PUT, &b"h"[..]), (WATCH, b"hang")].into_iter().enumerate() {
+    for (round, (path, instruction)) in [(PUT, &b"h"[..]), (WATCH, b"hang")].into_iter().enumerate() {
         let mut ready = client.clone().ready().await.unwrap();
         let (_response, mut stream) = ready.send_request(request(path), false).unwrap();
-        stream.send_data(frame(ask), true).unwrap();
+        stream.send_data(frame(instruction), true).unwrap();
         until("the handler to run", || edge.seen.running.load(Ordering::SeqCst) == 1).await;
         stream.send_reset(Reason::CANCEL);
         until("the handler to be dropped", || {
@@ -127,13 +127,13 @@ async fn a_lost_connection_drops_all_handlers() {
     let mut kept = Vec::new();
     for i in 0..20 {
         let mut ready = client.clone().ready().await.unwrap();
-        let (path, ask) = if i % 2 == 0 {
+        let (path, instruction) = if i % 2 == 0 {
             (PUT, &b"h"[..])
         } else {
             (WATCH, &b"hang"[..])
         };
         let (response, mut stream) = ready.send_request(request(path), false).unwrap();
-        stream.send_data(frame(ask), false).unwrap();
+        stream.send_data(frame(instruction), false).unwrap();
         kept.push((response, stream));
     }
     until("handlers to run", || edge.seen.running.load(Ordering::SeqCst) == 20).await;

@@ -33,9 +33,9 @@ async fn admitted(addr: SocketAddr, config: Arc<ClientConfig>) -> Option<String>
         let io = connect(addr, config).await.ok()?;
         let (client, connection) = h2::client::handshake(io).await.ok()?;
         let driving = tokio::spawn(connection);
-        let answer = try_send(&client, request(PUT), frame(b"n")).await;
+        let response = try_send(&client, request(PUT), frame(b"n")).await;
         driving.abort();
-        Some(String::from_utf8(answer.ok()?.message().to_vec()).unwrap())
+        Some(String::from_utf8(response.ok()?.message().to_vec()).unwrap())
     })
     .await
 }
@@ -189,9 +189,9 @@ async fn revoked_cert_is_refused_on_every_listener() {
         io.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .await
             .ok()?;
-        let mut answer = String::new();
-        io.read_to_string(&mut answer).await.ok()?;
-        answer.starts_with("HTTP/1.1 200").then_some(())
+        let mut response = String::new();
+        io.read_to_string(&mut response).await.ok()?;
+        response.starts_with("HTTP/1.1 200").then_some(())
     };
     for addr in addrs {
         assert_eq!(soon(over_http(addr, &alice)).await, None);
@@ -269,14 +269,14 @@ async fn alpn_decides_between_http_versions() {
     let client = ca.h2(edge.addr).await;
     assert_eq!(&call(&client, PUT, b"ex").await.message()[..], b"x");
     let get = Request::get("https://localhost/livez").body(()).unwrap();
-    let answer = send(&client, get, Bytes::new()).await;
-    assert_eq!(answer.http, 200);
-    assert_eq!(&answer.data[..], b"ok\n");
-    assert_eq!(answer.headers["content-length"], "3");
-    assert_eq!(answer.headers["access-control-allow-origin"], "*");
+    let response = send(&client, get, Bytes::new()).await;
+    assert_eq!(response.http, 200);
+    assert_eq!(&response.data[..], b"ok\n");
+    assert_eq!(response.headers["content-length"], "3");
+    assert_eq!(response.headers["access-control-allow-origin"], "*");
     let post = Request::post("https://localhost/echo").body(()).unwrap();
-    let answer = send(&client, post, Bytes::from(vec![b'x'; 60_000])).await;
-    assert_eq!(answer.data.len(), 60_000);
+    let response = send(&client, post, Bytes::from(vec![b'x'; 60_000])).await;
+    assert_eq!(response.data.len(), 60_000);
     let post = Request::post("https://localhost/echo").body(()).unwrap();
     assert_eq!(send(&client, post, Bytes::from(vec![b'x'; 70_000])).await.http, 413);
     // Clients with and without ALPN get HTTP/1.1, and no protocol is selected.
@@ -286,22 +286,22 @@ async fn alpn_decides_between_http_versions() {
         io.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
             .await
             .unwrap();
-        let mut answer = String::new();
-        soon(io.read_to_string(&mut answer)).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let mut response = String::new();
+        soon(io.read_to_string(&mut response)).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
 }
 
 #[tokio::test]
-async fn plaintext_to_a_tls_port_is_closed_without_a_word() {
+async fn plaintext_to_a_tls_port_is_closed_silently() {
     let ca = Authority::new();
     let edge = https(ca.options());
     for bytes in [
         &b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"[..],
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     ] {
-        let answer = soon(raw(edge.addr, bytes, Duration::from_secs(10))).await;
-        assert!(answer.is_empty());
+        let response = soon(raw(edge.addr, bytes, HANG_TIMEOUT)).await;
+        assert!(response.is_empty());
     }
 }
 
@@ -327,13 +327,8 @@ async fn split_ports_serve_their_half() {
         ..Setup::default()
     };
     let edge = setup.start();
-    let answer = raw(
-        edge.addr,
-        b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n",
-        Duration::from_secs(10),
-    )
-    .await;
-    assert!(answer.is_empty(), "a gRPC port does not speak HTTP/1");
+    let response = raw(edge.addr, b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n", HANG_TIMEOUT).await;
+    assert!(response.is_empty(), "a gRPC port does not speak HTTP/1");
     let client = h2(edge.addr).await;
     assert_eq!(&call(&client, PUT, b"ex").await.message()[..], b"x");
     let binding = bind(&["http://127.0.0.1:0".parse().unwrap()], Default::default())
@@ -343,8 +338,8 @@ async fn split_ports_serve_their_half() {
     let server = Server::new(Default::default());
     server.serve(binding, Service::client_http(http(&edge.seen), None, Gate::open()));
     assert!(http1(addr, "GET", "/livez", "").await.starts_with("HTTP/1.1 200"));
-    let answer = raw(addr, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", Duration::from_secs(10)).await;
-    assert!(answer.is_empty(), "an HTTP port does not speak gRPC");
+    let response = raw(addr, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", HANG_TIMEOUT).await;
+    assert!(response.is_empty(), "an HTTP port does not speak gRPC");
 }
 
 /// A certificate file that cannot be used must not stop new connections.
@@ -358,7 +353,7 @@ async fn a_broken_certificate_file_leaves_the_last_good_one() {
         io.get_ref().1.peer_certificates().unwrap()[0].clone()
     };
     let first = shown().await;
-    // Try a damaged file, a missing one, and a key that belongs to another certificate.
+    // Try a corrupt file, a missing one, and a key that belongs to another certificate.
     std::fs::write(ca.path("cert.pem"), "-----BEGIN CERTIFICATE-----\nxx").unwrap();
     tokio::time::sleep(Duration::from_millis(250)).await;
     assert_eq!(shown().await, first);

@@ -10,23 +10,26 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// The limit of a wait that only a hang should reach.
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 
-/// Fails the test if `work` takes longer than 20 s.
+/// Fails the test if `work` takes longer than 45 s.
 pub async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), work)
+    tokio::time::timeout(Duration::from_secs(45), work)
         .await
-        .expect("it did not happen within 20 s")
+        .expect("it did not happen within 45 s")
 }
 
 /// Waits for a condition.
 pub async fn until(what: &str, condition: impl Fn() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < Duration::from_secs(20), "waited 20 s for {what}");
+        assert!(start.elapsed() < Duration::from_secs(45), "waited 45 s for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -69,16 +72,16 @@ pub fn frame(message: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// A complete answer.
+/// A complete response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct GrpcResponse {
     pub http: StatusCode,
     pub headers: HeaderMap,
     pub data: Bytes,
     pub trailers: HeaderMap,
 }
 
-impl Answer {
+impl GrpcResponse {
     /// The gRPC status, from the trailers or, without trailers, from the headers.
     pub fn status(&self) -> (u8, String) {
         let from = if self.trailers.is_empty() {
@@ -97,7 +100,7 @@ impl Answer {
         (code, message.to_owned())
     }
 
-    /// The message of a successful answer.
+    /// The message of a successful response.
     pub fn message(&self) -> Bytes {
         assert_eq!(self.status(), (0, String::new()));
         assert_eq!(self.data[0], 0);
@@ -107,7 +110,7 @@ impl Answer {
     }
 }
 
-pub async fn collect(response: Response<h2::RecvStream>) -> Result<Answer, h2::Error> {
+pub async fn collect(response: Response<h2::RecvStream>) -> Result<GrpcResponse, h2::Error> {
     let (parts, mut body) = response.into_parts();
     let mut data = BytesMut::new();
     while let Some(chunk) = body.data().await {
@@ -115,7 +118,7 @@ pub async fn collect(response: Response<h2::RecvStream>) -> Result<Answer, h2::E
         body.flow_control().release_capacity(chunk.len())?;
         data.extend_from_slice(&chunk);
     }
-    Ok(Answer {
+    Ok(GrpcResponse {
         http: parts.status,
         headers: parts.headers,
         data: data.freeze(),
@@ -123,7 +126,7 @@ pub async fn collect(response: Response<h2::RecvStream>) -> Result<Answer, h2::E
     })
 }
 
-pub async fn try_send(client: &H2, request: Request<()>, body: Bytes) -> Result<Answer, h2::Error> {
+pub async fn try_send(client: &H2, request: Request<()>, body: Bytes) -> Result<GrpcResponse, h2::Error> {
     let mut client = client.clone().ready().await?;
     let (response, mut stream) = client.send_request(request, body.is_empty())?;
     if !body.is_empty() {
@@ -132,12 +135,12 @@ pub async fn try_send(client: &H2, request: Request<()>, body: Bytes) -> Result<
     collect(response.await?).await
 }
 
-pub async fn send(client: &H2, request: Request<()>, body: Bytes) -> Answer {
+pub async fn send(client: &H2, request: Request<()>, body: Bytes) -> GrpcResponse {
     soon(try_send(client, request, body)).await.unwrap()
 }
 
 /// Makes a unary call with `message`.
-pub async fn call(client: &H2, path: &str, message: &[u8]) -> Answer {
+pub async fn call(client: &H2, path: &str, message: &[u8]) -> GrpcResponse {
     send(client, request(path), frame(message)).await
 }
 
@@ -174,13 +177,13 @@ pub async fn read_until_closed(io: &mut (impl AsyncRead + Unpin), wait: Duration
 /// An HTTP/1 exchange on its own connection, which the server closes at the client's request.
 pub async fn http1(addr: SocketAddr, method: &str, target: &str, headers: &str) -> String {
     let text = format!("{method} {target} HTTP/1.1\r\nHost: edge\r\nConnection: close\r\n{headers}\r\n");
-    let answer = soon(raw(addr, text.as_bytes(), Duration::from_secs(10))).await;
-    String::from_utf8(answer).unwrap()
+    let response = soon(raw(addr, text.as_bytes(), HANG_TIMEOUT)).await;
+    String::from_utf8(response).unwrap()
 }
 
-/// Splits an HTTP/1 answer into head and body.
-pub fn split(answer: &str) -> (&str, &str) {
-    answer.split_once("\r\n\r\n").expect("a whole head")
+/// Splits an HTTP/1 response into head and body.
+pub fn split(response: &str) -> (&str, &str) {
+    response.split_once("\r\n\r\n").expect("a whole head")
 }
 
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -63,7 +63,7 @@ impl Flushed {
     /// will be.
     pub async fn wait(&self, position: u64) -> io::Result<()> {
         #[cfg(feature = "planted")]
-        if planted::is(Bug::ApplyBeforeSync) || planted::is(Bug::AnswerBeforeSync) {
+        if planted::is(Bug::ApplyBeforeSync) || planted::is(Bug::AckBeforeSync) {
             return Ok(());
         }
         loop {

@@ -46,7 +46,7 @@ impl Shared {
             v2_index,
             now,
         } = request;
-        let v2_sum = self.store.v2(|keys| keys.history().sum_at(v2_index));
+        let v2_sum = self.store.v2(|keys| keys.history().checksum_at(v2_index));
         let guard = self.hashing.clone().lock_owned().await;
         let store = self.store.clone();
         let state = |state: State| HashAnswer {

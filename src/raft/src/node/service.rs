@@ -82,7 +82,7 @@ impl Service {
             return Err(refusal(Reason::OlderVersion, text));
         }
         let from = MemberId(hello.from);
-        let status = self.shared.store.standing(from);
+        let status = self.shared.store.member_status(from);
         // The incarnation in the members table, or else the first one that this member has seen.
         let known = || status.incarnation.or_else(|| self.shared.seen.get(hello.from));
         if status.is_removed {

@@ -11,7 +11,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if shared.leads() && shared.store.v2(|keys| keys.has_ends()) {
+        if shared.leads() && shared.store.v2(|keys| keys.has_expiries()) {
             // Returns when the tick is applied or lost, so at most one is in the log without a quorum.
             let proposer = shared.proposer.clone();
             proposer.accept(shared.raft.clone(), Batch::tick(), false, None).await;

@@ -7,7 +7,7 @@ pub mod cluster;
 use bytes::Bytes;
 use quorate_raft::{Node, Options, StartError};
 use quorate_store::command::Command;
-use quorate_store::testing::{MemDisk, MemPlace};
+use quorate_store::testing::{MemDisk, MemLocation};
 use quorate_store::{Applier, Store};
 use quorate_types::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use quorate_wal::disk::{Disk, FaultyDisk, Tear};
@@ -81,7 +81,7 @@ impl Disks {
             stored.backend.commit_interval = Duration::from_secs(3600);
             stored.backend.commit_bytes = 128 << 20;
         }
-        let place = Box::new(MemPlace::with(self.store.clone()));
+        let place = Box::new(MemLocation::with(self.store.clone()));
         let (store, applier) = Store::open_in(place, stored, Box::new(())).unwrap();
         let durable = store.durable().last;
         let wal_options = quorate_wal::Options {

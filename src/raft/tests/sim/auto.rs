@@ -537,7 +537,7 @@ fn every_planted_bug_of_founding_is_found() {
     type PlanTweak = fn(&mut Plan);
     let bugs: [(Bug, PlanTweak); 3] = [
         (Bug::FoundedByQuorum, quorum),
-        (Bug::FoundedFromPartialAnswer, partial),
+        (Bug::FoundedFromPartialResponse, partial),
         (Bug::ExpectedIdIgnored, grown),
     ];
     for (bug, turn) in bugs {

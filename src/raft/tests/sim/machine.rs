@@ -18,7 +18,7 @@ use quorate_raft::{Node, Options};
 use quorate_store::command::Command;
 use quorate_store::event::EventBatch;
 use quorate_store::tables::v2::event::Change;
-use quorate_store::testing::{ALL_CASES, MemPlace, Rng, Survives};
+use quorate_store::testing::{ALL_CASES, MemLocation, Rng, Survives};
 use quorate_store::watch::{self, Hub};
 use quorate_store::{Applier, EventSink, Store, backend};
 use quorate_types::MemberId;
@@ -108,7 +108,7 @@ pub struct Machine {
     pub incarnation: u64,
     pub boot: u64,
     pub log: FaultyDisk,
-    pub place: MemPlace,
+    pub place: MemLocation,
     pub founders: BTreeSet<u64>,
     pub known: BTreeSet<u64>,
     pub cluster: u64,
@@ -202,7 +202,7 @@ impl Machine {
             incarnation,
             boot: 0,
             log: FaultyDisk::new(),
-            place: MemPlace::crashable(),
+            place: MemLocation::crashable(),
             founders,
             known,
             cluster: CLUSTER,
@@ -469,7 +469,7 @@ impl Machine {
     pub fn wipe(&mut self, env: &Environment) {
         self.crash(env, Crash::Kill);
         self.log = FaultyDisk::new();
-        self.place = MemPlace::crashable();
+        self.place = MemLocation::crashable();
         self.incarnation = env.random.seed() | 1;
         self.wiped = true;
     }

@@ -10,12 +10,12 @@ type PlanTweak = fn(&mut Plan);
 
 /// The bug, a change of the plan that makes it show, and the number of seeds to try.
 const BUGS: &[(Bug, PlanTweak, u64)] = &[
-    (Bug::AnswerBeforeSync, power, 30),
+    (Bug::AckBeforeSync, power, 30),
     (Bug::VoteBeforeSync, votes, 200),
     (Bug::ApplyBeforeSync, power, 60),
     (Bug::ExecutedTwice, repeats, 30),
     (Bug::BarrierJoinedLate, reads, 60),
-    (Bug::ReadIndexUnasked, cuts, 200),
+    (Bug::ReadIndexUnconfirmed, cuts, 200),
     (Bug::StaleLeaseRevoke, deposed, 100),
     (Bug::NoPreVote, quiet, 10),
     (Bug::WipedCounted, wiped, 20),

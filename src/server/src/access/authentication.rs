@@ -48,7 +48,7 @@ pub(super) fn identify_by_recovery_token(
         return Err(Error::NoLeader);
     }
     Ok(CallerIdentity {
-        permissions: member.store.rights(user.as_bytes()),
+        permissions: member.store.user_permissions(user.as_bytes()),
         is_stale: false,
         is_ahead: false,
     })

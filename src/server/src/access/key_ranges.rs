@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_store::Store;
-use quorate_store::tables::auth::rights::Rights;
+use quorate_store::tables::auth::permissions::Permissions;
 use quorate_types::proto::etcdserverpb::{self as pb, request_op::Request as Op};
 use quorate_types::{KeyRange, LeaseId};
 
@@ -14,7 +14,7 @@ pub enum Access {
 }
 
 impl Access {
-    pub(super) fn is_permitted(self, permissions: &Rights, key: &[u8]) -> bool {
+    pub(super) fn is_permitted(self, permissions: &Permissions, key: &[u8]) -> bool {
         match self {
             Self::Read => permissions.may_read_key(key),
             Self::Write => permissions.may_write_key(key),
@@ -30,7 +30,7 @@ pub struct RangePermission {
 }
 
 impl RangePermission {
-    pub fn is_held(&self, permissions: &Rights) -> bool {
+    pub fn is_held(&self, permissions: &Permissions) -> bool {
         match self.access {
             Access::Read => permissions.may_read(&self.range),
             Access::Write => permissions.may_write(&self.range),

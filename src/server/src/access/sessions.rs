@@ -14,7 +14,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use quorate_store::Store;
-use quorate_store::tables::auth::rights::Rights;
+use quorate_store::tables::auth::permissions::Permissions;
 use quorate_types::Error;
 
 const SHARDS: usize = 16;
@@ -50,13 +50,13 @@ pub struct Session {
     credential: Credential,
     /// Milliseconds from the start of the map to the last use.
     used: AtomicU64,
-    permissions: ArcSwapOption<Rights>,
+    permissions: ArcSwapOption<Permissions>,
 }
 
 /// The facts by which a caller is authorized.
 pub struct CallerIdentity {
     /// `None` if there is no such user.
-    pub permissions: Option<Arc<Rights>>,
+    pub permissions: Option<Arc<Permissions>>,
     /// Users or roles have changed since the token was issued.
     pub is_stale: bool,
     /// The token claims an auth revision that this member has not reached, so it would outlive the next changes.
@@ -98,8 +98,8 @@ impl Session {
         })
     }
 
-    fn look_up(&self, store: &Store) -> Result<Option<Arc<Rights>>, Error> {
-        let (permissions, signs) = store.auth(|auth| (auth.rights(&self.user), auth.token_key()));
+    fn look_up(&self, store: &Store) -> Result<Option<Arc<Permissions>>, Error> {
+        let (permissions, signs) = store.auth(|auth| (auth.user_permissions(&self.user), auth.token_key()));
         if let Credential::Password { revision, key, .. } = &self.credential {
             let is_valid = permissions
                 .as_ref()

@@ -48,7 +48,7 @@ fn users() -> Auth {
 
 fn identity(name: &str, is_stale: bool) -> CallerIdentity {
     CallerIdentity {
-        permissions: users().rights(name.as_bytes()),
+        permissions: users().user_permissions(name.as_bytes()),
         is_stale,
         is_ahead: false,
     }

@@ -181,7 +181,7 @@ impl V2Caller {
         let (user, password) = self.credentials().ok_or(Error::PermissionDenied)?;
         let login = member.users.log_in(&member.store, self.address(), &user, password);
         login.await.map_err(refused)?;
-        let permissions = member.store.rights(user.as_bytes());
+        let permissions = member.store.user_permissions(user.as_bytes());
         let permissions = permissions
             .filter(|permissions| permissions.is_root)
             .ok_or(Error::PermissionDenied)?;

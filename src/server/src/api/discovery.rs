@@ -24,7 +24,7 @@ use http::{HeaderValue, Method, StatusCode, Uri};
 use parking_lot::Mutex;
 use quorate_edge::PeerInfo;
 use quorate_edge::admission::Ticket;
-use quorate_edge::http::answer::{only_methods, plain, plain_error};
+use quorate_edge::http::response::{only_methods, plain, plain_error};
 use quorate_edge::http::service::Handler;
 use quorate_edge::http::{Query, RequestBody};
 use quorate_edge::listen::limits::network;
@@ -246,7 +246,7 @@ impl Service {
             ticket.authenticate(Err(Error::UserEmpty.into()));
         }
         let request = request.map(|body| RequestBody::new(ticket.clone(), body));
-        self.keys.answer(request, &peer).await
+        self.keys.handle(request, &peer).await
     }
 }
 

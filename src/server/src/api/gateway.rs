@@ -35,8 +35,8 @@ use http::request::Parts;
 use http::{Method as HttpMethod, StatusCode};
 use quorate_edge::PeerInfo;
 use quorate_edge::admission::{Refusal, Ticket};
-use quorate_edge::http::answer::plain_error;
-use quorate_edge::http::service::{Answer, Handler};
+use quorate_edge::http::response::plain_error;
+use quorate_edge::http::service::{Handler, ResponseFuture};
 use quorate_edge::http::websocket::is_upgrade;
 use quorate_edge::http::{RequestBody, paths};
 use quorate_edge::rpc::{CallContext, Kind, Method, Reply, ReplyBody, Rpc};
@@ -248,7 +248,7 @@ impl Gateway {
 }
 
 impl Handler for Gateway {
-    fn answer<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn handle<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
         Box::pin(self.route(request, peer))
     }
 

@@ -26,7 +26,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Method, StatusCode};
 use quorate_edge::admission::ANONYMOUS_BYTES_MAX;
-use quorate_edge::http::answer::{method_not_allowed, typed};
+use quorate_edge::http::response::{method_not_allowed, typed};
 use quorate_edge::http::{HttpService, gzip};
 use quorate_types::version::ETCD_VERSION;
 

@@ -37,9 +37,9 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use quorate_edge::PeerInfo;
 use quorate_edge::admission::Refusal;
 use quorate_edge::http::RequestBody;
-use quorate_edge::http::answer::{only_methods, plain, plain_error};
 use quorate_edge::http::paths::moved;
-use quorate_edge::http::service::{Answer, Handler};
+use quorate_edge::http::response::{only_methods, plain, plain_error};
+use quorate_edge::http::service::{Handler, ResponseFuture};
 use quorate_store::tables::v2::path;
 
 use quorate_types::Error;
@@ -136,7 +136,7 @@ impl V2 {
 }
 
 impl Handler for V2 {
-    fn answer<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn handle<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
         let (head, body) = request.into_parts();
         let caller = V2Caller::of(&head, peer);
         // A block and not a function, because that would have two places for each argument. So many requests wait at a

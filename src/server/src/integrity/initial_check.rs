@@ -31,7 +31,7 @@ pub async fn check(member: &Arc<Member>) -> anyhow::Result<()> {
         .with_context(|| format!("{id} failed to fetch hash"))?;
     let (v2_index, v2_sum) = member
         .store
-        .v2(|keys| (keys.index(), keys.history().sum_at(keys.index())));
+        .v2(|keys| (keys.index(), keys.history().checksum_at(keys.index())));
     let others = member.store.members().into_iter().filter(|other| other.id != id.0);
     let requests = others.map(|other| async move {
         let response = timeout(time_limit, request_hash(member, other.id, own.at.0, v2_index)).await;

@@ -115,7 +115,7 @@ impl quorate_store::backend::Observer for Disk {
 
     fn fatal(&self, error: &quorate_store::backend::Error) {
         // Once redb has read corrupt data, it gives other readers an error that does not name the corruption.
-        if error.is_damage() || matches!(error, quorate_store::backend::Error::Database { .. }) {
+        if error.is_corruption() || matches!(error, quorate_store::backend::Error::Database { .. }) {
             (self.on_corruption)();
         }
         (self.on_fatal)(format!("backend: {:#}", anyhow::Error::new(error.clone())));

@@ -220,7 +220,11 @@ impl Handshake {
         let Identity {
             member, incarnation, ..
         } = self.identity;
-        let (history, standing, contacts) = (self.lineage.history(), self.store.standing(member), self.contacts());
+        let (history, standing, contacts) = (
+            self.lineage.history(),
+            self.store.member_status(member),
+            self.contacts(),
+        );
         let refuses = |id| {
             let reason = contacts
                 .get(&id)

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quorate_runtime::memory::Plan;
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::command::Command;
-use quorate_store::{Demand, Store};
+use quorate_store::{MemoryDemand, Store};
 use quorate_types::{Code, Error, Status};
 use tracing::warn;
 
@@ -38,7 +38,7 @@ pub struct MemoryQuota {
 /// Must be held until the command is applied.
 pub struct Reservation<'q> {
     quota: &'q MemoryQuota,
-    demand: Demand,
+    demand: MemoryDemand,
 }
 
 impl Drop for Reservation<'_> {
@@ -93,7 +93,7 @@ impl MemoryQuota {
         self.take(store, command, store.demand(command, self.ceiling()))
     }
 
-    fn take(&self, store: &Store, command: &Command, demand: Demand) -> Result<Reservation<'_>, Full> {
+    fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation<'_>, Full> {
         // In this order, a command that is applied meanwhile may count twice, but is never missed.
         let growing = self.growing.fetch_add(demand.growth, Ordering::AcqRel) + demand.growth;
         let deleting = self.deleting.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion;

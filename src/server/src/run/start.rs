@@ -365,7 +365,7 @@ impl EventSink for EventPublisher {
     fn auth_changed(&self) {
         self.keys.users_changed();
         if let Some(hub) = self.hub.get() {
-            hub.judge_all();
+            hub.reauthorize_all();
         }
     }
 

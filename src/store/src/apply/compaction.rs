@@ -2,8 +2,8 @@
 //! slices between the entries. Which versions those are was decided when the command was applied. How far the walk has
 //! come only shows in the size of the file.
 //!
-//! Before anything is removed, the compacted versions are hashed, because the hash of this revision will be asked for
-//! later (see [`crate::state::hashes`]).
+//! Before anything is removed, the compacted versions are hashed, because the hash of this revision will be requested
+//! later (see [`crate::state::hash_kv`]).
 //!
 //! The progress of a walk is not stored. After a restart the index has all rows of the file again, and the walk starts
 //! over. A walk removes nothing that the oldest open read needs; a later walk removes that when the read has ended.
@@ -27,7 +27,7 @@ use crate::work::Stopwatch;
 /// A walk in progress.
 #[derive(Debug)]
 pub(crate) struct Walk {
-    /// Where to continue in the index. `None` after its end.
+    /// The position in the index at which to continue. `None` after its end.
     from: Option<Resume>,
     removal: Removal,
     /// The lowest limit that a slice of this walk had. The whole index is compacted at least up to this revision.
@@ -130,7 +130,7 @@ fn run(writer: &Mutex<Writer>) {
             // may have added another hash.
             loop {
                 let begun = Instant::now();
-                if !shared.hash_step() || compaction.rest(begun.elapsed()) {
+                if !shared.hash_step() || compaction.pause(begun.elapsed()) {
                     break;
                 }
             }
@@ -141,19 +141,19 @@ fn run(writer: &Mutex<Writer>) {
             // A fair unlock: with an ordinary one this thread would lock the writer again before a waiting apply wakes
             // up.
             MutexGuard::unlock_fair(guard);
-            compaction.answer(&shared);
+            compaction.notify_waiters(&shared);
             compaction.let_commit(&shared);
             drop(shared);
             match progress {
                 Ok(Progress::More) if compaction.is_stopped() => break,
                 Ok(Progress::More) => {}
                 Ok(progress) => {
-                    compaction.rested(progress);
+                    compaction.mark_idle(progress);
                     break;
                 }
                 Err(error) => {
                     // The next apply gets an error too and reports it. Stop before failing the waiting callers: a
-                    // caller that comes later is then answered at once and not forgotten.
+                    // caller that comes later is then notified at once and not forgotten.
                     compaction.stop();
                     compaction.fail_all(&error);
                     return;

@@ -52,9 +52,9 @@ impl Removal {
         let mut rows: Vec<_> = first.iter().map(|main| row(*main as i64)).collect();
         // Further rows of the same revisions are stored beside these.
         let later = self.others.split_off(&row(*newest as i64 + 1));
-        let beside = std::mem::replace(&mut self.others, later);
-        if !beside.is_empty() {
-            rows.extend(beside);
+        let neighbours = std::mem::replace(&mut self.others, later);
+        if !neighbours.is_empty() {
+            rows.extend(neighbours);
             rows.sort_unstable();
         }
         rows

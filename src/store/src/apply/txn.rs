@@ -2,17 +2,17 @@
 //! the first operation. Then every operation on the chosen branches is checked. Then they run, and can't be refused any
 //! more.
 
-use quorate_types::Error as Answer;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::{self as pb, ResponseHeader, ResponseOp};
 
 use super::APPLY_SLICE_KEYS;
-use super::size::EarlierOps;
-use super::step::Step;
+use super::entry::Step;
+use super::response_limit::EarlierOps;
 use crate::error::Error;
 use crate::mvcc::compare::{CompareCheck, VALUES_SLICE};
-use crate::mvcc::gather::Shape;
+use crate::mvcc::range_scan::RangeOptions;
 use crate::validate;
 
 /// The chosen branches: one result per transaction, in the order in which the transactions are visited.
@@ -22,9 +22,9 @@ impl Step<'_> {
     pub(super) fn txn(&mut self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
         let mut path = Path::new();
         self.plan(request, &mut path)?;
-        let mut ahead = EarlierOps::new(self.room.next());
+        let mut ahead = EarlierOps::new(self.budget.next());
         self.check(request, &mut path.iter().copied(), &mut ahead)?;
-        self.room.take(ahead.answers());
+        self.budget.take(ahead.response_bytes());
         self.execute_txn(request, &mut path.iter().copied())
     }
 
@@ -46,16 +46,16 @@ impl Step<'_> {
     }
 
     fn holds(&mut self, compare: &pb::Compare) -> Result<bool, Error> {
-        let mut judge = CompareCheck::new(compare);
+        let mut comparison = CompareCheck::new(compare);
         // Comparing values reads them while the locks are held, so a slice is smaller then.
-        let visits = if judge.reads_values() {
+        let visits = if comparison.reads_values() {
             VALUES_SLICE
         } else {
             APPLY_SLICE_KEYS
         };
         loop {
-            judge.step(&self.mvcc.index, self.revision, visits);
-            if let Some(verdict) = judge.verdict(|version| self.value(version))? {
+            comparison.step(&self.mvcc.index, self.revision, visits);
+            if let Some(verdict) = comparison.verdict(|version| self.value(version))? {
                 return Ok(verdict);
             }
             self.yield_locks();
@@ -68,11 +68,11 @@ impl Step<'_> {
         request: &'r pb::TxnRequest,
         path: &mut impl Iterator<Item = bool>,
         ahead: &mut EarlierOps<'r>,
-    ) -> Result<(), Answer> {
+    ) -> Result<(), ApiError> {
         for op in branch(request, next(path)) {
             match &op.request {
                 Some(Request::RequestRange(range)) => {
-                    Shape::of(range)?;
+                    RangeOptions::of(range)?;
                     validate::txn_revision(range.revision, self.revision, self.mvcc.compacted)?;
                     self.charge_range(range, ahead)?;
                 }
@@ -81,13 +81,13 @@ impl Step<'_> {
                     // An earlier delete in this transaction may remove the value or lease that the put is to keep.
                     let keeps = put.ignore_value || put.ignore_lease;
                     if keeps && ahead.deletes(&put.key) {
-                        return Err(Answer::KeyNotFound);
+                        return Err(ApiError::KeyNotFound);
                     }
                     self.charge_put(put, ahead)?;
                 }
                 Some(Request::RequestDeleteRange(delete)) => self.charge_delete(delete, ahead)?,
                 Some(Request::RequestTxn(nested)) => self.check(nested, path, ahead)?,
-                None => return Err(Answer::KeyNotFound),
+                None => return Err(ApiError::KeyNotFound),
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// Which batches of a member were applied last.
+/// The batches of a member that were applied last.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AppliedBatches {
     pub member: u64,
@@ -28,7 +28,7 @@ impl AppliedBatches {
         (Self::name(self.member), Bytes::copy_from_slice(&value))
     }
 
-    /// `None` if the record is damaged.
+    /// `None` if the record is corrupt.
     pub fn decode(name: &[u8], value: &[u8]) -> Option<Self> {
         let member = u64::from_be_bytes(name.try_into().ok()?);
         let (&[boot, sequence, recent], []) = value.as_chunks::<8>() else {

@@ -51,7 +51,7 @@ pub struct Applied {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum SystemTable {
-    /// Named facts: cluster id, raft membership, …
+    /// Named values: cluster id, raft membership, …
     Cluster = 1,
     Member = 2,
     /// Removed members, whose ids must not be used again.
@@ -66,11 +66,11 @@ pub enum SystemTable {
     Origin = 8,
     /// The random number of each member's data directory.
     Incarnation = 9,
-    /// What authentication needs and only members may know.
+    /// Secrets for authentication, which only members may know.
     Secret = 10,
 }
 
-/// What a system record will contain.
+/// The content of a system record.
 #[derive(Clone, Debug)]
 pub enum Record {
     Bytes(Bytes),
@@ -138,14 +138,14 @@ const REMOVAL_BYTES: usize = 64;
 /// Cost of a removal next to a row that stays. The commit then rewrites a 4 KiB leaf in each of the two tables.
 pub const REMOVAL_BYTES_MAX: usize = 8 << 10;
 
-/// What a change costs until it is durable, roughly.
+/// The approximate cost of a change until it is durable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
     /// Memory, and work of the commit.
     pub bytes: usize,
     /// The part of `bytes` by which the file will grow.
     pub added: usize,
-    /// What it counts towards a full commit.
+    /// Its share of a full commit.
     pub share: usize,
 }
 

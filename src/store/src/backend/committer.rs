@@ -1,5 +1,5 @@
 //! Writes the file. The committer gathers changes until the commit interval is over, enough bytes are queued, or a
-//! caller asks for a flush. It commits them as one transaction, publishes the new state, and frees rows that no reader
+//! caller requests a flush. It commits them as one transaction, publishes the new state, and frees rows that no reader
 //! needs from memory any more. It works in turns on a thread of its own; a simulation runs the turns itself.
 
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use redb::Database;
 
 use super::change::Cost;
-use super::database::{self, Facts};
+use super::database::{self, CommitMetadata};
+use super::defragment::{DefragmentCopy, Handover};
 use super::error::Error;
 use super::shared::{Control, Queued, Role, Shared, Stop};
-use super::successor::{Handover, Successor};
 use super::view::{InUse, Published};
 use super::{CommitStats, Options};
 use crate::work::Stopwatch;
@@ -20,7 +20,7 @@ use crate::work::Stopwatch;
 pub(super) struct Committer {
     pub db: Database,
     pub in_use: Arc<InUse>,
-    pub facts: Facts,
+    pub metadata: CommitMetadata,
     pub shared: Arc<Shared>,
     pub options: Options,
     /// Files that a defragmentation has replaced, and that had readers at that time.
@@ -31,7 +31,7 @@ enum Work {
     Commit(Vec<Queued>),
     TakeOver(Box<Handover>),
     /// Free what dropped Views have pinned, and try to restore the reserve of a full disk.
-    Tidy,
+    CleanUp,
     Fail(Error),
     Stop,
 }
@@ -96,7 +96,7 @@ impl Committer {
             Work::Commit(batch) => self.commit(batch),
             Work::TakeOver(handover) => return self.finish_copy(*handover),
             Work::Fail(error) => Err(error),
-            Work::Tidy => {
+            Work::CleanUp => {
                 self.shared.pending.prune();
                 self.close_replaced();
                 self.look_for_space();
@@ -146,7 +146,7 @@ impl Committer {
         if control.stop.is_some() {
             return Some(Work::Stop);
         }
-        (std::mem::take(&mut control.prune) || space).then_some(Work::Tidy)
+        (std::mem::take(&mut control.prune) || space).then_some(Work::CleanUp)
     }
 
     fn commit_due(&self, control: &Control) -> Option<Instant> {
@@ -183,18 +183,18 @@ impl Committer {
 
     fn commit(&mut self, batch: Vec<Queued>) -> Result<(), Error> {
         let started = Stopwatch::start(self.shared.on_work.as_ref());
-        let facts = database::commit(&self.db, self.facts, &batch)?;
-        self.facts = facts;
+        let metadata = database::commit(&self.db, self.metadata, &batch)?;
+        self.metadata = metadata;
         self.publish()?;
         let total = |part: fn(&Cost) -> usize| batch.iter().map(|change| part(&change.cost)).sum::<usize>();
         let bytes = total(|cost| cost.bytes);
         {
             let mut control = self.shared.control.lock();
-            // Noted only after the commit is published. A copy takes the notes first and the newest commit after them.
-            // In the other order it could take notes of a commit that it can't see yet, and would never copy those
-            // changes.
+            // Recorded only after the commit is published. A copy takes these records first and the newest commit after
+            // them. In the other order it could take the records of a commit that it can't see yet, and would never
+            // copy those changes.
             if let Some(touched) = &mut control.touched {
-                touched.note(&batch);
+                touched.record(&batch);
             }
             control.durable += batch.len() as u64;
             control.queued_bytes -= bytes;
@@ -202,8 +202,8 @@ impl Committer {
             self.shared
                 .queued
                 .fetch_sub(total(|cost| cost.added) as u64, Ordering::Relaxed);
-            control.applied = facts.applied;
-            control.applied_before = facts.applied_before;
+            control.applied = metadata.applied;
+            control.applied_before = metadata.applied_before;
         }
         self.shared.progress.notify_all();
         self.options.observer.committed(CommitStats {
@@ -222,31 +222,35 @@ impl Committer {
     /// stays. Returns false, as [`Self::turn`] does, when the replacement itself fails: then it is not certain which
     /// file has the name.
     fn finish_copy(&mut self, handover: Handover) -> bool {
-        let Handover { successor, adopt, tell } = handover;
-        let (done, goes_on) = match self.complete(successor) {
-            Ok(successor) => {
-                let done = adopt().and_then(|()| self.replace_file(successor));
+        let Handover {
+            copy,
+            adopt,
+            result_sender,
+        } = handover;
+        let (done, goes_on) = match self.complete(copy) {
+            Ok(copy) => {
+                let done = adopt().and_then(|()| self.replace_file(copy));
                 let goes_on = done.as_ref().inspect_err(|error| self.fail(error)).is_ok();
                 (done, goes_on)
             }
             error => (error.map(drop), true),
         };
         // The caller may have given up waiting.
-        let _ = tell.send(done);
+        let _ = result_sender.send(done);
         goes_on
     }
 
     /// Copies what the last commits changed. No commit can follow before the copy is in use, because this runs on the
     /// committing thread.
-    fn complete(&self, mut successor: Successor) -> Result<Successor, Error> {
+    fn complete(&self, mut copy: DefragmentCopy) -> Result<DefragmentCopy, Error> {
         let touched = self.shared.control.lock().touched.take().unwrap_or_default();
-        successor.follow(&self.shared.image()?, touched, &|| Ok(()))?;
-        successor.is_of(&self.facts)?;
-        Ok(successor)
+        copy.follow(&self.shared.image()?, touched, &|| Ok(()))?;
+        copy.is_of(&self.metadata)?;
+        Ok(copy)
     }
 
-    fn replace_file(&mut self, successor: Successor) -> Result<(), Error> {
-        let Successor { db, disk, .. } = successor;
+    fn replace_file(&mut self, copy: DefragmentCopy) -> Result<(), Error> {
+        let DefragmentCopy { db, disk, .. } = copy;
         let before = std::mem::replace(&mut self.db, db);
         let in_use = std::mem::replace(&mut self.in_use, Arc::new(InUse));
         self.replaced.push((in_use, before));
@@ -273,9 +277,14 @@ impl Committer {
     }
 
     pub fn publish(&self) -> Result<(), Error> {
-        let view = Arc::new(Published::new(&self.db, self.in_use.clone(), self.facts, &self.shared)?);
-        self.shared.in_use.store(self.facts.in_use, Ordering::Relaxed);
-        self.shared.pending.track(self.facts.bound, &view);
+        let view = Arc::new(Published::new(
+            &self.db,
+            self.in_use.clone(),
+            self.metadata,
+            &self.shared,
+        )?);
+        self.shared.in_use.store(self.metadata.in_use, Ordering::Relaxed);
+        self.shared.pending.track(self.metadata.bound, &view);
         self.shared.current.store(Some(view));
         Ok(())
     }

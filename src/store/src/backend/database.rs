@@ -8,8 +8,8 @@ use std::rc::Rc;
 use redb::{Builder, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::disk::{Summed, WaitingDisk};
-use super::error::{During, Error};
+use super::disk::{Checksummed, WaitingDisk};
+use super::error::{Context, Error};
 use super::format;
 use super::shared::Queued;
 use super::size::Size;
@@ -18,7 +18,7 @@ use crate::yielding::Yielding;
 
 /// The state as of the last commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct CommitMetadata {
     pub applied: Applied,
     /// The last entry of the commit before.
     pub applied_before: Applied,
@@ -34,7 +34,7 @@ pub(crate) struct Facts {
 
 pub(super) struct Opened {
     pub db: Database,
-    pub facts: Facts,
+    pub metadata: CommitMetadata,
     /// True if redb had to scan the whole file. Commits with quick-repair make that unnecessary after a crash.
     pub walked: bool,
 }
@@ -44,23 +44,23 @@ pub(super) fn open(disk: WaitingDisk, cache_bytes: usize) -> Result<Opened, Erro
     open_with(disk, cache_bytes, false)
 }
 
-/// With `check_all`, reads the whole file, and refuses it if any of its pages is damaged.
+/// With `check_all`, reads the whole file, and refuses it if any of its pages is corrupt.
 pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) -> Result<Opened, Error> {
-    let disk = Summed::open(disk)?;
+    let disk = Checksummed::open(disk)?;
     let new = disk.is_new();
     let walked = Rc::new(Cell::new(false));
-    let noted = walked.clone();
+    let flag = walked.clone();
     let mut builder = Builder::new();
     builder
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(check_all)
-        .set_repair_callback(move |_| noted.set(true));
+        .set_repair_callback(move |_| flag.set(true));
     let db = builder.create_with_backend(disk).during("open backend file")?;
-    let facts = match read_facts(&db)? {
-        Some(facts) => facts,
+    let metadata = match read_metadata(&db)? {
+        Some(metadata) => metadata,
         None if new => {
             initialize(&db)?;
-            Facts::default()
+            CommitMetadata::default()
         }
         // A file is renamed to its final name only after its tables are durable. Without tables, a commit was lost and
         // with it all data.
@@ -72,12 +72,12 @@ pub(super) fn open_with(disk: WaitingDisk, cache_bytes: usize, check_all: bool) 
     };
     Ok(Opened {
         db,
-        facts,
+        metadata,
         walked: walked.get(),
     })
 }
 
-fn read_facts(db: &Database) -> Result<Option<Facts>, Error> {
+fn read_metadata(db: &Database) -> Result<Option<CommitMetadata>, Error> {
     let read = db.begin_read().during("begin a read of the backend")?;
     let system = match read.open_table(format::SYSTEM) {
         Ok(system) => system,
@@ -107,7 +107,7 @@ fn read_facts(db: &Database) -> Result<Option<Facts>, Error> {
         counted if counted == number(format::COUNTED_RECORD)? => counted,
         _ => count(&meta, &system)?.in_use,
     };
-    Ok(Some(Facts {
+    Ok(Some(CommitMetadata {
         applied: position(format::APPLIED_RECORD)?,
         applied_before: position(format::APPLIED_BEFORE_RECORD)?,
         revision: number(format::REVISION_RECORD)? as i64,
@@ -179,7 +179,7 @@ fn initialize(db: &Database) -> Result<(), Error> {
 }
 
 /// Writes the batch as one durable transaction, rows in ascending order. After an error none of it is in the file.
-pub(super) fn commit(db: &Database, before: Facts, batch: &[Queued]) -> Result<Facts, Error> {
+pub(super) fn commit(db: &Database, before: CommitMetadata, batch: &[Queued]) -> Result<CommitMetadata, Error> {
     let Some(last) = batch.last() else { return Ok(before) };
     let write = begin(db)?;
     let mut removed: Vec<RowId> = batch.iter().flat_map(|change| change.removed.iter().copied()).collect();
@@ -189,7 +189,7 @@ pub(super) fn commit(db: &Database, before: Facts, batch: &[Queued]) -> Result<F
     let never_written = removed.split_off(removed.partition_point(|id| *id <= before.bound));
     let mut size = Size { in_use: before.in_use };
     let mut bound = before.bound;
-    let facts;
+    let metadata;
     {
         let mut meta = write.open_table(format::META).during("open table meta")?;
         let mut values = write.open_table(format::VALUES).during("open table values")?;
@@ -226,7 +226,7 @@ pub(super) fn commit(db: &Database, before: Facts, batch: &[Queued]) -> Result<F
         remove_from(&mut meta, &mut values, &removed, &mut size)?;
         let mut system = write.open_table(format::SYSTEM).during("open table system")?;
         write_system(&mut system, batch, &mut size)?;
-        facts = Facts {
+        metadata = CommitMetadata {
             applied: last.applied,
             applied_before: before.applied,
             revision: last.revision,
@@ -235,17 +235,17 @@ pub(super) fn commit(db: &Database, before: Facts, batch: &[Queued]) -> Result<F
             bound,
             installed: before.installed,
         };
-        put_facts(&mut system, &facts)?;
+        put_metadata(&mut system, &metadata)?;
     }
     write.commit().during("commit to the backend")?;
-    Ok(facts)
+    Ok(metadata)
 }
 
 /// Appends rows in their stored form. They must ascend and be newer than all rows in the file.
 pub(super) fn append_rows(
     write: &redb::WriteTransaction,
     rows: &[StreamRow],
-    polite: &mut Yielding,
+    yielding: &mut Yielding,
 ) -> Result<(), Error> {
     let mut meta = write.open_table(format::META).during("open table meta")?;
     let mut values = write.open_table(format::VALUES).during("open table values")?;
@@ -253,14 +253,14 @@ pub(super) fn append_rows(
     let mut end = meta.upper_bound_mut(unbounded).during("write table meta")?;
     for row in rows {
         end.insert_before(row.id, &row.meta[..]).during("write table meta")?;
-        polite.pass(row.meta.len());
+        yielding.pass(row.meta.len());
     }
     end.close().during("write table meta")?;
     let mut end = values.upper_bound_mut(unbounded).during("write table values")?;
     for row in rows {
         if let Some(value) = &row.value {
             end.insert_before(row.id, &value[..]).during("write table values")?;
-            polite.pass(value.len());
+            yielding.pass(value.len());
         }
     }
     end.close().during("write table values")
@@ -271,13 +271,13 @@ pub(super) fn remove_rows(
     write: &redb::WriteTransaction,
     removed: &[RowId],
     size: &mut Size,
-    polite: &mut Yielding,
+    yielding: &mut Yielding,
 ) -> Result<(), Error> {
     let mut meta = write.open_table(format::META).during("open table meta")?;
     let mut values = write.open_table(format::VALUES).during("open table values")?;
     for part in removed.chunks(REMOVED_AT_ONCE) {
         remove_from(&mut meta, &mut values, part, size)?;
-        polite.pass(part.len() << 10);
+        yielding.pass(part.len() << 10);
     }
     Ok(())
 }
@@ -378,14 +378,14 @@ pub(super) fn put_record(
     Ok(())
 }
 
-/// Writes all facts except `installed`, which never changes.
-pub(super) fn put_facts(system: &mut System<'_>, facts: &Facts) -> Result<(), Error> {
-    put_position(system, format::APPLIED_RECORD, facts.applied)?;
-    put_position(system, format::APPLIED_BEFORE_RECORD, facts.applied_before)?;
-    put_number(system, format::REVISION_RECORD, facts.revision as u64)?;
-    put_number(system, format::COMPACTED_RECORD, facts.compacted as u64)?;
-    put_number(system, format::IN_USE_RECORD, facts.in_use)?;
-    put_number(system, format::COUNTED_RECORD, facts.in_use)
+/// Writes all metadata except `installed`, which never changes.
+pub(super) fn put_metadata(system: &mut System<'_>, metadata: &CommitMetadata) -> Result<(), Error> {
+    put_position(system, format::APPLIED_RECORD, metadata.applied)?;
+    put_position(system, format::APPLIED_BEFORE_RECORD, metadata.applied_before)?;
+    put_number(system, format::REVISION_RECORD, metadata.revision as u64)?;
+    put_number(system, format::COMPACTED_RECORD, metadata.compacted as u64)?;
+    put_number(system, format::IN_USE_RECORD, metadata.in_use)?;
+    put_number(system, format::COUNTED_RECORD, metadata.in_use)
 }
 
 fn put_number(system: &mut System<'_>, key: &[u8], number: u64) -> Result<(), Error> {
@@ -427,7 +427,7 @@ mod tests {
     #[test]
     fn what_another_version_counted_is_counted_anew() {
         let disk = WaitingDisk::new(Arc::new(MemDisk::default()), 0);
-        let Opened { db, facts, .. } = open(disk.clone(), 1 << 20).unwrap();
+        let Opened { db, metadata, .. } = open(disk.clone(), 1 << 20).unwrap();
         let rows = [1, 100, 5000, 70_000, 0].into_iter().zip(1..);
         let rows = Pending::default().push(rows.map(|(len, main)| row(main, len)).collect());
         let batch = Queued {
@@ -440,27 +440,27 @@ mod tests {
             origin: None,
             cost: Cost::default(),
         };
-        let facts = commit(&db, facts, &[batch]).unwrap();
+        let metadata = commit(&db, metadata, &[batch]).unwrap();
         let write = begin(&db).unwrap();
         let mut system = write.open_table(format::SYSTEM).unwrap();
         put_number(&mut system, format::IN_USE_RECORD, 75_000).unwrap();
         drop(system);
         write.commit().unwrap();
         drop(db);
-        assert_eq!(open(disk, 1 << 20).unwrap().facts, facts);
+        assert_eq!(open(disk, 1 << 20).unwrap().metadata, metadata);
     }
 
-    /// If damage makes redb take a file for an empty one, opening must fail instead of creating tables and serving no
-    /// data.
+    /// If corruption makes redb take a file for an empty one, opening must fail instead of creating tables and serving
+    /// no data.
     #[test]
-    fn a_file_without_tables_is_damaged() {
+    fn a_file_without_tables_is_corrupt() {
         let disk = WaitingDisk::new(Arc::new(MemDisk::default()), 0);
-        let summed = Summed::open(disk.clone()).unwrap();
-        drop(Builder::new().create_with_backend(summed).unwrap());
-        let told = open(disk, 1 << 20).map(|opened| opened.facts);
+        let checksummed = Checksummed::open(disk.clone()).unwrap();
+        drop(Builder::new().create_with_backend(checksummed).unwrap());
+        let result = open(disk, 1 << 20).map(|opened| opened.metadata);
         assert!(
-            matches!(&told, Err(Error::Corrupt { what }) if what == "it has no tables"),
-            "{told:?}"
+            matches!(&result, Err(Error::Corrupt { what }) if what == "it has no tables"),
+            "{result:?}"
         );
     }
 }

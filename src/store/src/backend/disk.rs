@@ -1,7 +1,7 @@
 //! The storage below redb: the file, its checksums, and what happens when the disk is full.
 //!
 //! ```text
-//! redb ── Summed (a CRC for every page) ── Patient (space) ── Disk: FileDisk, or a faulty twin in tests
+//! redb ── Checksummed (a CRC for every page) ── WaitingDisk (space) ── Disk: FileDisk, or a faulty one in tests
 //! ```
 //!
 //! redb takes any error of its storage as final and serves nothing afterwards. A full disk must not end that way, so
@@ -11,13 +11,13 @@
 //! complete, the backend counts as full and the store refuses writes that make it grow. So deletes and compaction can
 //! use the rest of the reserve. A failed sync is never retried: the error is returned and is final.
 //!
-//! While a new file is being filled, [`Gathered`] stands between Patient and Disk. It turns many small writes into few
-//! large ones.
+//! While a new file is being filled, [`DirectWriter`] stands between WaitingDisk and Disk. It turns many small writes
+//! into few large ones.
 
+mod checksummed;
+mod direct_writer;
 mod file;
-mod gathered;
 mod layout;
-mod summed;
 
 use std::io;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use parking_lot::{Condvar, Mutex};
 
 use super::Error;
 
-pub use file::{FileDisk, FilePlace};
-pub(super) use gathered::Gathered;
-pub(super) use summed::Summed;
+pub(super) use checksummed::Checksummed;
+pub(super) use direct_writer::DirectWriter;
+pub use file::{FileDisk, FileLocation};
 
 /// One growing array of bytes with a reserve of space beside it.
 pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
@@ -57,13 +57,13 @@ pub trait Disk: std::fmt::Debug + Send + Sync + 'static {
     fn reserve(&self, bytes: u64) -> io::Result<()>;
 }
 
-/// The directory entry of the backend file, and of a new file that is made to replace it.
-pub trait Place: std::fmt::Debug + Send + Sync + 'static {
+/// The directory entry of the backend file, and of a new file that is created to replace it.
+pub trait Location: std::fmt::Debug + Send + Sync + 'static {
     /// Opens the current file, if there is one. Removes unfinished new files.
     fn current(&self) -> Result<Option<Arc<dyn Disk>>, Error>;
     /// Creates an empty new file, without a reserve. There can be only one at a time.
     fn incoming(&self) -> Result<Arc<dyn Disk>, Error>;
-    /// Replaces the current file by the last one from [`Place::incoming`], which must have been synced and gets the
+    /// Replaces the current file by the last one from [`Location::incoming`], which must have been synced and gets the
     /// reserve. Once this returns `Ok`, that survives power loss. After an error or a crash, the current file is the
     /// old one or the new one.
     fn adopt(&self) -> Result<(), Error>;
@@ -76,8 +76,8 @@ pub trait Place: std::fmt::Debug + Send + Sync + 'static {
 pub(super) struct Space {
     full: AtomicBool,
     stalled: AtomicBool,
-    leaving: Mutex<bool>,
-    left: Condvar,
+    is_stopping: Mutex<bool>,
+    stopped: Condvar,
 }
 
 impl Space {
@@ -93,12 +93,12 @@ impl Space {
 
     /// From now on a write without space fails instead of waiting.
     pub fn stop_waiting(&self) {
-        *self.leaving.lock() = true;
-        self.left.notify_all();
+        *self.is_stopping.lock() = true;
+        self.stopped.notify_all();
     }
 
-    fn stay(&self) {
-        *self.leaving.lock() = false;
+    fn resume_waiting(&self) {
+        *self.is_stopping.lock() = false;
     }
 }
 
@@ -130,7 +130,7 @@ impl WaitingDisk {
 
     /// From now on a write without space waits for it.
     pub fn wait_for_space(&self) {
-        self.space.stay();
+        self.space.resume_waiting();
     }
 
     pub fn space(&self) -> &Space {
@@ -158,11 +158,11 @@ impl WaitingDisk {
                         continue;
                     }
                     self.space.stalled.store(true, Ordering::Release);
-                    let mut leaving = self.space.leaving.lock();
-                    if *leaving {
+                    let mut is_stopping = self.space.is_stopping.lock();
+                    if *is_stopping {
                         return Err(error);
                     }
-                    self.space.left.wait_for(&mut leaving, RETRY);
+                    self.space.stopped.wait_for(&mut is_stopping, RETRY);
                 }
                 result => {
                     self.space.stalled.store(false, Ordering::Release);

@@ -62,13 +62,13 @@ pub enum Error {
 
 impl Error {
     /// True if bytes of the file differ from those written, or are missing. A disk that is full, busy or fails has not
-    /// damaged the file, and neither has another release.
-    pub fn is_damage(&self) -> bool {
+    /// corrupt the file, and neither has another release.
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Corrupt { .. } | Self::Foreign => true,
             // The file was cut short.
             Self::Disk { source, .. } => source.kind() == io::ErrorKind::UnexpectedEof,
-            Self::Poisoned { source } => source.is_damage(),
+            Self::Poisoned { source } => source.is_corruption(),
             Self::File { .. }
             | Self::InUse { .. }
             | Self::Format { .. }
@@ -125,11 +125,11 @@ impl Error {
 }
 
 /// Converts redb's error types and adds what was being done: `.during("open table")`.
-pub(super) trait During<T> {
+pub(super) trait Context<T> {
     fn during(self, doing: &'static str) -> Result<T, Error>;
 }
 
-impl<T, E: Into<redb::Error>> During<T> for Result<T, E> {
+impl<T, E: Into<redb::Error>> Context<T> for Result<T, E> {
     fn during(self, doing: &'static str) -> Result<T, Error> {
         self.map_err(|source| Error::database(doing)(source.into()))
     }

@@ -1,6 +1,6 @@
 //! Tables, keys and encodings of the file, as FORMAT.md describes them. Every stored value carries a CRC32C over its
-//! key and its bytes. It is checked last, just before the value is used, so it also finds damage that happened in redb
-//! or its cache.
+//! key and its bytes. It is checked last, just before the value is used, so it also finds corruption that happened in
+//! redb or its cache.
 
 use std::cmp::Ordering;
 

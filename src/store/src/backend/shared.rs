@@ -12,11 +12,11 @@ use parking_lot::{Condvar, Mutex};
 
 use super::applied_batches::AppliedBatches;
 use super::change::{Applied, Cost, RowId, SystemTable, SystemWrite};
+use super::defragment::{Handover, Touched};
 use super::disk::WaitingDisk;
 use super::error::Error;
-use super::export::Image;
 use super::pending::{Chunk, Pending};
-use super::successor::{Handover, Touched};
+use super::snapshot_export::Image;
 use super::view::Published;
 use crate::work::OnWork;
 
@@ -56,7 +56,7 @@ pub(super) struct Shared {
     pub on_work: Option<OnWork>,
     /// Wakes callers that wait for a commit, for room in the queue, or for the shutdown.
     pub progress: Condvar,
-    /// The last commit, from which new Views are made.
+    /// The last commit, from which new Views are created.
     pub current: ArcSwapOption<Published>,
     /// Bytes that live rows and records need in the file, as of the last commit.
     pub in_use: AtomicU64,
@@ -70,7 +70,7 @@ pub(super) struct Control {
     pub queue: VecDeque<Queued>,
     /// Bytes that were pushed and are not durable: the queue and the batch being committed.
     pub queued_bytes: usize,
-    /// What they count towards a full commit.
+    /// Their share of a full commit.
     pub queued_share: usize,
     /// When the oldest change in the queue arrived.
     pub oldest: Option<Instant>,
@@ -107,7 +107,7 @@ pub(super) enum Stop {
 pub(super) enum Role {
     /// Not yet: it was created beside the current file and may still be discarded.
     #[default]
-    Aside,
+    Inactive,
     Current,
     /// Not any more: it was replaced and has no name, but is kept open for its readers.
     Retired,

@@ -21,7 +21,7 @@ const HEADER_LEN: usize = 16 + 4 + 4 * 8 + CRC_LEN;
 const CRC_LEN: usize = 4;
 /// Kind and length of a frame.
 const HEAD_LEN: usize = 5;
-/// Larger than any row. A greater length means damage.
+/// Larger than any row. A greater length means corruption.
 const BODY_MAX: usize = 1 << 30;
 
 const ROWS: u8 = b'R';
@@ -43,14 +43,14 @@ pub(super) struct Counts {
     pub records: u64,
 }
 
-/// Encodes the stream. A body is built in the buffer from [`Sealer::body`], which has room for the frame's head, so
+/// Encodes the stream. A body is built in the buffer from [`Encoder::body`], which has room for the frame's head, so
 /// that sealing copies nothing.
 #[derive(Debug, Default)]
-pub(super) struct Sealer {
+pub(super) struct Encoder {
     crc: u32,
 }
 
-impl Sealer {
+impl Encoder {
     pub fn header(&mut self, header: &Header) -> Bytes {
         let Header {
             applied: Applied { index, term },

@@ -1,8 +1,8 @@
-//! What readers hold: one read transaction of the file, and its *bound*, the newest row that the transaction contains.
+//! A reader's view: one read transaction of the file, and its *bound*, the newest row that the transaction contains.
 //!
 //! A value at or below the bound is read from the file. A value above the bound is read from memory, where it stays for
-//! as long as this View lives. A reader never tries one place and then the other. So a commit between two steps of a
-//! read can't hide a value, and a missing row means damage.
+//! as long as this View lives. A reader never tries one source and then the other. So a commit between two steps of a
+//! read can't hide a value, and a missing row means corruption.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Weak};
@@ -11,17 +11,17 @@ use bytes::Bytes;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable};
 
 use super::change::{Applied, RowId, SystemTable};
-use super::database::Facts;
-use super::error::{During, Error};
+use super::database::CommitMetadata;
+use super::error::{Context, Error};
 use super::format::{self, MetaRow};
 use super::shared::Shared;
 
-/// The tables of one commit, which later commits don't change, and the commit's facts.
+/// The tables of one commit, which later commits don't change, and the commit's metadata.
 pub(super) struct Tables {
     pub meta: ReadOnlyTable<RowId, &'static [u8]>,
     pub values: ReadOnlyTable<RowId, &'static [u8]>,
     pub system: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    pub facts: Facts,
+    pub metadata: CommitMetadata,
     /// Keeps the file open.
     _file: Arc<InUse>,
 }
@@ -44,25 +44,25 @@ impl std::fmt::Debug for Published {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Published")
             .field("bound", &self.bound)
-            .field("applied", &self.tables.facts.applied)
+            .field("applied", &self.tables.metadata.applied)
             .finish_non_exhaustive()
     }
 }
 
 impl Published {
-    pub fn new(db: &Database, file: Arc<InUse>, facts: Facts, shared: &Arc<Shared>) -> Result<Self, Error> {
+    pub fn new(db: &Database, file: Arc<InUse>, metadata: CommitMetadata, shared: &Arc<Shared>) -> Result<Self, Error> {
         let read = db.begin_read().during("begin a read of the backend")?;
         let tables = Tables {
             meta: read.open_table(format::META).during("open table meta")?,
             values: read.open_table(format::VALUES).during("open table values")?,
             system: read.open_table(format::SYSTEM).during("open table system")?,
-            facts,
+            metadata,
             _file: file,
         };
         Ok(Self {
             tables: Arc::new(tables),
             allocated: shared.disk.load().disk().allocated().unwrap_or_default(),
-            bound: facts.bound,
+            bound: metadata.bound,
             shared: Arc::downgrade(shared),
         })
     }
@@ -94,17 +94,17 @@ impl View {
 
     /// The last entry whose effects are in the durable part of this View.
     pub fn applied(&self) -> Applied {
-        self.published.tables.facts.applied
+        self.published.tables.metadata.applied
     }
 
-    /// Reports an error of redb itself to the backend, because redb serves no reads after one. Damage found in a single
-    /// stored row does not come through here.
+    /// Reports an error of redb itself to the backend, because redb serves no reads after one. Corruption found in a
+    /// single stored row does not come through here.
     fn file<T>(&self, doing: &'static str, result: Result<T, impl Into<redb::Error>>) -> Result<T, Error> {
         result.during(doing).inspect_err(|error| self.shared.read_failed(error))
     }
 
     /// The value of a version that must exist: it was pushed before this call, and no change that removed it was pushed
-    /// before the View was taken. A missing value is reported as damage.
+    /// before the View was taken. A missing value is reported as corruption.
     pub fn value(&self, id: RowId) -> Result<Bytes, Error> {
         if id > self.published.bound {
             return self.shared.pending.get(id).ok_or_else(|| Error::missing(id));

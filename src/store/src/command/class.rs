@@ -1,5 +1,5 @@
-//! What kind of command a [`Command`] is, in one place: which members can apply it, what it does to the size of the
-//! store, and how metrics count it. A new command needs a line in each match here, and the compiler demands it.
+//! Classifies each [`Command`]: which members can apply it, what it does to the size of the store, and how metrics
+//! count it. A new command needs a line in each match here, and the compiler demands it.
 
 use quorate_types::proto::quorate::auth_write::Change;
 use quorate_types::proto::quorate::v2_write::Kind;
@@ -22,7 +22,7 @@ pub const V2_KNOWN: u32 = 2;
 /// The feature level of a first command that names the founders' data directories.
 pub const FOUNDERS_KNOWN: u32 = 3;
 
-/// The feature level of members that send a copy of their data to a member that asks for it. No command needs it.
+/// The feature level of members that send a copy of their data to a member that requests it. No command needs it.
 pub const COPIES_SENT: u32 = 4;
 
 /// The feature level of members that let voters stop one after another. No command needs it.
@@ -69,8 +69,8 @@ pub enum Effect {
     /// Changes data without adding any. Accepted when the disk is full, because it can free space. The alarm CORRUPT
     /// refuses it.
     Frees,
-    /// Changes members, alarms, users or notes about leases. Accepted whatever alarm is raised, because it can be what ends
-    /// the alarm.
+    /// Changes members, alarms, users or lease checkpoints. Accepted whatever alarm is raised, because it can be what
+    /// ends the alarm.
     Administers,
 }
 

@@ -1,5 +1,5 @@
-//! Who gave a command. While users have to log in, this stands before the command in the log. So the command can be
-//! judged again when it is applied, and is decoded only once. Without authentication nothing stands there.
+//! The issuer of a command. While authentication is enabled, it precedes the command in the log. So the command can be
+//! authorized again when it is applied, and is decoded only once. Without authentication nothing stands there.
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
@@ -13,17 +13,17 @@ const FIELD: u32 = 20;
 /// The key of that field, length-delimited, as a varint of two bytes.
 const KEY: [u8; 2] = [(FIELD << 3 | 2) as u8 | 0x80, (FIELD >> 4) as u8];
 
-/// Who gave a command.
+/// The issuer of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Principal {
-    /// The member that took the request did not ask for a user, because users did not have to log in there.
+    /// The member that took the request required no user, because authentication was disabled there.
     #[default]
     Unnamed,
-    /// A member, for its own purposes or for a caller that it has judged by other rules.
+    /// A member, for its own purposes or for a caller that it has authorized by other rules.
     Member,
     User {
         name: Bytes,
-        /// The revision of the users and roles by which the member has judged the command.
+        /// The revision of the users and roles by which the member has authorized the command.
         auth_revision: u64,
     },
 }
@@ -69,15 +69,15 @@ impl Principal {
             return Ok(Self::Unnamed);
         }
         command.advance(KEY.len());
-        let damaged = |source| DecodeError::Command { at, source };
-        let len = decode_varint(command).map_err(damaged)?;
+        let corrupt = |source| DecodeError::Command { at, source };
+        let len = decode_varint(command).map_err(corrupt)?;
         let len = usize::try_from(len).ok().filter(|len| *len <= command.len());
         let encoded = command.split_to(len.ok_or(DecodeError::Length { at })?);
         let wire::Principal {
             user,
             auth_revision,
             is_member,
-        } = wire::Principal::decode(encoded).map_err(damaged)?;
+        } = wire::Principal::decode(encoded).map_err(corrupt)?;
         Ok(match is_member {
             true => Self::Member,
             false => Self::User {

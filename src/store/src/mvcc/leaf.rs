@@ -14,7 +14,7 @@ const KEY_BYTES_STEP: usize = 512;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leaf {
     keys: Vec<u8>,
-    /// Where each key ends in `keys`.
+    /// The end offset of each key in `keys`.
     ends: Vec<u32>,
     /// One byte of each key's hash. To find a key takes one cache line of these; a binary search would touch six.
     tags: Vec<u8>,

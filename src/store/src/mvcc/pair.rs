@@ -1,4 +1,4 @@
-//! Encoding of key-value pairs. The length is known without the value, so an answer can be sized before any value is
+//! Encoding of key-value pairs. The length is known without the value, so a response can be sized before any value is
 //! read, and each value is copied only once.
 
 use std::ops::Range;
@@ -70,7 +70,7 @@ pub fn put_kvs(out: &mut Vec<u8>, key: &[u8], version: &Version, value: &[u8]) {
 }
 
 /// Like [`put_kvs`], but writes zeros in place of the value and returns where they are. The caller copies the value
-/// there later, because values are read in the order of the file and not of the answer.
+/// there later, because values are read in the order of the file and not of the response.
 pub fn put_kvs_blank(out: &mut Vec<u8>, key: &[u8], version: &Version) -> Range<usize> {
     put_kvs_head(out, key, version);
     let start = out.len();
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_encoding_that_everyone_reads() {
+    fn the_encoding_is_standard_protobuf() {
         for (key, value, lease) in [("k", "", 0), ("", "v", -1), ("key", &*"v".repeat(300), 7)] {
             let version = Version {
                 main: 9,

@@ -1,4 +1,4 @@
-//! What the index knows of a version without reading its value, and the packed record of a key's versions.
+//! The metadata of a version in the index, and the packed record of a key's versions.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ const LONG_HISTORY: usize = 100_000;
 /// One version of a key, or the tombstone that ends a generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// Revision of the change, and its place within the transaction.
+    /// Revision of the change, and its position within the transaction.
     pub main: i64,
     pub sub: u32,
     pub value_len: u32,
@@ -92,7 +92,7 @@ struct More {
 pub(super) enum Compacted {
     Done,
     /// All versions were removed, so the key can be removed too.
-    Gone,
+    Removed,
     /// The slice was full before the record was done.
     Unfinished,
 }
@@ -231,7 +231,7 @@ impl Record {
             return Compacted::Unfinished;
         }
         removed.push(self.newest().row());
-        Compacted::Gone
+        Compacted::Removed
     }
 
     /// Bytes on the heap. A very long history counts twice, because it exists twice while it grows or shrinks.
@@ -307,7 +307,7 @@ mod tests {
                     prop_assert_eq!(live(&record), live(&before));
                 }
             }
-            prop_assert_eq!(end == Compacted::Gone, want.is_empty());
+            prop_assert_eq!(end == Compacted::Removed, want.is_empty());
             if end == Compacted::Done {
                 prop_assert_eq!(record.versions_from(0).collect::<Vec<_>>(), want.clone());
             }

@@ -1,4 +1,4 @@
-//! How far the removal of compacted rows is. The compacting thread notes it here, and callers wait for it.
+//! The progress of the removal of compacted rows. The compacting thread records it here, and callers wait for it.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ struct State {
     stop: bool,
 }
 
-/// What the compacting thread finds to do.
+/// The work that is left for the compacting thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     More,
@@ -82,7 +82,7 @@ impl Compaction {
 
     /// Waits until the thread has removed everything that it can remove now. Calls `check_cancelled` every 20 ms; an
     /// error from it ends the wait.
-    pub fn wait_for_rest<E>(&self, check_cancelled: impl Fn() -> Result<(), E>) -> Result<(), E> {
+    pub fn wait_until_idle<E>(&self, check_cancelled: impl Fn() -> Result<(), E>) -> Result<(), E> {
         let mut state = self.state.lock();
         while state.busy && !state.stop {
             self.changed.wait_for(&mut state, RETRY);
@@ -118,9 +118,9 @@ impl Compaction {
         if state.wanted { Progress::More } else { Progress::Idle }
     }
 
-    /// Notes that the thread can't remove anything more for now. If open reads block it, waits until it is worth
+    /// Records that the thread can't remove anything more for now. If open reads block it, waits until it is worth
     /// another try.
-    pub fn rested(&self, progress: Progress) {
+    pub fn mark_idle(&self, progress: Progress) {
         let mut state = self.state.lock();
         state.busy = state.wanted && progress != Progress::Blocked;
         self.changed.notify_all();
@@ -149,7 +149,7 @@ impl Compaction {
 
     /// Pauses for as long as `worked`, at most 10 ms, to leave processor and disk to other threads. Skips the pause if
     /// a caller waits for the compaction. Returns true if the thread should stop.
-    pub fn rest(&self, worked: Duration) -> bool {
+    pub fn pause(&self, worked: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.stop && state.waiters.is_empty() {
             self.changed.wait_for(&mut state, worked.min(HASH_PAUSE_MAX));
@@ -179,9 +179,9 @@ impl Compaction {
         self.changed.notify_all();
     }
 
-    /// Answers the callers whose compaction is finished, after making it durable. This syncs, so it must not be called
+    /// Notifies the callers whose compaction is finished, after making it durable. This syncs, so it must not be called
     /// while apply is blocked.
-    pub fn answer(&self, shared: &Shared) {
+    pub fn notify_waiters(&self, shared: &Shared) {
         if !self.state.lock().is_due() {
             return;
         }

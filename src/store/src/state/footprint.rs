@@ -21,7 +21,7 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// What only the refusal of writes can limit.
+    /// The memory that only the refusal of writes can limit.
     pub fn total(&self) -> usize {
         self.index + self.leases + self.auth + self.v2_keys
     }

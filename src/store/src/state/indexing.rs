@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::backend::{Error, OnRows, StreamRow, decode_meta};
 use crate::mvcc::index::Index;
-use crate::mvcc::restoring::IndexBuilder;
+use crate::mvcc::index_builder::IndexBuilder;
 
 /// Commits whose rows may be queued for the indexing thread. Each has a few MiB.
 const COMMITS: usize = 2;

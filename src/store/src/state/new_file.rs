@@ -32,7 +32,8 @@ impl NewFileState {
     }
 }
 
-/// The right to write a new file. Dropping it deletes the file, unless the file has already replaced the current one.
+/// The exclusive permit to write a new file. Dropping it deletes the file, unless the file has already replaced the
+/// current one.
 pub(crate) struct Slot {
     pub root: Arc<Root>,
 }
@@ -64,7 +65,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.root.place.discard();
+        self.root.location.discard();
         *self.root.new_file.0.lock() = NewFileUse::Nothing;
     }
 }

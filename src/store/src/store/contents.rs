@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
 
 use super::Image;
-use super::filling::auth_parts;
+use super::restore::auth_parts;
 use crate::backend::{MetaRow, RowId, SystemTable};
 use crate::error::Error;
 use crate::mvcc::pair;
@@ -32,7 +32,7 @@ impl<'a> StoredVersion<'a> {
             sub: row.id.sub,
             tombstone: row.tombstone,
             key: row.key,
-            // Of a deleted key, etcd stores nothing but the key.
+            // etcd stores nothing but the key for a deletion.
             version: match row.tombstone {
                 true => Version::tombstone(RowId::ZERO),
                 false => Version::of(row),
@@ -59,7 +59,7 @@ pub struct Contents {
     pub removed: Vec<u64>,
     pub leases: Vec<LeaseInfo>,
     pub alarms: Vec<AlarmMember>,
-    /// See [`super::Beside::auth`].
+    /// See [`super::SystemTables::auth`].
     pub auth: Vec<(Bytes, Bytes, Bytes)>,
 }
 
@@ -71,9 +71,9 @@ impl Image {
         values: bool,
         mut each: impl FnMut(&StoredVersion<'_>, &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        let mut polite = Yielding::default();
+        let mut yielding = Yielding::default();
         self.image.each_version(values, |row, value| {
-            polite.pass(value.len());
+            yielding.pass(value.len());
             each(&StoredVersion::of(row), value)
         })?;
         Ok(())

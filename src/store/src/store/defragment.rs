@@ -12,8 +12,8 @@ impl Store {
     /// failed. Blocks.
     pub fn defragment(&self) -> Result<(), Error> {
         let slot = Slot::for_copy(&self.root)?;
-        let disk = slot.root.place.incoming()?;
-        let place = slot.root.place.clone();
+        let disk = slot.root.location.incoming()?;
+        let location = slot.root.location.clone();
         let check_cancelled = || match slot.root.new_file.must_abort_copy() {
             true => Err(backend::Error::Replaced),
             false => Ok(()),
@@ -30,7 +30,7 @@ impl Store {
         let settled = match has_thread {
             true => shared
                 .compaction
-                .wait_for_rest(goes_on)
+                .wait_until_idle(goes_on)
                 // Commit the removals before the copy starts. An error here can be ignored, because the copy fails too
                 // and reports it.
                 .map(|()| drop(shared.backend.flush())),
@@ -39,7 +39,7 @@ impl Store {
         let done = settled.and_then(|()| {
             shared
                 .backend
-                .defragment(disk, Box::new(move || place.adopt()), &check_cancelled)
+                .defragment(disk, Box::new(move || location.adopt()), &check_cancelled)
         });
         match done {
             Err(backend::Error::Replaced) => Err(Error::SnapshotInProgress),

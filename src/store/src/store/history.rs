@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_types::proto::mvccpb::KeyValue;
-use quorate_types::{Error as Answer, KeyRange, Revision};
+use quorate_types::{Error as ApiError, KeyRange, Revision};
 
 use super::{Shared, Store};
 use crate::backend::{RowId, View};
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::mvcc::pair;
 use crate::mvcc::version::Version;
-use crate::tables::auth::rights::Reader;
+use crate::tables::auth::permissions::Reader;
 use crate::watch::{History, HistoryError, Replay};
 
 /// Rows that one call scans at most if they don't match, so that a long history of other keys doesn't block the caller.
@@ -31,8 +31,9 @@ struct Found {
 
 impl Store {
     /// Changes of keys in `range` from revision `from` on: at most `batches_max` transactions and about `bytes_max` of
-    /// keys and values, but at least one transaction if there is any. Returns [`Answer::Compacted`] if `from` is below
-    /// the compacted revision. The changes made at the compacted revision itself are still there, deletions included.
+    /// keys and values, but at least one transaction if there is any. Returns [`ApiError::Compacted`] if `from` is
+    /// below the compacted revision. The changes made at the compacted revision itself are still there, deletions
+    /// included.
     pub fn history(
         &self,
         range: &KeyRange,
@@ -44,7 +45,7 @@ impl Store {
         let (view, newest, own) = {
             let mvcc = shared.mvcc.read();
             if from.0 < mvcc.compacted {
-                return Err(Answer::Compacted.into());
+                return Err(ApiError::Compacted.into());
             }
             let newest = shared.revision();
             // The index has all versions of a single key, so there is no need to scan the rows of other keys.
@@ -79,7 +80,7 @@ impl Shared {
         let mut prevs = Vec::with_capacity(found.len());
         for some in found.chunks(LOOKUPS_PER_LOCK) {
             let mvcc = self.mvcc.read();
-            // The index may still have versions that compaction is about to remove. Hide them, so that the answer
+            // The index may still have versions that compaction is about to remove. Hide them, so that the response
             // doesn't depend on how far the removal has come.
             let kept = |key: &[u8], prev: &Version| {
                 prev.main >= mvcc.compacted || mvcc.index.get(key, mvcc.compacted).as_ref() == Some(prev)
@@ -191,7 +192,7 @@ impl Store {
 
     fn history_error(&self, error: Error) -> HistoryError {
         match error {
-            Error::Refused(Answer::Compacted) => HistoryError::Compacted {
+            Error::Refused(ApiError::Compacted) => HistoryError::Compacted {
                 at: Store::compacted(self),
             },
             other => HistoryError::Failed(other.to_string()),

@@ -8,44 +8,44 @@ use arc_swap::ArcSwap;
 use super::Store;
 use crate::apply::Applier;
 use crate::backend::Backend;
-use crate::backend::disk::{FilePlace, Place};
+use crate::backend::disk::{FileLocation, Location};
 use crate::error::Error;
 use crate::event::EventSink;
 use crate::state::compaction::Compaction;
+use crate::state::load::Restored;
 use crate::state::new_file::NewFileState;
-use crate::state::restored::Restored;
 use crate::state::{Options, Root};
 use crate::work::OnWork;
 
 impl Store {
     /// Opens the file at `path`, or creates it.
     pub fn open(path: &Path, options: Options, sink: Box<dyn EventSink>) -> Result<(Store, Applier), Error> {
-        Self::open_in(Box::new(FilePlace::new(path)), options, sink)
+        Self::open_in(Box::new(FileLocation::new(path)), options, sink)
     }
 
-    /// Like [`Store::open`], for any [`Place`].
+    /// Like [`Store::open`], for any [`Location`].
     pub fn open_in(
-        place: Box<dyn Place>,
+        location: Box<dyn Location>,
         options: Options,
         sink: Box<dyn EventSink>,
     ) -> Result<(Store, Applier), Error> {
-        Self::open_with(place, options, sink, None)
+        Self::open_with(location, options, sink, None)
     }
 
     /// Opens the store. With `on_work` it has no threads.
     pub(crate) fn open_with(
-        place: Box<dyn Place>,
+        location: Box<dyn Location>,
         options: Options,
         sink: Box<dyn EventSink>,
         on_work: Option<OnWork>,
     ) -> Result<(Store, Applier), Error> {
-        let opened = Backend::open_with(&*place, options.backend.clone(), on_work.clone())?;
+        let opened = Backend::open_with(&*location, options.backend.clone(), on_work.clone())?;
         let compaction = Arc::new(Compaction::new(on_work.clone()));
         let restored = Restored::of(opened, &options, compaction)?;
         restored.shared.compaction.restart(restored.is_compacted());
         let root = Arc::new(Root {
             current: ArcSwap::new(restored.shared.clone()),
-            place: place.into(),
+            location: location.into(),
             options,
             on_work,
             new_file: NewFileState::default(),
@@ -77,8 +77,8 @@ mod tests {
     /// Also when the store is closed in the middle of a removal (etcd#8127: the index was wrong after a restore).
     #[test]
     fn restored_index_equals_live_index() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("store");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("store");
         let (mut store, mut applier) = open(&path);
         for index in 0..400u64 {
             let key = Bytes::from(format!("{:03}", index * 7919 % 150));

@@ -7,28 +7,28 @@ use parking_lot::RwLockReadGuard;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as pb};
 use quorate_types::proto::mvccpb::KeyValue;
-use quorate_types::{Error as Answer, Revision};
+use quorate_types::{Error as ApiError, Revision};
 
 use super::Store;
-use super::answer::{Hold, RangeAnswer};
+use super::range_result::{Hold, RangeResult};
 use crate::backend::View;
 use crate::error::Error;
 use crate::mvcc::SLICE_KEYS;
 use crate::mvcc::compare::CompareCheck;
-use crate::mvcc::gather::{Gather, Shape};
 use crate::mvcc::pair;
+use crate::mvcc::range_scan::{RangeOptions, RangeScan};
 use crate::mvcc::version::Version;
 use crate::state::{Mvcc, Shared};
 use crate::validate;
 
-/// Answers up to this size may hold a View if the caller reads them [at once](ReadPace::Immediate).
+/// Results up to this size may hold a View if the caller reads them [at once](ReadPace::Immediate).
 pub const VIEW_BYTES_MAX: usize = 32 << 10;
 
-/// How fast the caller will read the answer. A View may be held only for a short time, because rows written meanwhile
-/// stay in memory until it is dropped.
+/// The pace at which the caller will read the response. A View may be held only for a short time, because rows written
+/// meanwhile stay in memory until it is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPace {
-    /// Immediately, if the answer is no larger than [`VIEW_BYTES_MAX`].
+    /// Immediately, if the response is no larger than [`VIEW_BYTES_MAX`].
     Immediate,
     /// At the speed of a client, whatever its size.
     Streamed,
@@ -36,51 +36,51 @@ pub enum ReadPace {
 
 /// A range read after its first slice of keys.
 pub enum Selection {
-    Done(RangeAnswer),
+    Done(RangeResult),
     /// There are more keys to visit, or the result must be sorted.
-    Rest(Unfinished),
+    Rest(PartialRange),
 }
 
 impl Selection {
-    pub fn finish(self) -> Result<RangeAnswer, Error> {
+    pub fn finish(self) -> Result<RangeResult, Error> {
         match self {
-            Selection::Done(answer) => Ok(answer),
+            Selection::Done(response) => Ok(response),
             Selection::Rest(rest) => rest.finish(),
         }
     }
 }
 
 /// A range read that has not visited all keys yet. While it exists, compaction keeps everything from its revision on.
-pub struct Unfinished {
+pub struct PartialRange {
     shared: Arc<Shared>,
     revision: i64,
-    gather: Gather,
+    scan: RangeScan,
     /// All keys of the range were visited.
     seen: bool,
     hold: Hold,
 }
 
-/// The answer to a read-only transaction: the branch taken and the answers of its ranges, all read at one revision.
-pub struct TxnAnswer {
+/// The response to a read-only transaction: the branch taken and the responses of its ranges, all read at one revision.
+pub struct TxnResult {
     pub revision: Revision,
     pub succeeded: bool,
-    pub ranges: Vec<RangeAnswer>,
+    pub ranges: Vec<RangeResult>,
 }
 
 impl Store {
     /// Reads a range at the requested revision, or at the newest. The caller has checked the request's key.
-    pub fn range(&self, request: &pb::RangeRequest) -> Result<RangeAnswer, Error> {
+    pub fn range(&self, request: &pb::RangeRequest) -> Result<RangeResult, Error> {
         self.select(request, ReadPace::Immediate)?.finish()
     }
 
-    /// Starts to read a range and visits at most one slice of keys, so it is fast whatever the request asks for.
+    /// Starts to read a range and visits at most one slice of keys, so it is fast for any request.
     pub fn select(&self, request: &pb::RangeRequest, taken: ReadPace) -> Result<Selection, Error> {
         let shared = self.shared();
         let mvcc = shared.mvcc.read();
         let revision = shared.revision();
         let at = match Revision::from_range(request.revision) {
             None => revision,
-            Some(asked) => validate::readable(asked.0, revision, mvcc.compacted)?,
+            Some(requested) => validate::readable(requested.0, revision, mvcc.compacted)?,
         };
         let begun = shared.begin(mvcc, request, revision, at, taken)?;
         Ok(if begun.seen {
@@ -92,7 +92,7 @@ impl Store {
 
     /// Runs a transaction that changes nothing (see [`crate::validate::is_read_only`]). Reads everything at one
     /// revision. All ranges together may use the memory of one range.
-    pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<TxnAnswer, Error> {
+    pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<TxnResult, Error> {
         let shared = self.shared();
         let (revision, pin) = {
             // Pin under the index lock. Compaction looks for pins under that lock too, so it can't miss this one.
@@ -113,25 +113,25 @@ impl Store {
         let mut left = budget;
         for op in ops {
             let Some(Request::RequestRange(range)) = &op.request else {
-                return Err(Answer::KeyNotFound.into());
+                return Err(ApiError::KeyNotFound.into());
             };
             // Check each range before it is read, in the order that writing transactions use, so that the errors are
             // equal.
-            Shape::of(range)?;
+            RangeOptions::of(range)?;
             let mvcc = shared.mvcc.read();
             let at = validate::txn_revision(range.revision, revision, mvcc.compacted)?;
-            // `Streamed`, because many small answers may be large together.
+            // `Streamed`, because many small responses may be large together.
             let begun = shared.begin(mvcc, range, revision, at.unwrap_or(revision), ReadPace::Streamed)?;
             let over = |error| match error {
                 Error::Memory { .. } => Error::Memory { budget },
                 other => other,
             };
-            let answer = begun.finish_within(left).map_err(over)?;
-            left = left.checked_sub(answer.memory()).ok_or(Error::Memory { budget })?;
-            ranges.push(answer);
+            let response = begun.finish_within(left).map_err(over)?;
+            left = left.checked_sub(response.memory()).ok_or(Error::Memory { budget })?;
+            ranges.push(response);
         }
         drop(pin);
-        Ok(TxnAnswer {
+        Ok(TxnResult {
             revision: Revision(revision),
             succeeded,
             ranges,
@@ -160,8 +160,8 @@ impl Store {
 
 impl Shared {
     /// Reads the first slice of keys at revision `at`, which the caller has checked under the lock `mvcc`. A sorted
-    /// range reads nothing yet, because it must keep to a memory budget. A small answer that is complete holds a View.
-    /// Any other answer pins its revision against compaction and takes Views when it reads.
+    /// range reads nothing yet, because it must keep to a memory budget. A small response that is complete holds a
+    /// View. Any other response pins its revision against compaction and takes Views when it reads.
     fn begin(
         self: &Arc<Self>,
         mvcc: RwLockReadGuard<'_, Mvcc>,
@@ -169,12 +169,12 @@ impl Shared {
         revision: i64,
         at: i64,
         taken: ReadPace,
-    ) -> Result<Unfinished, Error> {
-        let mut gather = Gather::new(request, at, true)?;
-        let seen = !gather.wants_settling() && gather.step(&mvcc.index, SLICE_KEYS);
-        let hold = if seen && !gather.reads_later() {
+    ) -> Result<PartialRange, Error> {
+        let mut scan = RangeScan::new(request, at, true)?;
+        let seen = !scan.wants_settling() && scan.step(&mvcc.index, SLICE_KEYS);
+        let hold = if seen && !scan.reads_later() {
             Hold::Nothing
-        } else if seen && taken == ReadPace::Immediate && !gather.spilled && gather.encoded_len <= VIEW_BYTES_MAX {
+        } else if seen && taken == ReadPace::Immediate && !scan.spilled && scan.encoded_len <= VIEW_BYTES_MAX {
             // A View taken under the index lock has all rows that the index knows.
             Hold::View(self.backend.view()?)
         } else {
@@ -183,21 +183,21 @@ impl Shared {
             }
         };
         drop(mvcc);
-        Ok(Unfinished {
+        Ok(PartialRange {
             shared: self.clone(),
             revision,
-            gather,
+            scan,
             seen,
             hold,
         })
     }
 
     fn holds(&self, compare: &pb::Compare, at: i64) -> Result<bool, Error> {
-        let mut judge = CompareCheck::new(compare);
+        let mut comparison = CompareCheck::new(compare);
         let mut fresh = None;
         loop {
-            judge.step(&self.mvcc.read().index, at, SLICE_KEYS);
-            if let Some(verdict) = judge.verdict(|version| self.value(None, &mut fresh, version))? {
+            comparison.step(&self.mvcc.read().index, at, SLICE_KEYS);
+            if let Some(verdict) = comparison.verdict(|version| self.value(None, &mut fresh, version))? {
                 return Ok(verdict);
             }
         }
@@ -222,34 +222,34 @@ impl Shared {
     }
 }
 
-impl Unfinished {
+impl PartialRange {
     /// Visits the remaining keys in slices, and sorts if requested.
-    pub fn finish(self) -> Result<RangeAnswer, Error> {
+    pub fn finish(self) -> Result<RangeResult, Error> {
         let budget = self.shared.range_bytes_max;
         self.finish_within(budget)
     }
 
-    fn finish_within(mut self, budget: usize) -> Result<RangeAnswer, Error> {
+    fn finish_within(mut self, budget: usize) -> Result<RangeResult, Error> {
         self.complete(budget)?;
         let Self {
             shared,
             revision,
-            gather,
+            scan,
             seen: _,
             hold,
         } = self;
-        let hold = if gather.reads_later() { hold } else { Hold::Nothing };
-        Ok(RangeAnswer::new(shared, Revision(revision), gather, hold))
+        let hold = if scan.reads_later() { hold } else { Hold::Nothing };
+        Ok(RangeResult::new(shared, Revision(revision), scan, hold))
     }
 
     fn complete(&mut self, budget: usize) -> Result<(), Error> {
         while !self.seen {
-            self.seen = self.gather.step(&self.shared.mvcc.read().index, SLICE_KEYS);
-            if self.gather.wants_settling() {
+            self.seen = self.scan.step(&self.shared.mvcc.read().index, SLICE_KEYS);
+            if self.scan.wants_settling() {
                 self.settle(budget)?;
             }
         }
-        self.gather.finish();
+        self.scan.finish();
         Ok(())
     }
 
@@ -257,6 +257,6 @@ impl Unfinished {
         let mut fresh = None;
         let shared = &self.shared;
         let mut value = |version: Version| shared.value(None, &mut fresh, version);
-        self.gather.settle(&mut value, budget)
+        self.scan.settle(&mut value, budget)
     }
 }

@@ -10,21 +10,21 @@
 //!                           2 · …             users of the v2 API, see [`v2`]
 //! ```
 //!
-//! The records of the first table are etcd's, so that snapshots carry users from and to it. Those of the second one stay
-//! among the members.
+//! The records of the first table are etcd's, so that snapshots carry users from and to it. Those of the second one
+//! stay among the members.
 //!
-//! * [`rights`] — what a user may do; [`ranges`] — sets of keys;
+//! * [`permissions`] — the merged permissions of a user; [`ranges`] — sets of keys;
 //! * [`write`] — applies the changes;
-//! * [`permit`] — judges a command again when it is applied;
+//! * [`authorize`] — authorizes a command again when it is applied;
 //! * [`v2`] — users and roles of the v2 API.
 //!
-//! Invariant: each change of users, roles and their permissions increases the revision. So rights that were computed at
-//! the present revision are right, and a password has another revision each time it is set.
+//! Invariant: each change of users, roles and their permissions increases the revision. So permissions that were
+//! computed at the present revision are right, and a password has another revision each time it is set.
 
+pub(crate) mod authorize;
 pub(crate) mod footprint;
-pub(crate) mod permit;
+pub mod permissions;
 pub mod ranges;
-pub mod rights;
 #[cfg(test)]
 mod tests;
 pub mod v2;
@@ -39,11 +39,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_types::proto::authpb::{Permission, Role, User};
 
-use self::rights::Rights;
+use self::permissions::Permissions;
 use self::v2::V2Users;
 use crate::backend::SystemTable;
 
-/// The role that may do everything, and the user that always has it while users have to log in.
+/// The role that may do everything, and the user that always has it while authentication is enabled.
 pub const ROOT: &str = "root";
 
 const USERS: &[u8] = b"authUsers/";
@@ -65,27 +65,27 @@ pub struct Auth {
     passwords: BTreeMap<Bytes, u64>,
     token_key: Option<Bytes>,
     pub v2: V2Users,
-    rights: Computed,
+    user_permissions: PermissionCache,
 }
 
-/// The rights that were asked for since the last change. They follow from the rest, so they make no difference between
-/// two states.
+/// The permissions that were computed since the last change. They follow from the rest, so they make no difference
+/// between two states.
 #[derive(Default)]
-struct Computed(Mutex<HashMap<Bytes, Arc<Rights>>>);
+struct PermissionCache(Mutex<HashMap<Bytes, Arc<Permissions>>>);
 
-impl Clone for Computed {
+impl Clone for PermissionCache {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl PartialEq for Computed {
+impl PartialEq for PermissionCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-/// How a user's password is checked.
+/// The credential against which a user's password is checked.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Password {
     /// A bcrypt hash, and the auth revision that set it.
@@ -95,7 +95,7 @@ pub enum Password {
 }
 
 impl Auth {
-    /// Whether users have to log in, as the last command has said.
+    /// Whether the last command has enabled authentication.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
     }
@@ -149,25 +149,25 @@ impl Auth {
         self.passwords.get(user).copied().unwrap_or(0)
     }
 
-    /// What the user may do; `None` if there is no such user.
-    pub fn rights(&self, user: &[u8]) -> Option<Arc<Rights>> {
-        let mut computed = self.rights.0.lock();
-        if let Some(rights) = computed.get(user) {
-            return Some(rights.clone());
+    /// The permissions of the user; `None` if there is no such user.
+    pub fn user_permissions(&self, user: &[u8]) -> Option<Arc<Permissions>> {
+        let mut computed = self.user_permissions.0.lock();
+        if let Some(user_permissions) = computed.get(user) {
+            return Some(user_permissions.clone());
         }
         let (name, found) = self.users.get_key_value(user)?;
         let granted = found.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
-        let rights = Rights {
+        let user_permissions = Permissions {
             user: name.clone(),
             auth_revision: self.revision(),
             password_revision: self.password_revision(user),
             is_root: found.roles.iter().any(|role| role == ROOT),
             roles: found.roles.clone(),
-            ..Rights::default()
+            ..Permissions::default()
         };
-        let rights = Arc::new(rights.with(granted));
-        computed.insert(name.clone(), rights.clone());
-        Some(rights)
+        let user_permissions = Arc::new(user_permissions.with(granted));
+        computed.insert(name.clone(), user_permissions.clone());
+        Some(user_permissions)
     }
 
     /// Restores a stored record. Returns false if it can't be decoded. Other records of etcd's are left alone.

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_types::{Error as Answer, LeaseId};
+use quorate_types::{Error as ApiError, LeaseId};
 
-use super::auth::rights::Rights;
+use super::auth::permissions::Permissions;
 use crate::backend::{SystemTable, SystemWrite};
 
 /// The longest TTL that can be granted.
@@ -22,7 +22,7 @@ pub struct Lease {
     checked: Checked,
 }
 
-/// The user who was last found to have the right to write all keys of a lease, and the auth revision. It only saves
+/// The user who was last found to have permission to write all keys of a lease, and the auth revision. It only saves
 /// looking at each key with every put, so it makes no difference between two leases.
 #[derive(Clone, Debug, Default)]
 struct Checked(Option<(Bytes, u64)>);
@@ -94,16 +94,16 @@ impl Leases {
         lease.into_iter().flat_map(|lease| lease.keys.iter().map(|key| &**key))
     }
 
-    pub fn grant(&mut self, id: i64, ttl_secs: i64, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn grant(&mut self, id: i64, ttl_secs: i64, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         // In all requests, id 0 means "no lease".
         if id == 0 {
-            return Err(Answer::LeaseNotFound);
+            return Err(ApiError::LeaseNotFound);
         }
         if ttl_secs > TTL_SECS_MAX {
-            return Err(Answer::LeaseTtlTooLarge);
+            return Err(ApiError::LeaseTtlTooLarge);
         }
         if self.exists(id) {
-            return Err(Answer::LeaseExists);
+            return Err(ApiError::LeaseExists);
         }
         let lease = Lease {
             ttl_secs,
@@ -118,16 +118,17 @@ impl Leases {
 
     /// Whether the user may write all keys of a lease. `None` stands for a member, which may. Call this before each
     /// command that attaches a key: what is remembered of one user would not hold for the key of another one.
-    pub fn is_writable(&mut self, id: LeaseId, by: Option<&Rights>) -> bool {
+    pub fn is_writable(&mut self, id: LeaseId, by: Option<&Permissions>) -> bool {
         let Some(lease) = self.by_id.get_mut(&id.0) else {
             return true;
         };
         let checked = lease.checked.0.take();
-        let Some(rights) = by else { return true };
-        let is_known = checked.is_some_and(|(user, revision)| user == rights.user && revision == rights.auth_revision);
-        let may = is_known || lease.keys.iter().all(|key| rights.may_write_key(key));
+        let Some(permissions) = by else { return true };
+        let is_known =
+            checked.is_some_and(|(user, revision)| user == permissions.user && revision == permissions.auth_revision);
+        let may = is_known || lease.keys.iter().all(|key| permissions.may_write_key(key));
         if may {
-            lease.checked.0 = Some((rights.user.clone(), rights.auth_revision));
+            lease.checked.0 = Some((permissions.user.clone(), permissions.auth_revision));
         }
         may
     }

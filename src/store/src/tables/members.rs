@@ -23,7 +23,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::proto::quorate::{ClusterInit, MemberAdd, MemberPromote, MemberPublish, MemberRemove, MemberUpdate};
-use quorate_types::{ClusterId, Error as Answer, Lineage, MemberId};
+use quorate_types::{ClusterId, Error as ApiError, Lineage, MemberId};
 
 use crate::backend::{SystemTable, SystemWrite};
 use crate::command::{FIRST_LEVEL, FOUNDERS_KNOWN};
@@ -33,9 +33,9 @@ const LEVEL_RECORD: &[u8] = b"feature-level";
 const LINEAGE_RECORD: &[u8] = b"lineage";
 const DOWNGRADE_RECORD: &[u8] = b"downgrade";
 
-/// What the table knows about an id.
+/// The status of an id in the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct MemberStatus {
     pub is_member: bool,
     pub is_removed: bool,
     /// The random number of the data directory from which it published itself, if it has.
@@ -110,8 +110,8 @@ impl Members {
         self.by_id.values().chain(leaving).cloned().collect()
     }
 
-    pub fn standing(&self, id: MemberId) -> Standing {
-        Standing {
+    pub fn member_status(&self, id: MemberId) -> MemberStatus {
+        MemberStatus {
             is_member: self.by_id.contains_key(&id.0),
             is_removed: self.removed.contains_key(&id.0),
             incarnation: self.incarnation(id),
@@ -155,7 +155,7 @@ impl Members {
         }
         for (member, incarnation) in members.iter().zip(incarnations) {
             if incarnation != 0 {
-                self.know(member.id, incarnation, system);
+                self.record_incarnation(member.id, incarnation, system);
             }
         }
         self.cluster_id = Some(cluster_id);
@@ -167,7 +167,7 @@ impl Members {
         }
     }
 
-    pub fn add(&mut self, add: MemberAdd, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn add(&mut self, add: MemberAdd, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberAdd {
             id,
             peer_urls,
@@ -177,18 +177,18 @@ impl Members {
         } = add;
         let peer_urls = normal(peer_urls);
         if strict && !is_learner && !reconfig::may_add_voter(self.by_id.values()) {
-            return Err(Answer::MemberNotEnoughStarted);
+            return Err(ApiError::MemberNotEnoughStarted);
         }
         if id == 0 || self.removed.contains_key(&id) {
-            return Err(Answer::MemberNotFound);
+            return Err(ApiError::MemberNotFound);
         }
         if self.by_id.contains_key(&id) {
-            return Err(Answer::MemberExists);
+            return Err(ApiError::MemberExists);
         }
         self.check_urls(id, &peer_urls)?;
         let learners = self.by_id.values().filter(|member| member.is_learner).count() as u64;
         if is_learner && learners >= max_learners {
-            return Err(Answer::TooManyLearners);
+            return Err(ApiError::TooManyLearners);
         }
         let member = Member {
             id,
@@ -202,7 +202,7 @@ impl Members {
 
     /// Changes the peer URLs. A member publishes its name and client URLs itself, and only a promotion makes it a
     /// voter.
-    pub fn update(&mut self, update: MemberUpdate, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn update(&mut self, update: MemberUpdate, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberUpdate { id, peer_urls } = update;
         let mut member = self.find(id)?.clone();
         member.peer_ur_ls = normal(peer_urls);
@@ -213,30 +213,30 @@ impl Members {
 
     /// Makes a learner a voter. The proposer has checked that the learner has caught up, because applied state does not
     /// show that.
-    pub fn promote(&mut self, promote: MemberPromote, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn promote(&mut self, promote: MemberPromote, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberPromote { id, strict } = promote;
         let mut member = self.find(id)?.clone();
         if strict && !reconfig::may_promote(self.by_id.values()) {
-            return Err(Answer::MemberNotEnoughStarted);
+            return Err(ApiError::MemberNotEnoughStarted);
         }
         if !member.is_learner {
-            return Err(Answer::MemberNotLearner);
+            return Err(ApiError::MemberNotLearner);
         }
         member.is_learner = false;
         self.store(member, system);
         Ok(())
     }
 
-    pub fn remove(&mut self, remove: MemberRemove, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn remove(&mut self, remove: MemberRemove, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberRemove { id, strict } = remove;
         if strict && !reconfig::may_remove(self.by_id.values(), id) {
-            return Err(Answer::MemberNotEnoughStarted);
+            return Err(ApiError::MemberNotEnoughStarted);
         }
         let removed = self.find(id)?.clone();
         // Checked even without `strict`: an operator may risk the quorum, but without any started voter the cluster
         // could never commit again.
         if reconfig::would_end_cluster(self.by_id.values(), id) {
-            return Err(Answer::MemberNotEnoughStarted);
+            return Err(ApiError::MemberNotEnoughStarted);
         }
         self.by_id.remove(&id);
         system.push((SystemTable::Member, key(id), None));
@@ -245,7 +245,7 @@ impl Members {
         Ok(())
     }
 
-    pub fn publish(&mut self, publish: MemberPublish, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub fn publish(&mut self, publish: MemberPublish, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberPublish {
             id,
             name,
@@ -254,9 +254,9 @@ impl Members {
         } = publish;
         let mut member = self.find(id)?.clone();
         match self.incarnations.get(&id) {
-            Some(before) if *before != incarnation => return Err(Answer::MemberOtherData),
+            Some(before) if *before != incarnation => return Err(ApiError::MemberOtherData),
             Some(_) => {}
-            None => self.know(id, incarnation, system),
+            None => self.record_incarnation(id, incarnation, system),
         }
         member.name = name;
         member.client_ur_ls = client_urls;
@@ -265,7 +265,7 @@ impl Members {
     }
 
     /// From now on the member is accepted only with this data directory.
-    fn know(&mut self, id: u64, incarnation: u64, system: &mut Vec<SystemWrite>) {
+    fn record_incarnation(&mut self, id: u64, incarnation: u64, system: &mut Vec<SystemWrite>) {
         let value = Bytes::copy_from_slice(&incarnation.to_le_bytes());
         // The first incarnation is a random number on which all founders agree. So a lineage needs no command of its
         // own, which members of an earlier release could not apply.
@@ -277,14 +277,14 @@ impl Members {
         system.push((SystemTable::Incarnation, key(id), Some(value.into())));
     }
 
-    fn find(&self, id: u64) -> Result<&Member, Answer> {
-        self.by_id.get(&id).ok_or(Answer::MemberNotFound)
+    fn find(&self, id: u64) -> Result<&Member, ApiError> {
+        self.by_id.get(&id).ok_or(ApiError::MemberNotFound)
     }
 
-    fn check_urls(&self, id: u64, peer_urls: &[String]) -> Result<(), Answer> {
+    fn check_urls(&self, id: u64, peer_urls: &[String]) -> Result<(), ApiError> {
         let mut others = self.by_id.values().filter(|other| other.id != id);
         match others.any(|other| other.peer_ur_ls.iter().any(|url| peer_urls.contains(url))) {
-            true => Err(Answer::PeerUrlExists),
+            true => Err(ApiError::PeerUrlExists),
             false => Ok(()),
         }
     }

@@ -60,7 +60,7 @@ impl Newest {
         }
     }
 
-    fn note(&mut self, boot: u64, sequence: u64) {
+    fn mark_applied(&mut self, boot: u64, sequence: u64) {
         if boot != self.boot {
             (self.boot, self.sequence, self.recent) = (boot, sequence, 1);
         } else if let Some(back) = self.sequence.checked_sub(sequence) {
@@ -96,14 +96,14 @@ impl Origins {
         })
     }
 
-    /// Returns true if this batch must be applied, and notes it as applied.
+    /// Returns true if this batch must be applied, and records it as applied.
     pub fn advance(&mut self, Origin { member, boot, sequence }: Origin) -> bool {
         if member == 0 {
             return true;
         }
         match self.by_member.entry(member) {
             Entry::Occupied(newest) if newest.get().has_passed(boot, sequence) => return false,
-            Entry::Occupied(mut newest) => newest.get_mut().note(boot, sequence),
+            Entry::Occupied(mut newest) => newest.get_mut().mark_applied(boot, sequence),
             Entry::Vacant(first) => {
                 first.insert(Newest {
                     boot,

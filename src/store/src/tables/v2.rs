@@ -11,7 +11,7 @@
 //! Paths are cleaned as Go's `path.Clean` does. Names and values are bytes, because clients may send any.
 //!
 //! * [`event`] — writes and refusals; [`history`] — the last events;
-//! * [`listing`] — answers to reads; [`json`] — how etcd writes all of them;
+//! * [`listing`] — responses to reads; [`json`] — how etcd writes all of them;
 //! * [`write`] — runs the command that the log carries; [`records`] — how the tree is stored;
 //! * [`footprint`] — the memory of the nodes; [`readers`] — the memory that listings keep alive;
 //! * [`import`] — builds a tree from etcd's.
@@ -42,13 +42,13 @@ use self::node::{Children, Content, Node};
 use self::readers::Readers;
 use self::records::EventRecord;
 
-/// A value, shared with the answers and events that show it.
+/// A value, shared with the responses and events that show it.
 pub type Value = Arc<[u8]>;
 
 /// A clean path, shared by the views of one event.
 pub type Path = Arc<[u8]>;
 
-/// What a write stores.
+/// The value and TTL that a write stores.
 #[derive(Clone, Debug)]
 pub struct Write {
     /// `None`: a directory.
@@ -59,7 +59,7 @@ pub struct Write {
     pub refresh: bool,
 }
 
-/// What the current node must be for a write or a delete. `None`: anything.
+/// The precondition on the current node for a write or a delete. `None`: anything.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
     pub value: Option<Value>,
@@ -74,7 +74,7 @@ pub struct Tree {
     /// Milliseconds of the replicated clock.
     clock: i64,
     /// The ends of all nodes with a TTL, and their paths.
-    ends: BTreeSet<(i64, Box<[u8]>)>,
+    expiries: BTreeSet<(i64, Box<[u8]>)>,
     history: History,
     /// See [`footprint`].
     bytes: usize,
@@ -120,8 +120,8 @@ impl Tree {
     }
 
     /// Whether a node has a TTL, so that the clock must be moved on.
-    pub fn has_ends(&self) -> bool {
-        !self.ends.is_empty()
+    pub fn has_expiries(&self) -> bool {
+        !self.expiries.is_empty()
     }
 
     /// The writes since the last call, in order.
@@ -166,7 +166,7 @@ impl Tree {
         let path = self.writable(path)?;
         let (parent, name) = path::split(&path);
         let (index, clock) = (self.index + 1, self.clock);
-        let end = write.ttl.map(|ttl| self.end_of(ttl));
+        let end = write.ttl.map(|ttl| self.expiry_of(ttl));
         let copied = &mut self.readers.retired;
         let Some(children) = directory(&mut self.root, parent, copied) else {
             match self.find(&path) {
@@ -192,8 +192,8 @@ impl Tree {
                 (NodeView::of(&path, node, clock), Some(before))
             }
         };
-        let end_before = before.as_ref().and_then(|node| node.life);
-        self.ends_at(&path, end_before.map(|life| life.end), end);
+        let end_before = before.as_ref().and_then(|node| node.remaining_ttl);
+        self.expires_at(&path, end_before.map(|remaining_ttl| remaining_ttl.end), end);
         Ok(self.write(Action::Set, node, before, write.refresh))
     }
 
@@ -259,7 +259,7 @@ impl Tree {
     /// first, and of nodes with one end the one whose path is smaller.
     pub fn advance(&mut self, clock: i64) {
         self.clock = self.clock.max(clock);
-        while let Some((end, path)) = self.ends.first()
+        while let Some((end, path)) = self.expiries.first()
             && *end <= self.clock
         {
             let path = Path::from(&**path);
@@ -336,16 +336,16 @@ impl Tree {
     /// Creates the node at `path`, where nothing is, and the missing directories above it.
     fn insert(&mut self, action: Action, path: &Path, write: Write) -> Arc<Event> {
         let index = self.index + 1;
-        let end = write.ttl.map(|ttl| self.end_of(ttl));
+        let end = write.ttl.map(|ttl| self.expiry_of(ttl));
         let node = Node::new(write.value, index, end);
         let view = NodeView::of(path, &node, self.clock);
-        self.place(path, node, index);
-        self.ends_at(path, None, end);
+        self.insert_at(path, node, index);
+        self.expires_at(path, None, end);
         self.write(action, view, None, false)
     }
 
-    /// Puts the node at `path`. Missing directories above get the index `made`.
-    fn place(&mut self, path: &[u8], node: Node, made: u64) {
+    /// Puts the node at `path`. Missing directories above get the index `created_index`.
+    fn insert_at(&mut self, path: &[u8], node: Node, created_index: u64) {
         let (parent, name) = path::split(path);
         let mut children = &mut self.root;
         let copied = &mut self.readers.retired;
@@ -353,7 +353,7 @@ impl Tree {
         for name in path::names(parent) {
             end += 1 + name.len();
             if children.get(name).is_none() {
-                children.insert(name, Node::new(None, made, None), copied);
+                children.insert(name, Node::new(None, created_index, None), copied);
                 self.bytes += footprint::cost(end, 0);
                 self.touched.push(path[..end].into());
             }
@@ -377,7 +377,7 @@ impl Tree {
     ) -> Result<Arc<Event>, Error> {
         let before = NodeView::of(path, self.find(path)?, self.clock);
         let (index, clock) = (self.index + 1, self.clock);
-        let end = ttl.map(|ttl| self.end_of(ttl));
+        let end = ttl.map(|ttl| self.expiry_of(ttl));
         let Some(node) = self.find_mut(path) else {
             return Err(self.refuse(ErrorCode::KeyNotFound, path));
         };
@@ -389,7 +389,7 @@ impl Tree {
         }
         let end_before = std::mem::replace(&mut node.end, end);
         let mut view = NodeView::of(path, node, clock);
-        self.ends_at(path, end_before, end);
+        self.expires_at(path, end_before, end);
         if !view.is_dir {
             return Ok(self.write(action, view, Some(before), refresh));
         }
@@ -410,7 +410,7 @@ impl Tree {
         self.forget(path, &node, &mut removed);
         let after = NodeView {
             value: None,
-            life: None,
+            remaining_ttl: None,
             modified: self.index + 1,
             ..before.clone()
         };
@@ -421,7 +421,7 @@ impl Tree {
         event
     }
 
-    /// Drops the ends of a removed node and of those below it, and notes their paths.
+    /// Drops the expiries of a removed node and of those below it, and records their paths.
     fn forget(&mut self, path: &Path, node: &Node, removed: &mut Vec<Path>) {
         if let Content::Directory(children) = &node.content {
             for (name, child) in children.iter() {
@@ -429,7 +429,7 @@ impl Tree {
             }
         }
         self.release(node.modified, footprint::of_node(path.len(), node));
-        self.ends_at(path, node.end, None);
+        self.expires_at(path, node.end, None);
         self.touched.push(path.clone());
         removed.push(path.clone());
     }
@@ -440,16 +440,16 @@ impl Tree {
         self.readers.retire(modified, bytes);
     }
 
-    fn ends_at(&mut self, path: &[u8], before: Option<i64>, now: Option<i64>) {
+    fn expires_at(&mut self, path: &[u8], before: Option<i64>, now: Option<i64>) {
         if let Some(end) = before {
-            self.ends.remove(&(end, path.into()));
+            self.expiries.remove(&(end, path.into()));
         }
         if let Some(end) = now {
-            self.ends.insert((end, path.into()));
+            self.expiries.insert((end, path.into()));
         }
     }
 
-    fn end_of(&self, ttl: u64) -> i64 {
+    fn expiry_of(&self, ttl: u64) -> i64 {
         let millis = i64::try_from(ttl).unwrap_or(i64::MAX).saturating_mul(1000);
         self.clock.saturating_add(millis)
     }

@@ -12,7 +12,7 @@ use crate::backend::disk::Disk;
 const SECTOR: usize = 512;
 const BLOCK: u64 = 4096;
 
-/// Which of the writes since the last sync survive a power loss.
+/// The writes since the last sync that survive a power loss.
 #[derive(Clone, Copy, Debug)]
 pub enum Survives {
     Nothing,
@@ -64,7 +64,7 @@ struct State {
     blocks: HashSet<u64>,
     reserved: u64,
     capacity: Option<u64>,
-    /// What would survive a power loss now. Only a crashable disk records it.
+    /// The bytes that would survive a power loss now. Only a crashable disk records it.
     platter: Option<Replay>,
     off: bool,
 }
@@ -210,7 +210,7 @@ fn page_of(image: &[u8], page: u64) -> Vec<u8> {
 }
 
 impl State {
-    fn note(&mut self, op: impl Fn() -> Op) {
+    fn record(&mut self, op: impl Fn() -> Op) {
         if self.tracing {
             self.trace.push(op());
         }
@@ -231,10 +231,10 @@ impl State {
         let end = offset + data.len() as u64;
         if self.now.len() < end as usize {
             self.now.resize(end as usize, 0);
-            self.note(|| Op::SetLen(end));
+            self.record(|| Op::SetLen(end));
         }
         self.now[offset as usize..end as usize].copy_from_slice(data);
-        self.note(|| Op::Write(offset, data.to_vec()));
+        self.record(|| Op::Write(offset, data.to_vec()));
     }
 
     fn check_room(&self, blocks: u64, reserved: u64) -> io::Result<()> {
@@ -278,7 +278,7 @@ impl Disk for MemDisk {
         let mut state = self.powered()?;
         state.now.resize(len as usize, 0);
         state.blocks.retain(|block| block * BLOCK < len);
-        state.note(|| Op::SetLen(len));
+        state.record(|| Op::SetLen(len));
         Ok(())
     }
 
@@ -314,7 +314,7 @@ impl Disk for MemDisk {
             return Err(io::Error::from_raw_os_error(5));
         }
         state.syncs += 1;
-        state.note(|| Op::Sync);
+        state.record(|| Op::Sync);
         Ok(())
     }
 

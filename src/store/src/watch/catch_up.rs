@@ -22,7 +22,7 @@ pub(super) struct Job {
     pub(super) bytes_max: usize,
 }
 
-/// Which events the members of a job want.
+/// The events that the members of a job want.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// All events of the range that is read, because they watch exactly this range.

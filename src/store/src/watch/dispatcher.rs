@@ -17,10 +17,10 @@
 //! history, may be ahead of the dispatcher; `next` then keeps it from getting an event twice. So creating watchers and
 //! publishing events need no common lock.
 
-mod behind;
-mod live;
 mod progress;
 mod requests;
+mod synced;
+mod unsynced;
 
 use super::history::{History, HistoryError};
 use super::hub::Shared;
@@ -31,8 +31,6 @@ use super::payload::Chunk;
 use super::response::Response;
 use super::slots::{Slots, Ticket};
 use crate::command::Principal;
-use behind::Behind;
-use live::Recent;
 use progress::ProgressRequest;
 use quorate_types::Revision;
 use std::collections::BTreeMap;
@@ -40,6 +38,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use synced::RecentBatches;
+use unsynced::Unsynced;
 
 /// Failed reads are retried after this many turns, even if the dispatcher is never idle.
 const TURNS_BEFORE_RETRY: u32 = 64;
@@ -52,15 +52,15 @@ pub(super) struct Dispatcher {
     streams: Vec<Option<Stream>>,
     watchers: Slots<Watcher>,
     index: Index,
-    recent: Recent,
+    recent: RecentBatches,
     /// Watchers in state `Queued`.
-    queued: Behind,
+    queued: Unsynced,
     /// Watchers in state `Queued` whose read of history failed. A ticket may belong to a watcher that has changed its
     /// state since.
     retries: Vec<Ticket>,
     turns_since_retry: u32,
-    jobs_under_way: usize,
-    asked: Vec<ProgressRequest>,
+    jobs_in_flight: usize,
+    progress_requests: Vec<ProgressRequest>,
     /// Streams that have something new to send after this turn.
     touched: Vec<StreamId>,
     /// How many watchers are not synced.
@@ -70,7 +70,7 @@ pub(super) struct Dispatcher {
 struct Stream {
     outbox: Arc<Outbox>,
     principal: Principal,
-    /// One of its watchers was created while users did not have to log in.
+    /// One of its watchers was created while authentication was disabled.
     predates_auth: bool,
     /// Ids in use: live watchers, and those that compaction ended and the client has not cancelled yet.
     ids: BTreeMap<i64, Option<WatcherIndex>>,
@@ -101,9 +101,9 @@ struct Watcher {
     sent: bool,
     /// The first revision whose events it has not got yet.
     next: Revision,
-    /// The start revision it asked for, or the store's revision when it was created. It gets no progress below this.
+    /// The start revision it requested, or the store's revision when it was created. It gets no progress below this.
     start: Revision,
-    /// Where its last events are queued, so that the next ones can join them.
+    /// The queue position of its last events, so that the next ones can join them.
     last_position: QueuePosition,
 }
 
@@ -112,7 +112,7 @@ impl Watcher {
         !self.no_put && !self.no_delete
     }
 
-    /// Whether the watcher may be told that it has all events up to `revision`.
+    /// Whether the watcher may be notified that it has all events up to `revision`.
     fn has_all_through(&self, revision: Revision) -> bool {
         self.state == State::Synced && self.start <= revision && self.next <= revision.next()
     }
@@ -120,7 +120,7 @@ impl Watcher {
 
 impl Dispatcher {
     pub(super) fn new(history: Arc<dyn History>, shared: Arc<Shared>) -> Self {
-        let recent = Recent::new(&shared.options);
+        let recent = RecentBatches::new(&shared.options);
         Self {
             dispatched: history.revision(),
             history,
@@ -129,11 +129,11 @@ impl Dispatcher {
             watchers: Slots::default(),
             index: Index::default(),
             recent,
-            queued: Behind::default(),
+            queued: Unsynced::default(),
             retries: Vec::new(),
             turns_since_retry: 0,
-            jobs_under_way: 0,
-            asked: Vec::new(),
+            jobs_in_flight: 0,
+            progress_requests: Vec::new(),
             touched: Vec::new(),
             behind: 0,
         }
@@ -150,14 +150,14 @@ impl Dispatcher {
             self.skip_to(self.history.revision());
         }
         // Before the batches, because users who have lost a right must not see what was written since.
-        if work.judge || work.resync {
-            self.judge_all();
+        if work.reauthorize || work.resync {
+            self.reauthorize_all();
         }
         for request in work.requests {
             self.request(request);
         }
         for reply in work.replies {
-            self.jobs_under_way -= 1;
+            self.jobs_in_flight -= 1;
             self.take_reply(reply);
         }
         self.dispatch(work.batches);
@@ -167,7 +167,7 @@ impl Dispatcher {
         if work.tick {
             self.notify_progress();
         }
-        self.answer_progress();
+        self.reply_to_progress();
         self.turns_since_retry += 1;
         if retry || self.turns_since_retry >= TURNS_BEFORE_RETRY {
             self.turns_since_retry = 0;
@@ -323,7 +323,7 @@ impl Dispatcher {
     }
 
     /// Ends the watchers whose user may not read their range any more.
-    fn judge_all(&mut self) {
+    fn reauthorize_all(&mut self) {
         let mut ended = Vec::new();
         for stream in self.streams.iter().flatten() {
             let reader = self.history.reader(&stream.principal);
@@ -340,20 +340,20 @@ impl Dispatcher {
             }
         }
         for (at, refusal) in ended {
-            let answer = |id, revision| Response::forbidden(id, revision, refusal);
-            self.cancel_because(at, answer);
+            let build_response = |id, revision| Response::forbidden(id, revision, refusal);
+            self.cancel_because(at, build_response);
         }
     }
 
-    /// Ends a watcher with this answer. Its id stays in use until the client cancels it.
-    fn cancel_because(&mut self, at: WatcherIndex, answer: impl FnOnce(i64, Revision) -> Response) {
+    /// Cancels a watcher with this response. Its id stays in use until the client cancels it.
+    fn cancel_because(&mut self, at: WatcherIndex, build_response: impl FnOnce(i64, Revision) -> Response) {
         let revision = self.revision();
         let Some(watcher) = self.forget(at) else {
             return;
         };
         if let Some(stream) = self.stream_mut(watcher.stream) {
             stream.ids.insert(watcher.id, None);
-            stream.outbox.push_cancelled(answer(watcher.id, revision));
+            stream.outbox.push_cancelled(build_response(watcher.id, revision));
         }
         self.touch(watcher.stream);
     }

@@ -1,8 +1,8 @@
-//! How the hub reads the store's past.
+//! The interface through which the hub reads the store's history.
 
 use crate::command::Principal;
 use crate::event::EventBatch;
-use crate::tables::auth::rights::Reader;
+use crate::tables::auth::permissions::Reader;
 use quorate_types::proto::mvccpb;
 use quorate_types::{KeyRange, Revision};
 
@@ -41,8 +41,8 @@ pub trait History: Send + Sync + 'static {
         wanted.iter().map(|(key, at)| self.pair_at(key, *at)).collect()
     }
 
-    /// What a principal may watch. Must show a change of rights before [`Hub::judge_all`](super::Hub::judge_all) is
-    /// called for it.
+    /// The keys that a principal may watch. Must show a change of permissions before
+    /// [`Hub::reauthorize_all`](super::Hub::reauthorize_all) is called for it.
     fn reader(&self, _principal: &Principal) -> Reader {
         Reader::Unlimited
     }

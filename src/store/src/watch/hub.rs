@@ -110,7 +110,7 @@ impl Hub {
         WatchStream::open(&self.shared)
     }
 
-    /// The owner calls this once per progress interval. Watchers that asked for progress notices and had no event since
+    /// The owner calls this once per progress interval. Watchers that requested progress notices and had no event since
     /// the last call get one.
     pub fn tick_progress(&self) {
         self.shared.inbox.tick();
@@ -129,10 +129,10 @@ impl Hub {
         self.shared.inbox.resync();
     }
 
-    /// Call this when users may have lost rights, before anything newer is published. Watchers whose users may not read
-    /// their range any more get none of it, and end.
-    pub fn judge_all(&self) {
-        self.shared.inbox.judge();
+    /// Call this when users may have lost permissions, before anything newer is published. Watchers whose users may not
+    /// read their range any more get none of it, and end.
+    pub fn reauthorize_all(&self) {
+        self.shared.inbox.reauthorize();
     }
 
     pub fn stats(&self) -> Stats {
@@ -165,7 +165,7 @@ impl EventSink for Hub {
     }
 
     fn auth_changed(&self) {
-        self.judge_all();
+        self.reauthorize_all();
     }
 
     fn replaced(&self) {

@@ -26,10 +26,10 @@ pub(super) type StreamId = u32;
 pub(super) enum Request {
     Open(StreamId, Arc<Outbox>),
     /// The user of the stream's watchers, from now on.
-    ActFor(StreamId, Principal),
+    SetPrincipal(StreamId, Principal),
     Create(StreamId, WatchCreateRequest),
-    /// A create request that was refused before it came here, for lack of permission. It is answered in order with the
-    /// others.
+    /// A create request that was refused before it came here, for lack of permission. Its response is sent in order
+    /// with the others.
     Refuse(StreamId, Cow<'static, str>),
     Cancel(StreamId, i64),
     Progress(StreamId),
@@ -57,8 +57,8 @@ struct State {
     missed: Option<Revision>,
     /// A snapshot has replaced the store.
     resync: bool,
-    /// Users may have lost rights.
-    judge: bool,
+    /// Users may have lost permissions.
+    reauthorize: bool,
     tick: bool,
     evict_slow: bool,
     streams: usize,
@@ -69,7 +69,7 @@ struct State {
     stopped: bool,
 }
 
-/// What the dispatcher takes for one round.
+/// The work that the dispatcher takes for one round.
 #[derive(Debug, Default)]
 pub(super) struct Work {
     pub(super) batches: Vec<Arc<EventBatch>>,
@@ -77,12 +77,12 @@ pub(super) struct Work {
     pub(super) replies: Vec<Reply>,
     pub(super) missed: Option<Revision>,
     pub(super) resync: bool,
-    pub(super) judge: bool,
+    pub(super) reauthorize: bool,
     pub(super) tick: bool,
     pub(super) evict_slow: bool,
 }
 
-/// Why the dispatcher was woken.
+/// The reason why the dispatcher was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WakeReason {
     Work,
@@ -200,9 +200,9 @@ impl Inbox {
         drop(dropped);
     }
 
-    pub(super) fn judge(&self) {
+    pub(super) fn reauthorize(&self) {
         let mut state = self.state.lock();
-        state.judge = true;
+        state.reauthorize = true;
         self.wake(state);
     }
 
@@ -242,7 +242,7 @@ impl Inbox {
             replies: std::mem::take(&mut state.replies),
             missed: state.missed.take(),
             resync: std::mem::take(&mut state.resync),
-            judge: std::mem::take(&mut state.judge),
+            reauthorize: std::mem::take(&mut state.reauthorize),
             tick: std::mem::take(&mut state.tick),
             evict_slow: std::mem::take(&mut state.evict_slow),
         };
@@ -289,7 +289,7 @@ impl State {
             || !self.requests.is_empty()
             || !self.replies.is_empty()
             || self.resync
-            || self.judge
+            || self.reauthorize
             || self.tick
             || self.evict_slow
             // Batches that were missed without an open stream can wait for the first stream.

@@ -20,7 +20,7 @@ pub(super) struct Group {
     /// How many of the members want previous pairs.
     pub(super) want_prev: usize,
     /// Events for this group in the present round.
-    pub(super) gathered: Vec<Arc<Change>>,
+    pub(super) matched: Vec<Arc<Change>>,
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Index {
                 range: range.clone(),
                 members: Vec::new(),
                 want_prev: 0,
-                gathered: Vec::new(),
+                matched: Vec::new(),
             });
             if range.is_single() {
                 self.singles.insert(range.start.clone(), group);
@@ -105,10 +105,10 @@ impl Index {
         let mut shared = None;
         let mut add = |id: GroupId| {
             if let Some(group) = groups.get_mut(id) {
-                if group.gathered.is_empty() {
+                if group.matched.is_empty() {
                     touched.push(id);
                 }
-                group.gathered.push(Arc::clone(shared.get_or_insert_with(&mut change)));
+                group.matched.push(Arc::clone(shared.get_or_insert_with(&mut change)));
             }
         };
         if let Some(id) = singles.get(key) {
@@ -135,7 +135,7 @@ mod tests {
         let mut members: Vec<Vec<WatcherIndex>> = Vec::new();
         for id in touched {
             let group = index.group_mut(id).unwrap();
-            group.gathered.clear();
+            group.matched.clear();
             members.push(group.members.clone());
         }
         members
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_moves_up_is_reported() {
+    fn a_watcher_that_moves_up_is_reported() {
         let mut index = Index::default();
         let range = KeyRange::single("a".into());
         let first = index.join(&range, 1, false);

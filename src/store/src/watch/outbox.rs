@@ -1,10 +1,10 @@
-//! The queue of responses for one stream. It alone decides the order of events, answers and progress notices.
+//! The queue of responses for one stream. It alone decides the order of events, replies and progress notices.
 //!
 //! If a watcher's last response is still queued, new events join it. So a slow client gets fewer, larger responses, and
-//! the queue holds about one response per watcher. Events never join a response in front of an answer that reports
+//! the queue holds about one response per watcher. Events never join a response in front of a response that reports
 //! progress. Otherwise the client would see a newer revision first, and then a progress notice with an older one.
 //!
-//! There is always room for answers to requests, because [`Outbox::poll_ready`] stops the client from sending more
+//! There is always room for responses to requests, because [`Outbox::poll_ready`] stops the client from sending more
 //! requests before too many are queued.
 //!
 //! Events that a slow client does not read can be taken back ([`Outbox::take_back`]). The watchers read them from
@@ -56,15 +56,15 @@ struct State {
     /// Events in the queue.
     events: usize,
     /// Sequence number of the queue's end at the last call of [`Outbox::is_slow`].
-    asked_at: u64,
+    checked_at: u64,
     /// The events that were queued last, and whether with previous pairs. They are charged only once, for the first
     /// watcher that gets them. The other watchers get them soon after, so the memory that is not charged stays below
     /// what may be queued anyway.
     charged: (Weak<Chunk>, bool),
     /// Responses before this sequence number take no more events.
     barrier: u64,
-    /// Requests without an answer, and answers that the client has not read.
-    unanswered: usize,
+    /// Requests without a response, and responses that the client has not read.
+    pending_requests: usize,
     /// Set if a watcher fell behind because there was no room. The dispatcher wants to know when at most this many
     /// bytes are queued.
     stalled: Option<usize>,
@@ -84,7 +84,7 @@ struct Queued {
     wire_bytes: usize,
     events: usize,
     revisions: usize,
-    answer: bool,
+    is_reply: bool,
 }
 
 impl Queued {
@@ -95,9 +95,9 @@ impl Queued {
         }
     }
 
-    fn answer(response: Response) -> Self {
+    fn reply(response: Response) -> Self {
         Self {
-            answer: true,
+            is_reply: true,
             ..Self::new(response)
         }
     }
@@ -117,14 +117,14 @@ pub(super) struct Delivery<'a> {
     pub(super) chunk: &'a Arc<Chunk>,
     pub(super) with_prev: bool,
     pub(super) may_split: bool,
-    /// The place that the last delivery for this watcher returned.
+    /// The position that the last delivery for this watcher returned.
     pub(super) join: QueuePosition,
 }
 
 pub(super) enum Popped {
     Response {
         response: Response,
-        /// There is room again. The caller must tell the dispatcher.
+        /// There is room again. The caller must notify the dispatcher.
         drained: bool,
     },
     Empty {
@@ -154,10 +154,10 @@ impl Outbox {
         if state.closed {
             return QueuePosition::default();
         }
-        let place = QueuePosition(state.front + state.queue.len() as u64);
+        let position = QueuePosition(state.front + state.queue.len() as u64);
         self.add(state, queued.bytes + RESPONSE_OVERHEAD, queued.events);
         state.queue.push_back(queued);
-        place
+        position
     }
 
     fn add(&self, state: &mut State, bytes: usize, events: usize) {
@@ -185,27 +185,27 @@ impl Outbox {
 
     /// Counts a request that was sent to the dispatcher.
     pub(super) fn count_request(&self) {
-        self.state.lock().unanswered += 1;
+        self.state.lock().pending_requests += 1;
     }
 
-    /// The request gets no answer.
+    /// The request gets no response.
     pub(super) fn settle(&self) {
         let mut state = self.state.lock();
-        state.unanswered = state.unanswered.saturating_sub(1);
+        state.pending_requests = state.pending_requests.saturating_sub(1);
         let requester = state.requester.take();
         drop(state);
         requester.inspect(Waker::wake_by_ref);
     }
 
-    /// Queues the answer to a request.
-    pub(super) fn answer(&self, response: Response) {
-        self.push(&mut self.state.lock(), Queued::answer(response));
+    /// Queues the response to a request.
+    pub(super) fn reply(&self, response: Response) {
+        self.push(&mut self.state.lock(), Queued::reply(response));
     }
 
-    /// Queues an answer which promises that all events up to its revision were sent.
-    pub(super) fn answer_progress(&self, response: Response) {
+    /// Queues a response which promises that all events up to its revision were sent.
+    pub(super) fn reply_to_progress(&self, response: Response) {
         let mut state = self.state.lock();
-        state.barrier = self.push(&mut state, Queued::answer(response)).0 + 1;
+        state.barrier = self.push(&mut state, Queued::reply(response)).0 + 1;
     }
 
     /// Queues the end of a watcher that compaction has cancelled. Each watcher has one end, so there is always room.
@@ -327,8 +327,8 @@ impl Outbox {
         state.front += 1;
         self.subtract(state, queued.bytes + RESPONSE_OVERHEAD, queued.events);
         self.totals.taken.fetch_add(queued.events as u64, Ordering::Relaxed);
-        if queued.answer {
-            state.unanswered = state.unanswered.saturating_sub(1);
+        if queued.is_reply {
+            state.pending_requests = state.pending_requests.saturating_sub(1);
             state.requester.take().inspect(Waker::wake_by_ref);
         }
         let drained =
@@ -357,7 +357,7 @@ impl Outbox {
 
     pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
-        if state.unanswered < self.requests_max || state.ended {
+        if state.pending_requests < self.requests_max || state.ended {
             return Poll::Ready(());
         }
         remember(&mut state.requester, cx);
@@ -379,15 +379,15 @@ impl Outbox {
     pub(super) fn is_slow(&self) -> bool {
         let mut state = self.state.lock();
         let end = state.front + state.queue.len() as u64;
-        let asked_at = std::mem::replace(&mut state.asked_at, end);
-        state.front < asked_at.min(end)
+        let checked_at = std::mem::replace(&mut state.checked_at, end);
+        state.front < checked_at.min(end)
     }
 
     /// Removes the queued events of all watchers for which `may` is true. Returns the revision from which each of them
     /// has to read history again. The outbox reports when the client reads on.
     ///
     /// Progress behind the removed events is removed too, because it promises that they were sent. A client that has
-    /// asked for progress has to ask again.
+    /// requested progress has to retry.
     pub(super) fn take_back(&self, may: impl Fn(i64) -> bool) -> BTreeMap<i64, Revision> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -409,8 +409,8 @@ impl Outbox {
             } else if dropped.is_empty() || !queued.response.is_progress() {
                 kept.push_back(queued);
                 continue;
-            } else if queued.answer {
-                state.unanswered = state.unanswered.saturating_sub(1);
+            } else if queued.is_reply {
+                state.pending_requests = state.pending_requests.saturating_sub(1);
             }
             self.subtract(state, queued.bytes + RESPONSE_OVERHEAD, queued.events);
             dropped.push(queued);

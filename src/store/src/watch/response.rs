@@ -83,7 +83,7 @@ impl Events {
 }
 
 impl Response {
-    /// The answer to a create request that failed. The stream stays usable.
+    /// The response to a create request that failed. The stream stays usable.
     pub(super) fn refused(revision: Revision, reason: Cow<'static, str>) -> Self {
         Self {
             watch_id: -1,
@@ -104,7 +104,7 @@ impl Response {
         }
     }
 
-    /// The end of a watcher whose user has lost the right to it.
+    /// The cancellation of a watcher whose user has lost the permission for it.
     pub(super) fn forbidden(watch_id: i64, revision: Revision, refusal: Error) -> Self {
         Self {
             watch_id,
@@ -132,7 +132,7 @@ impl Response {
         }
     }
 
-    /// Whether this answers a request or ends a watcher.
+    /// Whether this responds to a request or cancels a watcher.
     pub fn is_control(&self) -> bool {
         self.created || self.canceled
     }

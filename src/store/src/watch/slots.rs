@@ -1,6 +1,6 @@
 //! A table whose indexes stay valid and are reused, and tickets that notice the reuse.
 
-/// An index into [`Slots`] that is valid only as long as the entry it was made for is there.
+/// An index into [`Slots`] that is valid only as long as the entry it was issued for is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticket {
     pub(super) at: u32,
@@ -9,14 +9,14 @@ pub(super) struct Ticket {
 
 #[derive(Debug)]
 pub(super) struct Slots<T> {
-    places: Vec<(u32, Option<T>)>,
+    entries: Vec<(u32, Option<T>)>,
     free: Vec<u32>,
 }
 
 impl<T> Default for Slots<T> {
     fn default() -> Self {
         Self {
-            places: Vec::new(),
+            entries: Vec::new(),
             free: Vec::new(),
         }
     }
@@ -30,44 +30,44 @@ impl<T> Slots<T> {
     /// Like `insert`, for an entry that must know its own index.
     pub(super) fn insert_with(&mut self, tenant: impl FnOnce(u32) -> T) -> u32 {
         let at = self.free.pop().unwrap_or_else(|| {
-            self.places.push((0, None));
-            u32::try_from(self.places.len() - 1).expect("four billion entries do not fit into memory")
+            self.entries.push((0, None));
+            u32::try_from(self.entries.len() - 1).expect("four billion entries do not fit into memory")
         });
-        self.places[at as usize].1 = Some(tenant(at));
+        self.entries[at as usize].1 = Some(tenant(at));
         at
     }
 
     pub(super) fn remove(&mut self, at: u32) -> Option<T> {
-        let (generation, place) = self.places.get_mut(at as usize)?;
-        let tenant = place.take()?;
+        let (generation, slot) = self.entries.get_mut(at as usize)?;
+        let tenant = slot.take()?;
         *generation = generation.wrapping_add(1);
         self.free.push(at);
         Some(tenant)
     }
 
     pub(super) fn get(&self, at: u32) -> Option<&T> {
-        self.places.get(at as usize)?.1.as_ref()
+        self.entries.get(at as usize)?.1.as_ref()
     }
 
     pub(super) fn get_mut(&mut self, at: u32) -> Option<&mut T> {
-        self.places.get_mut(at as usize)?.1.as_mut()
+        self.entries.get_mut(at as usize)?.1.as_mut()
     }
 
     pub(super) fn ticket(&self, at: u32) -> Ticket {
-        let generation = self.places[at as usize].0;
+        let generation = self.entries[at as usize].0;
         Ticket { at, generation }
     }
 
-    /// The entry that the ticket was made for, if it is still there.
+    /// The entry that the ticket was issued for, if it is still there.
     pub(super) fn redeem(&mut self, ticket: Ticket) -> Option<&mut T> {
-        let (generation, place) = self.places.get_mut(ticket.at as usize)?;
-        (*generation == ticket.generation).then_some(place.as_mut()).flatten()
+        let (generation, slot) = self.entries.get_mut(ticket.at as usize)?;
+        (*generation == ticket.generation).then_some(slot.as_mut()).flatten()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Ticket, &mut T)> {
-        self.places.iter_mut().zip(0..).filter_map(|((generation, place), at)| {
+        self.entries.iter_mut().zip(0..).filter_map(|((generation, slot), at)| {
             let generation = *generation;
-            place.as_mut().map(|tenant| (Ticket { at, generation }, tenant))
+            slot.as_mut().map(|tenant| (Ticket { at, generation }, tenant))
         })
     }
 }

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Takes requests and returns responses, both in order. Requests return at once, and their answers come as responses.
+/// Takes requests and returns responses, both in order. Requests return at once, and their results come as responses.
 /// Send a request only when [`poll_ready`](Self::poll_ready) is ready. Otherwise a client that sends requests but reads
-/// no answers could use unlimited memory.
+/// no responses could use unlimited memory.
 ///
 /// Dropping this ends all its watchers.
 #[derive(Debug)]
@@ -43,26 +43,27 @@ impl WatchStream {
         self.outbox.poll_ready(cx)
     }
 
-    /// Names the user of the stream. When the user loses the right to read what a watcher watches, the watcher ends. If
-    /// this is never called, the watchers end when users have to log in.
-    pub fn act_for(&mut self, principal: Principal) {
+    /// Names the user of the stream. When the user loses the permission to read what a watcher watches, the watcher is
+    /// cancelled. If this is never called, the watchers are cancelled when authentication is enabled.
+    pub fn set_principal(&mut self, principal: Principal) {
         let is_same = match (&principal, &self.principal) {
             (Principal::User { name, .. }, Principal::User { name: before, .. }) => name == before,
             (now, before) => now == before,
         };
         if !is_same {
             self.principal = principal.clone();
-            self.shared.inbox.request(Request::ActFor(self.id, principal));
+            self.shared.inbox.request(Request::SetPrincipal(self.id, principal));
         }
     }
 
-    /// The caller must have checked permissions. They are checked again for the user of [`act_for`](Self::act_for).
+    /// The caller must have checked permissions. They are checked again for the user of
+    /// [`set_principal`](Self::set_principal).
     pub fn create(&mut self, request: WatchCreateRequest) {
         self.request(Request::Create(self.id, request));
     }
 
-    /// Answers a create request that is not allowed, in order with the other answers: `created` and `canceled` with
-    /// this reason, watch id −1.
+    /// Responds to a create request that is not allowed, in order with the other responses: `created` and `canceled`
+    /// with this reason, watch id −1.
     pub fn refuse(&mut self, reason: impl Into<Cow<'static, str>>) {
         self.request(Request::Refuse(self.id, reason.into()));
     }
@@ -71,7 +72,7 @@ impl WatchStream {
         self.request(Request::Cancel(self.id, watch_id));
     }
 
-    /// Asks for the progress of the whole stream.
+    /// Requests the progress of the whole stream.
     pub fn progress(&mut self) {
         self.request(Request::Progress(self.id));
     }
@@ -89,7 +90,7 @@ impl WatchStream {
         match self.outbox.poll_pop(cx) {
             Popped::Response { response, drained } => Poll::Ready(self.hand_out(response, drained)),
             Popped::Empty { drained } => {
-                self.note(drained);
+                self.record(drained);
                 Poll::Pending
             }
             Popped::Ended => Poll::Ready(None),
@@ -104,21 +105,21 @@ impl WatchStream {
         match self.outbox.pop() {
             Popped::Response { response, drained } => self.hand_out(response, drained),
             Popped::Empty { drained } => {
-                self.note(drained);
+                self.record(drained);
                 None
             }
             Popped::Ended => None,
         }
     }
 
-    fn note(&self, drained: bool) {
+    fn record(&self, drained: bool) {
         if drained {
             self.shared.inbox.request(Request::Drained(self.id));
         }
     }
 
     fn hand_out(&mut self, response: Response, drained: bool) -> Option<Response> {
-        self.note(drained);
+        self.record(drained);
         let limit = self.shared.options.fragment_bytes;
         if !response.must_split(limit) {
             return Some(response);

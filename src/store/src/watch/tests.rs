@@ -1,8 +1,10 @@
 //! Tests of the hub, step by step, against a simple in-memory store ([`world`]).
 
 mod behaviour;
+mod catch_up;
 mod model;
-mod rights;
+mod permissions;
+mod progress;
 mod slow;
 mod threads;
 mod world;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_etcdfile::v3::{Header, Request, Write};
 use quorate_store::Store;
-use quorate_store::tables::auth::rights::Rights;
+use quorate_store::tables::auth::permissions::Permissions;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request as Op;
 use quorate_types::proto::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest, PutRequest, TxnRequest};
@@ -50,7 +50,7 @@ impl ApplyChecks {
     pub fn new(database: &Database, minor: u32) -> anyhow::Result<Self> {
         let mut checks = Self {
             minor,
-            users: Users::new(&database.beside.auth)?,
+            users: Users::new(&database.system_tables.auth)?,
             alarms: database.cluster.alarms.clone(),
             enforced: AlarmType::None,
             checks_permissions: true,
@@ -107,8 +107,8 @@ impl ApplyChecks {
             || self
                 .users
                 .auth()
-                .rights(&header.user)
-                .is_some_and(|rights| rights.is_root)
+                .user_permissions(&header.user)
+                .is_some_and(|permissions| permissions.is_root)
     }
 
     /// Whether etcd lets this write reach its store. `store` has all earlier writes.
@@ -142,8 +142,8 @@ impl ApplyChecks {
         }
         let auth = self.users.auth();
         let caller = Caller {
-            rights: auth
-                .rights(&header.user)
+            permissions: auth
+                .user_permissions(&header.user)
                 .filter(|_| header.auth_revision >= auth.revision()),
             store,
             late_refusal: if self.minor >= 7 {
@@ -171,7 +171,7 @@ impl ApplyChecks {
 
 struct Caller<'a> {
     /// `None`: the user is unknown, or the request's auth revision is old.
-    rights: Option<Arc<Rights>>,
+    permissions: Option<Arc<Permissions>>,
     store: &'a Store,
     /// The verdict of checks that 3.4 to 3.6 got in patch releases.
     late_refusal: Verdict,
@@ -180,15 +180,19 @@ struct Caller<'a> {
 impl Caller<'_> {
     fn may_read(&self, key: &Bytes, end: &Bytes) -> bool {
         let range = KeyRange::new(key.clone(), end.clone());
-        self.rights.as_ref().is_some_and(|rights| rights.may_read(&range))
+        self.permissions
+            .as_ref()
+            .is_some_and(|permissions| permissions.may_read(&range))
     }
 
     fn may_write(&self, key: &[u8]) -> bool {
-        self.rights.as_ref().is_some_and(|rights| rights.may_write_key(key))
+        self.permissions
+            .as_ref()
+            .is_some_and(|permissions| permissions.may_write_key(key))
     }
 
     fn may_use_lease(&self, id: i64) -> bool {
-        self.rights.as_ref().is_some_and(|rights| rights.is_root)
+        self.permissions.as_ref().is_some_and(|permissions| permissions.is_root)
             || self.store.lease_keys(LeaseId(id)).iter().all(|key| self.may_write(key))
     }
 
@@ -200,8 +204,10 @@ impl Caller<'_> {
 
     fn may_delete(&self, delete: &DeleteRangeRequest) -> bool {
         let range = KeyRange::new(delete.key.clone(), delete.range_end.clone());
-        let permits = |rights: &Arc<Rights>| rights.may_write(&range) && (!delete.prev_kv || rights.may_read(&range));
-        self.rights.as_ref().is_some_and(permits)
+        let permits = |permissions: &Arc<Permissions>| {
+            permissions.may_write(&range) && (!delete.prev_kv || permissions.may_read(&range))
+        };
+        self.permissions.as_ref().is_some_and(permits)
     }
 
     fn check_txn(&self, txn: &TxnRequest) -> Verdict {

@@ -34,7 +34,7 @@ pub(super) enum Phase {
     },
 }
 
-/// What the socket and the service of a connection know of each other.
+/// State shared by the socket and the service of a connection.
 #[derive(Default)]
 pub(super) struct State {
     pub phase: Phase,
@@ -47,8 +47,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The library drops a request when its client closes its side. That is the only sign that a watcher has left, but a
-    /// client with a short request may still wait for the response.
+    /// The library drops a request when its client closes its side. That is the only sign that a watcher has left, but
+    /// a client with a short request may still wait for the response.
     pub fn hides_end(&self, connection: &Connection) -> bool {
         match self.phase {
             _ if matches!(self.position, Position::Body(_)) => false,
@@ -79,7 +79,7 @@ impl<S> Socket<S> {
         }
     }
 
-    fn note_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.state.lock().is_write_blocked = written.is_pending();
         if written.is_ready() {
             self.connection.wrote();
@@ -128,7 +128,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write(cx, buf);
-        self.note_write(written)
+        self.record_write(written)
     }
 
     fn poll_write_vectored(
@@ -137,7 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
-        self.note_write(written)
+        self.record_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -148,8 +148,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// The kernel resets a socket that is closed with unread bytes. Many clients read only after they have sent their whole
-    /// request, and would see the reset instead of the response.
+    /// The kernel resets a socket that is closed with unread bytes. Many clients read only after they have sent their
+    /// whole request, and would see the reset instead of the response.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let (pause, latest) = match &mut this.linger {

@@ -2,8 +2,8 @@
 //! `?prevValue={"n":1}`.
 //!
 //! Only request lines may change. So this follows the ends of heads, and the library reports the length of each body.
-//! Where that is not enough to find the next request, all further bytes of the connection pass unchanged: after a chunked
-//! body, an upgrade, or pipelined requests.
+//! Where that is not enough to find the next request, all further bytes of the connection pass unchanged: after a
+//! chunked body, an upgrade, or pipelined requests.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod properties;
@@ -12,7 +12,7 @@ use std::io::Write;
 
 use memchr::memchr;
 
-/// Where the next received byte belongs.
+/// The part of the request that the next received byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Position {
     #[default]

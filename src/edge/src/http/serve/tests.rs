@@ -10,26 +10,26 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
 use crate::admission::{Admission, Refusal};
-use crate::http::access::{Cors, HostWhitelist};
-use crate::http::service::{Answer, Handler};
+use crate::http::cors::{Cors, HostWhitelist};
+use crate::http::service::{Handler, ResponseFuture};
 
-/// Answers by path. Counts the requests that it has begun, and those whose answer it could give.
+/// A handler that responds by path. Counts the requests that it has begun, and those whose response it could give.
 #[derive(Default)]
-struct Answers {
+struct FakeHandler {
     begun: AtomicUsize,
-    given: AtomicUsize,
+    completed: AtomicUsize,
 }
 
-impl Handler for Answers {
+impl Handler for FakeHandler {
     fn refuse(&self, refusal: Refusal) -> Response {
-        crate::http::answer::plain_error(refusal.http_status(), "refused")
+        crate::http::response::plain_error(refusal.http_status(), "refused")
     }
 
     fn allows_half_close(&self) -> bool {
         true
     }
 
-    fn answer<'a>(&'a self, request: Request<RequestBody>, _: &'a Arc<PeerInfo>) -> Answer<'a> {
+    fn handle<'a>(&'a self, request: Request<RequestBody>, _: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
         Box::pin(async move {
             self.begun.fetch_add(1, Ordering::SeqCst);
             let path = request.uri().path().to_owned();
@@ -78,16 +78,16 @@ impl Handler for Answers {
                 }
                 _ => {}
             }
-            self.given.fetch_add(1, Ordering::SeqCst);
+            self.completed.fetch_add(1, Ordering::SeqCst);
             response
         })
     }
 }
 
-fn service(answers: &Arc<Answers>) -> HttpService {
+fn service(handler: &Arc<FakeHandler>) -> HttpService {
     let router = Router::new().route("/router", axum::routing::any(async |body: Bytes| body));
     HttpService::new(router, 1000)
-        .with_handler("/own", Arc::clone(answers) as _)
+        .with_handler("/own", Arc::clone(handler) as _)
         .with_access(Cors::Any, HostWhitelist::Any)
 }
 
@@ -97,8 +97,8 @@ fn peer() -> Arc<PeerInfo> {
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a client gets that sends `parts` with pauses between them and then reads to the end.
-async fn answers(parts: &[&[u8]]) -> String {
+/// Sends `parts` with pauses between them, and returns all bytes that the client then reads.
+async fn exchange(parts: &[&[u8]]) -> String {
     let (mut client, _, serve) = connect(&Stop::default());
     for part in parts {
         client.write_all(part).await.unwrap();
@@ -106,7 +106,7 @@ async fn answers(parts: &[&[u8]]) -> String {
     }
     let mut read = Vec::new();
     client.read_to_end(&mut read).await.unwrap();
-    // Malformed requests end the connection with an error.
+    // Malformed requests close the connection with an error.
     let _ = serve.await.unwrap();
     let text = String::from_utf8(read).unwrap();
     let lines = text.split_inclusive("\r\n");
@@ -114,7 +114,7 @@ async fn answers(parts: &[&[u8]]) -> String {
 }
 
 async fn assert_begins(parts: &[&[u8]], begins: &str) {
-    let responses = answers(parts).await;
+    let responses = exchange(parts).await;
     let shown = String::from_utf8_lossy(&parts.concat())
         .chars()
         .take(200)
@@ -162,7 +162,7 @@ async fn each_request_gets_its_status() {
         ("\r\nGET /own/created HTTP/1.1\nHost: h\n\n", "HTTP/1.1 201 Created"),
         ("HEAD /own/large HTTP/1.1\r\nHost: h\r\n\r\n", "HTTP/1.1 200 OK"),
         (
-            // The rules for browsers answer it.
+            // The rules for browsers respond to it.
             "OPTIONS /own/created HTTP/1.1\r\nHost: h\r\n\r\n",
             "HTTP/1.1 200 OK",
         ),
@@ -216,13 +216,13 @@ async fn each_request_gets_its_status() {
 #[tokio::test(start_paused = true)]
 async fn a_request_may_arrive_in_any_parts() {
     let requests = b"PUT /own/echo HTTP/1.1\r\nContent-Length: 4\r\n\r\n\r\n\r\nGET /own/last HTTP/1.1\r\nA: b\r\n\r\n";
-    let whole = answers(&[requests]).await;
+    let whole = exchange(&[requests]).await;
     for cut in 1..requests.len() {
         let (first, second) = requests.split_at(cut);
-        assert_eq!(answers(&[first, second]).await, whole, "cut at {cut}");
+        assert_eq!(exchange(&[first, second]).await, whole, "cut at {cut}");
     }
     let bytes: Vec<_> = requests.chunks(1).collect();
-    assert_eq!(answers(&bytes).await, whole);
+    assert_eq!(exchange(&bytes).await, whole);
 }
 
 /// A connection, its handler, and the task that serves it.
@@ -230,15 +230,15 @@ fn connect(
     stop: &Stop,
 ) -> (
     DuplexStream,
-    Arc<Answers>,
+    Arc<FakeHandler>,
     tokio::task::JoinHandle<Result<(), hyper::Error>>,
 ) {
     let (client, server) = duplex(1 << 20);
-    let answers = Arc::<Answers>::default();
+    let handler = Arc::<FakeHandler>::default();
     let connection = Admission::new(Default::default()).connect_peer();
-    let http1 = Http1::new(service(&answers), Gate::open(), peer(), connection);
+    let http1 = Http1::new(service(&handler), Gate::open(), peer(), connection);
     let task = tokio::spawn(http1.serve(server, DEADLINE, stop.clone()));
-    (client, answers, task)
+    (client, handler, task)
 }
 
 async fn read_some(client: &mut DuplexStream) -> String {
@@ -249,14 +249,14 @@ async fn read_some(client: &mut DuplexStream) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_ends_with_its_client() {
-    let (mut client, answers, task) = connect(&Stop::default());
+    let (mut client, handler, task) = connect(&Stop::default());
     client.write_all(b"GET /own/slow HTTP/1.1\r\n\r\n").await.unwrap();
     tokio::time::sleep(DEADLINE * 10).await;
     assert!(!task.is_finished(), "a request has all the time that it needs");
     drop(client);
     task.await.unwrap().unwrap_err();
-    assert_eq!(answers.begun.load(Ordering::SeqCst), 1);
-    assert_eq!(answers.given.load(Ordering::SeqCst), 0);
+    assert_eq!(handler.begun.load(Ordering::SeqCst), 1);
+    assert_eq!(handler.completed.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -276,7 +276,7 @@ async fn only_an_unfinished_head_has_a_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_ends_idle_connections_and_lets_others_finish() {
+async fn a_stop_closes_idle_connections_and_lets_others_finish() {
     let stop = Stop::default();
     let (mut idle, _, idle_task) = connect(&stop);
     let (mut busy, _, busy_task) = connect(&stop);
@@ -291,8 +291,8 @@ async fn a_stop_ends_idle_connections_and_lets_others_finish() {
     assert_eq!(read_some(&mut idle).await, "");
     assert!(!busy_task.is_finished());
     busy.write_all(b"x").await.unwrap();
-    let answer = read_some(&mut busy).await;
-    assert!(answer.starts_with("HTTP/1.1 201") && answer.contains("Connection: close\r\n"));
+    let response = read_some(&mut busy).await;
+    assert!(response.starts_with("HTTP/1.1 201") && response.contains("Connection: close\r\n"));
     busy_task.await.unwrap().unwrap();
 }
 
@@ -303,14 +303,14 @@ async fn raw_characters_of_a_target_are_escaped_wherever_the_request_is_cut() {
     let last = b"GET /own/last?<> HTTP/1.1\r\n\r\n";
     for cut in 1..request.len() {
         let (first, second) = request.split_at(cut);
-        let responses = answers(&[first, second, first, second, last]).await;
+        let responses = exchange(&[first, second, first, second, last]).await;
         for kept in ["a=%22%3C%23%FF%3E ", "a <b>", "GET /<c>"] {
             assert_eq!(responses.matches(kept).count(), 2, "cut at {cut}: {responses}");
         }
         assert_eq!(responses.matches("200 OK").count(), 3, "cut at {cut}");
     }
     let chunked = b"PUT /own/echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n";
-    let responses = answers(&[chunked, b"8\r\n", b"GET /<c>", b"\r\n0\r\n\r\n"]).await;
+    let responses = exchange(&[chunked, b"8\r\n", b"GET /<c>", b"\r\n0\r\n\r\n"]).await;
     assert!(responses.contains("GET /<c>"), "{responses}");
 }
 
@@ -338,9 +338,9 @@ async fn a_watcher_that_leaves_at_once_is_noticed() {
 #[tokio::test(start_paused = true)]
 async fn an_unread_body_is_drained_or_the_close_is_announced() {
     let head = b"PUT /own/unread HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
-    let responses = answers(&[head, b"2\r\n{}\r\n", b"0\r\n\r\n", b"GET /own/last HTTP/1.1\r\n\r\n"]).await;
+    let responses = exchange(&[head, b"2\r\n{}\r\n", b"0\r\n\r\n", b"GET /own/last HTTP/1.1\r\n\r\n"]).await;
     assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
-    assert!(answers(&[head]).await.contains("Connection: close"));
+    assert!(exchange(&[head]).await.contains("Connection: close"));
 }
 
 #[tokio::test(start_paused = true)]

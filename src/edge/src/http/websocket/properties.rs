@@ -1,4 +1,4 @@
-//! What holds for the frames of a WebSocket, whatever the input. Seeded tests and a fuzz target call [`check`].
+//! Invariants of the frames of a WebSocket, whatever the input. Seeded tests and a fuzz target call [`check`].
 
 use futures_util::{FutureExt, stream};
 use tokio_util::io::StreamReader;

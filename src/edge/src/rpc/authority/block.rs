@@ -70,7 +70,7 @@ impl Table {
             out: None,
         };
         while reader.at < block.len() {
-            // The library finds the same error and ends the connection.
+            // The library finds the same error and closes the connection.
             if self.next(&mut reader, &mut changes).is_none() {
                 break;
             }

@@ -1,4 +1,5 @@
-//! What holds for the rewriting of HPACK, whatever frames follow the preface. Seeded tests and a fuzz target call [`check`].
+//! Invariants of the rewriting of HPACK, whatever frames follow the preface. Seeded tests and a fuzz target call
+//! [`check`].
 
 use futures_util::{FutureExt, StreamExt, stream};
 use http::HeaderMap;

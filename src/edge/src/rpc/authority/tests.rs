@@ -12,8 +12,8 @@ use super::block::put_integer;
 use super::text::CODES;
 use super::*;
 use crate::rpc::cork::{CorkIo, cork};
-use crate::rpc::frames::FrameWatch;
-use crate::rpc::keepalive::PingWatch;
+use crate::rpc::frame_tracker::FrameTracker;
+use crate::rpc::keepalive::PingPolicy;
 
 /// Values that released clients send, and some that they might send.
 const ODD: [&str; 14] = [
@@ -252,7 +252,7 @@ fn preface() -> Vec<u8> {
 }
 
 fn corked(pieces: VecDeque<Vec<u8>>, ends: bool) -> CorkIo<Torn> {
-    let frames = FrameWatch::new(PingWatch::new(Duration::from_secs(3600)));
+    let frames = FrameTracker::new(PingPolicy::new(Duration::from_secs(3600)));
     cork(Torn { pieces, ends }, frames).0
 }
 

@@ -18,12 +18,12 @@ use quorate_types::{Code, Error, Status};
 use tokio::time::Sleep;
 
 use super::{Incoming, Message, Outgoing};
-use crate::rpc::conn::{Conn, HeaderCharge};
+use crate::rpc::call_metrics::CallGuard;
+use crate::rpc::connection_state::{ConnectionState, HeaderCharge};
 use crate::rpc::framing::MessageReader;
-use crate::rpc::guard::CallGuard;
-use crate::rpc::pace::PaceLimits;
 use crate::rpc::payload::{PREFIX_LEN, Payload};
 use crate::rpc::send::{Abandoned, CHUNK_BYTES, poll_room};
+use crate::rpc::slow_readers::PaceLimits;
 use crate::rpc::{Api, CallContext, Kind, Method, admit, trailers};
 
 /// Estimated memory that a stream takes beyond that of a unary call.
@@ -33,7 +33,7 @@ const STREAM_BYTES: usize = 2 << 10;
 pub(super) struct Source {
     reader: MessageReader,
     method: Method,
-    conn: Arc<Conn>,
+    conn: Arc<ConnectionState>,
     received: u64,
 }
 
@@ -58,7 +58,7 @@ impl Source {
 /// The frames sent to the client.
 pub(super) struct Sink {
     half: Arc<SendHalf>,
-    conn: Arc<Conn>,
+    conn: Arc<ConnectionState>,
     method: Method,
 }
 
@@ -142,7 +142,7 @@ struct SendState {
     /// Whether a message, or several that were sent together, have been sent in part only.
     mid_message: bool,
     /// Whether a whole message was sent.
-    is_answered: bool,
+    has_responded: bool,
     /// Waker of the task around the handler.
     owner: Option<Waker>,
 }
@@ -173,7 +173,7 @@ impl SendHalf {
                 side: Side::Head(respond),
                 room_wanted: false,
                 mid_message: false,
-                is_answered: false,
+                has_responded: false,
                 owner: None,
             }),
         }
@@ -183,7 +183,7 @@ impl SendHalf {
         let mut state = self.state.lock();
         let room = match state.open() {
             Ok(stream) => poll_room(stream, cx, want),
-            Err(gone) => Poll::Ready(Err(gone)),
+            Err(error) => Poll::Ready(Err(error)),
         };
         let waited = std::mem::replace(&mut state.room_wanted, room.is_pending());
         // Wake the owner after a reset, which it must handle, and after a wait, because it must watch for a reset
@@ -200,7 +200,7 @@ impl SendHalf {
     fn send(&self, part: Payload, more: bool) -> Result<(), Error> {
         let mut state = self.state.lock();
         state.mid_message = more;
-        state.is_answered |= !more;
+        state.has_responded |= !more;
         let stream = state.open().map_err(|Abandoned| Error::CallerCanceled)?;
         stream.send_data(part, false).map_err(|_| Error::CallerCanceled)
     }
@@ -233,7 +233,7 @@ impl SendHalf {
     fn finish(&self, status: Result<(), &Status>) {
         let mut state = self.state.lock();
         let mid_message = state.mid_message;
-        // Errors below mean that the client has reset the call or disconnected, so no answer can reach it.
+        // Errors below mean that the client has reset the call or disconnected, so no response can reach it.
         match std::mem::replace(&mut state.side, Side::Closed) {
             Side::Body(mut stream) if mid_message => stream.send_reset(Reason::INTERNAL_ERROR),
             Side::Body(mut stream) => {
@@ -292,7 +292,7 @@ enum Outcome {
 /// Runs the handler of one streaming call until it ends, the deadline passes or the client resets the call.
 pub(in crate::rpc) async fn serve<A: Api>(
     api: Arc<A>,
-    conn: Arc<Conn>,
+    conn: Arc<ConnectionState>,
     method: Method,
     call: CallContext,
     reader: MessageReader,
@@ -336,7 +336,7 @@ pub(in crate::rpc) async fn serve<A: Api>(
         }
     })
     .await;
-    guard.is_answered = half.state.lock().is_answered;
+    guard.has_responded = half.state.lock().has_responded;
     match outcome {
         Outcome::Done(Ok(())) => {
             half.finish(Ok(()));

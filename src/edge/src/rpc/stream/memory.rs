@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::{Incoming, Message, Outgoing};
 use crate::rpc::Limits;
-use crate::rpc::pace::PaceLimits;
 use crate::rpc::payload::{PREFIX_LEN, Payload};
+use crate::rpc::slow_readers::PaceLimits;
 
 /// Passes the client's messages to the handler. Dropping it closes the client's side.
 pub struct Requests(mpsc::Sender<Bytes>);

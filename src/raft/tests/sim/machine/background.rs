@@ -2,7 +2,7 @@
 
 use super::{DiskSpeed, Environment, Instance};
 use quorate_raft::runtime::watch as cell;
-use quorate_store::testing::{MemDisk, MemPlace};
+use quorate_store::testing::{MemDisk, MemLocation};
 use quorate_store::{Store, watch};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,7 +34,7 @@ pub async fn drive_log(
 }
 
 pub async fn drive_store(
-    (stepper, store, place): (quorate_store::Stepper, Store, MemPlace),
+    (stepper, store, place): (quorate_store::Stepper, Store, MemLocation),
     env: Arc<Environment>,
     mut disk_speed: cell::Receiver<DiskSpeed>,
     work: Arc<Notify>,
@@ -61,12 +61,12 @@ pub async fn drive_store(
 }
 
 /// Defragments the store. In some cases the disk of the new file fails, which must not harm the store.
-fn defragment(store: &Store, place: &MemPlace, env: &Environment) {
+fn defragment(store: &Store, place: &MemLocation, env: &Environment) {
     const NEVER: u64 = 1 << 60;
     if env.random.chance(30) && !place.has_incoming() {
         let disk = MemDisk::crashable();
         disk.fail_write_after(env.random.below(30));
-        place.make_next_of(disk);
+        place.set_next_disk(disk);
     }
     if store.defragment().is_ok() {
         place.disk().fail_write_after(NEVER);

@@ -106,7 +106,13 @@ impl World {
             let leases = store.leases();
             let attached: Vec<_> = leases.iter().map(|lease| store.lease_keys(lease.id)).collect();
             let members = store.members();
-            let v2 = store.v2(|keys| (keys.index(), keys.history().sum_at(keys.index()), keys.has_ends()));
+            let v2 = store.v2(|keys| {
+                (
+                    keys.index(),
+                    keys.history().checksum_at(keys.index()),
+                    keys.has_expiries(),
+                )
+            });
             Some((*member, format!("{hash:?} {leases:?} {attached:?} {members:?} {v2:?}")))
         };
         self.whole().iter().filter_map(state_dump).collect()

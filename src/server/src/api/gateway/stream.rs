@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_edge::admission::Ticket;
 use quorate_edge::http::RequestBody;
 use quorate_edge::rpc::Kind;
-use quorate_edge::rpc::local::Counted;
+use quorate_edge::rpc::local::CallMetrics;
 use quorate_edge::rpc::stream::memory::{self as in_memory, Replies, Requests};
 use quorate_types::schema::Message;
 use quorate_types::{Code, Error, Status};
@@ -44,7 +44,7 @@ impl Gateway {
         call: &Call,
         mut replies: Replies,
         feed: &BodySender,
-        counted: &Counted,
+        counted: &CallMetrics,
     ) -> Result<(), Status> {
         let too_slow = |_| Status::new(Code::DeadlineExceeded, "the answer was read too slowly");
         while let Some(message) = replies.message().await {
@@ -62,7 +62,7 @@ async fn send_requests(
     decoder: Decoder<'_>,
     mut body: RequestBody,
     requests: Requests,
-    counted: &Counted,
+    counted: &CallMetrics,
 ) -> Result<(), request::Error> {
     if decoder.method.kind() == Kind::ServerStream {
         let decoded = Box::pin(decoder.only(body)).await?;

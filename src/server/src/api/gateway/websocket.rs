@@ -11,7 +11,7 @@ use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, HeaderValue, Method};
 use quorate_edge::admission::Ticket;
 use quorate_edge::http::body::{RequestBody, ResponseBody};
-use quorate_edge::http::websocket::{self, Closing, ReadError, Reader, Received, Socket, Writer};
+use quorate_edge::http::websocket::{self, CloseCode, ReadError, Reader, Received, Socket, Writer};
 use std::future::Future;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -64,7 +64,7 @@ where
     // When the client closes its side, the call ends, as it does when an HTTP client disconnects.
     let closing = tokio::select! {
         closing = receive(reader, parts, pings) => closing,
-        sent = send(&mut writer, response, &mut pending_pings) => sent.ok().map(|()| Closing::NORMAL),
+        sent = send(&mut writer, response, &mut pending_pings) => sent.ok().map(|()| CloseCode::NORMAL),
     };
     if let Some(closing) = closing {
         // An error means that the client has disconnected.
@@ -76,7 +76,7 @@ where
 }
 
 /// Passes on what the client sends until it closes its side. `None`: it has disconnected.
-async fn receive<R>(mut reader: Reader<R>, parts: mpsc::Sender<Bytes>, pings: mpsc::Sender<Bytes>) -> Option<Closing>
+async fn receive<R>(mut reader: Reader<R>, parts: mpsc::Sender<Bytes>, pings: mpsc::Sender<Bytes>) -> Option<CloseCode>
 where
     R: AsyncRead + Unpin,
 {
@@ -89,7 +89,7 @@ where
             Ok(Received::Close(why)) => return Some(why),
             Err(ReadError::Protocol(why)) => {
                 tracing::debug!(why, "a client breaks the WebSocket protocol");
-                return Some(Closing::PROTOCOL_ERROR);
+                return Some(CloseCode::PROTOCOL_ERROR);
             }
             Err(ReadError::Ended(_)) => return None,
         };

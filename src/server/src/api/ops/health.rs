@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::Query;
-use quorate_edge::http::answer::{method_not_allowed, plain, plain_error};
+use quorate_edge::http::response::{method_not_allowed, plain, plain_error};
 use quorate_types::Error;
 
 use super::Ops;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{HeaderValue, Method, StatusCode};
-use quorate_edge::http::answer::{method_not_allowed, plain_error, typed};
+use quorate_edge::http::response::{method_not_allowed, plain_error, typed};
 use quorate_types::proto::etcdserverpb::Member;
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{Method, StatusCode};
-use quorate_edge::http::answer::{only_methods, plain_error, typed};
+use quorate_edge::http::response::{only_methods, plain_error, typed};
 use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 

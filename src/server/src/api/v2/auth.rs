@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::RequestBody;
-use quorate_edge::http::answer::{only_methods, plain_error};
+use quorate_edge::http::response::{only_methods, plain_error};
 use quorate_store::command::{AUTH_KNOWN, Command};
 use quorate_store::tables::auth::v2::V2Users;
 use quorate_store::tables::v2::json::text;

@@ -11,7 +11,7 @@ use http::Method;
 use http::request::Parts;
 use quorate_edge::admission::{self, Received};
 use quorate_edge::http::RequestBody;
-use quorate_edge::http::answer::only_methods;
+use quorate_edge::http::response::only_methods;
 use quorate_store::command::{Command, Reply, V2_KNOWN};
 use quorate_store::tables::v2::event::Action;
 use quorate_store::tables::v2::json;
@@ -200,7 +200,7 @@ impl V2 {
             member.linearize().await?;
         }
         let (index, ends, found) = member.store.v2(|keys| {
-            let ends = keys.has_ends();
+            let ends = keys.has_expiries();
             let now = if ends { member.node.v2_time() } else { 0 };
             (keys.index(), ends, keys.get(&request.path, request.recursive, now))
         });

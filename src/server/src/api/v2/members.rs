@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
 use quorate_edge::http::RequestBody;
-use quorate_edge::http::answer::{only_methods, plain, plain_error};
+use quorate_edge::http::response::{only_methods, plain, plain_error};
 use quorate_store::command::Principal;
 use quorate_store::tables::v2::json::text;
 use quorate_types::proto::etcdserverpb as pb;

@@ -87,7 +87,10 @@ fn login_without_auth(member: &Member, caller: Caller<'_>) -> Result<RpcReply, S
 async fn recovery_token(member: &Member, caller: Caller<'_>, name: &str, password: &Secret) -> Option<String> {
     member.quorum_lost().await;
     member.store.auth_revision()?;
-    member.store.rights(name.as_bytes()).filter(|rights| rights.is_root)?;
+    member
+        .store
+        .user_permissions(name.as_bytes())
+        .filter(|permissions| permissions.is_root)?;
     let login = member
         .users
         .log_in(&member.store, address(caller), name, password.clone());

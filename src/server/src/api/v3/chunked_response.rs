@@ -6,7 +6,7 @@ use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use quorate_edge::rpc::{PieceFuture, Reply, ReplyBody};
 use quorate_runtime::budget::Reserved;
-use quorate_store::{Piece, RangeAnswer};
+use quorate_store::{Piece, RangeResult};
 use quorate_types::{Error, Status};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub struct ChunkedResponse {
 enum Part {
     Bytes(Bytes),
     /// The response, and how many of its bytes remain to be sent.
-    Pairs(Box<RangeAnswer>, usize),
+    Pairs(Box<RangeResult>, usize),
 }
 
 impl ChunkedResponse {
@@ -57,7 +57,7 @@ impl ChunkedResponse {
         }
     }
 
-    pub fn push_pairs(&mut self, result: RangeAnswer) {
+    pub fn push_pairs(&mut self, result: RangeResult) {
         let len = result.encoded_len();
         if len > 0 {
             self.len += len;
@@ -103,7 +103,7 @@ impl ChunkedResponse {
 
     /// Encodes a piece on the blocking pool, so that a slow disk delays only this response and not the connection's
     /// other calls.
-    async fn run_blocking(&self, result: Box<RangeAnswer>, piece: Piece) -> Result<(Box<RangeAnswer>, Bytes), Status> {
+    async fn run_blocking(&self, result: Box<RangeResult>, piece: Piece) -> Result<(Box<RangeResult>, Bytes), Status> {
         let stopped = || Status::from(Error::Stopped);
         let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| stopped())?;
         let done = tokio::task::spawn_blocking(move || {

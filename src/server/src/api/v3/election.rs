@@ -143,7 +143,7 @@ struct Changes<'a> {
 impl<'a> Changes<'a> {
     async fn of(member: &'a Member, caller: Caller<'_>, request: etcd::WatchCreateRequest) -> Result<Self, Status> {
         let mut stream = member.hub.stream();
-        stream.act_for(access::admit(member, caller, Method::Watch, &request).await?);
+        stream.set_principal(access::admit(member, caller, Method::Watch, &request).await?);
         stream.create(request);
         Ok(Self {
             member,

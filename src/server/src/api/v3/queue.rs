@@ -253,7 +253,7 @@ async fn deletion(member: &Member, caller: Caller<'_>, keys: [&Bytes; 2], revisi
             filters: vec![FilterType::Noput as i32],
             ..Default::default()
         };
-        stream.act_for(access::admit(member, caller, Method::Watch, &create).await?);
+        stream.set_principal(access::admit(member, caller, Method::Watch, &create).await?);
         stream.create(create);
     }
     loop {

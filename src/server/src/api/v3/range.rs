@@ -10,7 +10,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
 use quorate_runtime::budget::Reserved;
 use quorate_store::command::Principal;
-use quorate_store::{Piece, RangeAnswer, ReadPace, Selection, validate};
+use quorate_store::{Piece, RangeResult, ReadPace, Selection, validate};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget};
@@ -43,7 +43,7 @@ async fn linearized(
     member: &Arc<Member>,
     request: pb::RangeRequest,
     taken: ReadPace,
-) -> Result<(RangeAnswer, Option<Reserved>), Status> {
+) -> Result<(RangeResult, Option<Reserved>), Status> {
     if !request.serializable {
         member.linearize().await?;
     }
@@ -56,8 +56,8 @@ async fn linearized(
 /// Appends a RangeResponse: header, pairs, `more` and `count`.
 fn push_range(
     parts: &mut ChunkedResponse,
-    result: RangeAnswer,
-    header: impl FnOnce(&RangeAnswer) -> pb::ResponseHeader,
+    result: RangeResult,
+    header: impl FnOnce(&RangeResult) -> pb::ResponseHeader,
 ) {
     parts.push(encode_header(&header(&result)));
     let tail = encode_tail(&result);
@@ -73,7 +73,7 @@ fn encode_header(header: &pb::ResponseHeader) -> BytesMut {
 }
 
 /// The fields after the pairs.
-fn encode_tail(result: &RangeAnswer) -> BytesMut {
+fn encode_tail(result: &RangeResult) -> BytesMut {
     let mut tail = BytesMut::with_capacity(16);
     if result.more {
         prost::encoding::bool::encode(3, &result.more, &mut tail);
@@ -95,7 +95,7 @@ async fn select(
     member: &Arc<Member>,
     request: pb::RangeRequest,
     taken: ReadPace,
-) -> Result<(RangeAnswer, Option<Reserved>), Status> {
+) -> Result<(RangeResult, Option<Reserved>), Status> {
     match member.store.select(&request, taken)? {
         Selection::Done(result) => {
             let held = reserve(member, result.memory()).await?;
@@ -169,7 +169,7 @@ pub async fn read_only_txn(
     member.counts.selected_in_txn(result.ranges.len());
     // Reserve the memory of all ranges at once. Otherwise two transactions could each hold a part and wait for the
     // other's.
-    let held = reserve(member, result.ranges.iter().map(RangeAnswer::memory).sum()).await?;
+    let held = reserve(member, result.ranges.iter().map(RangeResult::memory).sum()).await?;
     drop(slot);
     let mut parts = ChunkedResponse::new(member, held);
     parts.push(encode_header(&member.header(result.revision)));
@@ -203,7 +203,7 @@ pub async fn pairs(
         let request = request.clone();
         let read = move |store: &quorate_store::Store| {
             let result = store.read_txn(&request)?;
-            let pairs = result.ranges.into_iter().map(RangeAnswer::into_kvs);
+            let pairs = result.ranges.into_iter().map(RangeResult::into_kvs);
             Ok((result.revision, pairs.collect::<Result<_, _>>()?))
         };
         let ((revision, pairs), _slot) = run_blocking(member, read).await?;
@@ -224,7 +224,7 @@ fn is_short_txn(request: &pb::TxnRequest) -> bool {
 
 /// Appends an element of a TxnResponse's `responses`: a ResponseOp with a RangeResponse, whose header has only the
 /// revision.
-fn push_response_op(parts: &mut ChunkedResponse, range: RangeAnswer) {
+fn push_response_op(parts: &mut ChunkedResponse, range: RangeResult) {
     let header = encode_header(&pb::ResponseHeader {
         revision: range.revision.0,
         ..Default::default()

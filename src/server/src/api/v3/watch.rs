@@ -76,7 +76,7 @@ async fn requests(
                 let mut stream = stream.lock();
                 match authorized {
                     Ok(principal) => {
-                        stream.act_for(principal);
+                        stream.set_principal(principal);
                         stream.create(create);
                     }
                     Err(refused) => stream.refuse(refused.to_string()),

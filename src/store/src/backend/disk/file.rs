@@ -12,7 +12,7 @@ use quorate_files::write_in_place;
 use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::io::{Errno, retry_on_intr};
 
-use super::{Disk, Place, RELEASE_BYTES};
+use super::{Disk, Location, RELEASE_BYTES};
 use crate::backend::Error;
 
 /// `st_blocks` counts in these, whatever the file system's block size is.
@@ -99,7 +99,7 @@ impl Drop for FileDisk {
 
 /// A path, with the reserve (`<name>.reserve`) and the unfinished new file (`<name>.incoming`) beside it.
 #[derive(Debug)]
-pub struct FilePlace {
+pub struct FileLocation {
     path: PathBuf,
     files: Mutex<Files>,
 }
@@ -111,7 +111,7 @@ struct Files {
     incoming: Weak<FileDisk>,
 }
 
-impl FilePlace {
+impl FileLocation {
     pub fn new(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
@@ -127,18 +127,18 @@ impl FilePlace {
         with_suffix(&self.path, ".reserve")
     }
 
-    fn sync_folder(&self) -> Result<(), Error> {
-        let folder = self
+    fn sync_directory(&self) -> Result<(), Error> {
+        let directory = self
             .path
             .parent()
-            .filter(|folder| !folder.as_os_str().is_empty())
+            .filter(|directory| !directory.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        let synced = File::open(folder).and_then(|folder| folder.sync_all());
+        let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.map_err(failed("sync the folder of backend file", &self.path))
     }
 }
 
-impl Place for FilePlace {
+impl Location for FileLocation {
     fn current(&self) -> Result<Option<Arc<dyn Disk>>, Error> {
         let path = &self.path;
         if !path.try_exists().map_err(failed("look for backend file", path))? {
@@ -164,13 +164,13 @@ impl Place for FilePlace {
     fn adopt(&self) -> Result<(), Error> {
         let mut files = self.files.lock();
         let path = &self.path;
-        let gone = || failed("name new backend file", path)(io::ErrorKind::NotFound.into());
-        let disk = files.incoming.upgrade().ok_or_else(gone)?;
+        let not_found = || failed("name new backend file", path)(io::ErrorKind::NotFound.into());
+        let disk = files.incoming.upgrade().ok_or_else(not_found)?;
         disk.direct.lock().take();
         // Synced before the rename, or a power loss could leave an incomplete file under the final name.
         disk.file.sync_all().map_err(failed("sync new backend file", path))?;
         std::fs::rename(self.incoming_path(), path).map_err(failed("name new backend file", path))?;
-        self.sync_folder()?;
+        self.sync_directory()?;
         match files.current.upgrade() {
             Some(old) => disk.take_reserve_of(&old),
             None => disk.open_reserve(&self.reserve_path())?,
@@ -272,7 +272,7 @@ impl Disk for FileDisk {
         };
         let now = self.reserved();
         if bytes > now {
-            if let Err(error) = set_aside(reserve, now, bytes) {
+            if let Err(error) = preallocate(reserve, now, bytes) {
                 // A partial reserve would only keep the disk full.
                 let _ = reserve.set_len(now);
                 return Err(error);
@@ -287,7 +287,7 @@ impl Disk for FileDisk {
 
 /// Allocates the reserve in the pieces in which it is released later, because btrfs frees the blocks of one call only
 /// together.
-fn set_aside(file: &File, from: u64, to: u64) -> io::Result<()> {
+fn preallocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {
         let len = (to - at).min(RELEASE_BYTES);
@@ -321,13 +321,13 @@ mod tests {
     #[test]
     fn what_is_written_past_the_cache_is_read_back() {
         const BLOCK: usize = 4096;
-        let folder = tempfile::tempdir().unwrap();
-        let place = FilePlace::new(&folder.path().join("backend"));
-        let disk = place.incoming().unwrap();
-        let file = place.files.lock().incoming.upgrade().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let location = FileLocation::new(&directory.path().join("backend"));
+        let disk = location.incoming().unwrap();
+        let file = location.files.lock().incoming.upgrade().unwrap();
         let is_direct = || file.direct.lock().is_some();
         let flags = OFlags::DIRECT.bits().cast_signed();
-        let (mut open, other) = (OpenOptions::new(), folder.path().join("other"));
+        let (mut open, other) = (OpenOptions::new(), directory.path().join("other"));
         let has_direct = open.write(true).create(true).custom_flags(flags).open(other).is_ok();
         assert_eq!(is_direct(), has_direct);
         let memory = vec![7; 4 * BLOCK];
@@ -342,7 +342,10 @@ mod tests {
             assert_eq!(is_direct(), has_direct && offset == 0, "after {len} at {offset}");
         }
         disk.sync().unwrap();
-        place.adopt().unwrap();
-        assert_eq!(std::fs::read(folder.path().join("backend")).unwrap().len(), 6 * BLOCK);
+        location.adopt().unwrap();
+        assert_eq!(
+            std::fs::read(directory.path().join("backend")).unwrap().len(),
+            6 * BLOCK
+        );
     }
 }

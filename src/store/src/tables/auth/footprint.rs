@@ -1,14 +1,14 @@
 //! The memory of users and roles.
 
 use prost::Message;
-use quorate_types::Error as Answer;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::authpb::{Role, User};
 use quorate_types::proto::quorate::auth_write::Change;
 
 use super::Auth;
 use crate::backend::SystemWrite;
 
-/// The entries of a user, a role or a permission in their maps and in the computed rights.
+/// The entries of a user, a role or a permission in their maps and in the computed permissions.
 const ITEM_BYTES: usize = 384;
 
 /// Each change encodes the whole record, and the commit copies it several times.
@@ -61,7 +61,7 @@ impl Auth {
         change: &Change,
         system: &mut Vec<SystemWrite>,
         bytes: &mut usize,
-    ) -> Result<(), Answer> {
+    ) -> Result<(), ApiError> {
         let before = self.affected_bytes(change);
         let mut written = Vec::new();
         let result = self.run(change.clone(), &mut written);

@@ -47,7 +47,7 @@ impl Ranges {
         self.around(key).is_some()
     }
 
-    /// Whether the set has every key of the range. Of a range that ends before it starts, it must have the start, so
+    /// Whether the set has every key of the range. For a range that ends before it starts, it must have the start, so
     /// that no request passes that names only foreign keys.
     pub fn covers(&self, range: &KeyRange) -> bool {
         let Some(span) = self.around(&range.start) else {
@@ -101,7 +101,7 @@ mod tests {
         assert!(!set.covers(&range("e", "")));
     }
 
-    /// With the right to read one key, etcd let its users watch all keys after it (GHSA-xg4h-6gfc-h4m8).
+    /// With permission to read one key, etcd let its users watch all keys after it (GHSA-xg4h-6gfc-h4m8).
     #[test]
     fn a_range_without_end_needs_a_permission_without_end() {
         let open = range("b", "\0");
@@ -133,16 +133,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_union_has_the_keys_of_its_parts(parts in vec(any_range(), 0..6), asked in any_range()) {
+        fn the_union_has_the_keys_of_its_parts(parts in vec(any_range(), 0..6), requested in any_range()) {
             let set = Ranges::union(parts.clone());
             let is_allowed = |key: &[u8]| parts.iter().any(|part| part.contains(key));
             for key in keys() {
                 prop_assert_eq!(set.contains(&key), is_allowed(&key), "{:?}", key);
             }
-            if !asked.is_empty() {
+            if !requested.is_empty() {
                 // Where a range ends, a listed key begins what is missing.
-                let all = keys().iter().filter(|key| asked.contains(key)).all(|key| is_allowed(key));
-                prop_assert_eq!(set.covers(&asked), all);
+                let all = keys().iter().filter(|key| requested.contains(key)).all(|key| is_allowed(key));
+                prop_assert_eq!(set.covers(&requested), all);
             }
         }
     }

@@ -1,11 +1,11 @@
-//! etcd's rules for users and roles, and the judgement of commands when they are applied.
+//! etcd's rules for users and roles, and the authorization of commands when they are applied.
 
 use quorate_types::proto::authpb::permission::Type;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::quorate as wire;
 use quorate_types::proto::quorate::auth_write::Change;
-use quorate_types::{Error as Answer, KeyRange};
+use quorate_types::{Error as ApiError, KeyRange};
 
 use super::*;
 use crate::backend::SystemWrite;
@@ -80,7 +80,7 @@ fn disable() -> Change {
 }
 
 impl World {
-    fn run(&mut self, change: Change) -> Result<(), Answer> {
+    fn run(&mut self, change: Change) -> Result<(), ApiError> {
         let before = self.records.len();
         let result = self.tables.auth.run(change, &mut self.records);
         assert!(
@@ -116,8 +116,8 @@ impl World {
         }
     }
 
-    fn permit(&mut self, principal: &Principal, command: &Command) -> Result<(), Answer> {
-        self.tables.permit(principal, command)
+    fn authorize(&mut self, principal: &Principal, command: &Command) -> Result<(), ApiError> {
+        self.tables.authorize(principal, command)
     }
 }
 
@@ -136,41 +136,41 @@ fn put_request(key: &'static str, lease: i64) -> pb::PutRequest {
 #[test]
 fn refusals_are_etcds() {
     let mut world = World::default();
-    assert_eq!(world.run(enable()), Err(Answer::RootUserNotExist));
+    assert_eq!(world.run(enable()), Err(ApiError::RootUserNotExist));
     world.run(user_add("root")).unwrap();
-    assert_eq!(world.run(enable()), Err(Answer::RootRoleNotExist));
-    assert_eq!(world.run(grant("root", "nope")), Err(Answer::RoleNotFound));
+    assert_eq!(world.run(enable()), Err(ApiError::RootRoleNotExist));
+    assert_eq!(world.run(grant("root", "nope")), Err(ApiError::RoleNotFound));
     world.run(grant("root", "root")).unwrap();
     world.run(enable()).unwrap();
     for (change, refusal) in [
-        (user_add(""), Answer::UserEmpty),
-        (user_add("root"), Answer::UserExists),
-        (user_delete("root"), Answer::InvalidAuthManagement),
-        (user_delete("nope"), Answer::UserNotFound),
-        (password("nope", ""), Answer::UserNotFound),
-        (grant("nope", "root"), Answer::UserNotFound),
-        (revoke("root", "root"), Answer::InvalidAuthManagement),
-        (revoke("root", "other"), Answer::RoleNotGranted),
-        (revoke("nope", "root"), Answer::UserNotFound),
-        (role_add(""), Answer::RoleEmpty),
-        (role_delete("root"), Answer::InvalidAuthManagement),
-        (role_delete("nope"), Answer::RoleNotFound),
+        (user_add(""), ApiError::UserEmpty),
+        (user_add("root"), ApiError::UserExists),
+        (user_delete("root"), ApiError::InvalidAuthManagement),
+        (user_delete("nope"), ApiError::UserNotFound),
+        (password("nope", ""), ApiError::UserNotFound),
+        (grant("nope", "root"), ApiError::UserNotFound),
+        (revoke("root", "root"), ApiError::InvalidAuthManagement),
+        (revoke("root", "other"), ApiError::RoleNotGranted),
+        (revoke("nope", "root"), ApiError::UserNotFound),
+        (role_add(""), ApiError::RoleEmpty),
+        (role_delete("root"), ApiError::InvalidAuthManagement),
+        (role_delete("nope"), ApiError::RoleNotFound),
         (
             Change::RoleGrant(permission("nope", Type::Read, "a", "")),
-            Answer::RoleNotFound,
+            ApiError::RoleNotFound,
         ),
         (
             Change::RoleRevoke(permission("nope", Type::Read, "a", "")),
-            Answer::RoleNotFound,
+            ApiError::RoleNotFound,
         ),
     ] {
         assert_eq!(world.run(change.clone()), Err(refusal), "{change:?}");
     }
     world.run(role_add("r")).unwrap();
-    assert_eq!(world.run(role_add("r")), Err(Answer::RoleExists));
+    assert_eq!(world.run(role_add("r")), Err(ApiError::RoleExists));
     assert_eq!(
         world.run(Change::RoleRevoke(permission("r", Type::Read, "a", ""))),
-        Err(Answer::PermissionNotGranted)
+        Err(ApiError::PermissionNotGranted)
     );
     world.run(disable()).unwrap();
     world.run(revoke("root", "root")).unwrap();
@@ -184,7 +184,7 @@ fn empty_permission_range_is_refused() {
     world.run(role_add("r")).unwrap();
     for (key, end) in [("", ""), ("", "\0"), ("b", "b"), ("b", "a")] {
         let granted = world.run(Change::RoleGrant(permission("r", Type::Read, key, end)));
-        assert_eq!(granted, Err(Answer::InvalidAuthManagement), "{key:?} {end:?}");
+        assert_eq!(granted, Err(ApiError::InvalidAuthManagement), "{key:?} {end:?}");
     }
     for (key, end) in [("b", ""), ("b", "c"), ("b", "\0"), ("\0", "\0")] {
         world
@@ -242,27 +242,27 @@ fn permissions_are_replaced_and_sorted() {
 }
 
 #[test]
-fn rights_follow_every_change() {
+fn permissions_follow_every_change() {
     let mut world = World::enabled();
     let key = |key: &'static str| KeyRange::single(key.into());
-    let rights = |world: &World| world.tables.auth.rights(b"alice").unwrap();
-    let first = rights(&world);
+    let permissions = |world: &World| world.tables.auth.user_permissions(b"alice").unwrap();
+    let first = permissions(&world);
     assert!(first.may_read(&key("a")) && !first.may_write(&key("a")));
     assert!(first.may_write(&key("b")) && !first.is_root);
-    assert!(Arc::ptr_eq(&first, &rights(&world)), "computed once");
+    assert!(Arc::ptr_eq(&first, &permissions(&world)), "computed once");
     world
         .run(Change::RoleRevoke(permission("some", Type::Write, "b", "")))
         .unwrap();
-    assert!(!rights(&world).may_write(&key("b")));
+    assert!(!permissions(&world).may_write(&key("b")));
     world.run(role_delete("some")).unwrap();
-    assert!(!rights(&world).may_read(&key("a")) && rights(&world).roles.is_empty());
+    assert!(!permissions(&world).may_read(&key("a")) && permissions(&world).roles.is_empty());
     world.run(grant("alice", "root")).unwrap();
-    assert!(rights(&world).is_root && rights(&world).may_write(&KeyRange::all()));
+    assert!(permissions(&world).is_root && permissions(&world).may_write(&KeyRange::all()));
     world.run(user_delete("alice")).unwrap();
-    assert_eq!(world.tables.auth.rights(b"alice"), None);
+    assert_eq!(world.tables.auth.user_permissions(b"alice"), None);
 }
 
-/// A token names the revision of its user's password, so a user that is made again must not get the old one.
+/// A token names the revision of its user's password, so a user that is created again must not get the old one.
 #[test]
 fn a_password_never_has_an_earlier_revision_again() {
     let mut world = World::enabled();
@@ -280,32 +280,38 @@ fn a_password_never_has_an_earlier_revision_again() {
 }
 
 #[test]
-fn commands_are_judged_again_when_they_are_applied() {
+fn commands_are_authorized_again_when_they_are_applied() {
     let mut world = World::enabled();
     let alice = world.user("alice");
     let compact = Command::Compact(pb::CompactionRequest::default());
-    world.permit(&alice, &put("b", 0)).unwrap();
-    assert_eq!(world.permit(&alice, &compact), Err(Answer::PermissionDenied));
-    world.permit(&world.user("root"), &compact).unwrap();
+    world.authorize(&alice, &put("b", 0)).unwrap();
+    assert_eq!(world.authorize(&alice, &compact), Err(ApiError::PermissionDenied));
+    world.authorize(&world.user("root"), &compact).unwrap();
     // A member that was late let it in without a user.
-    assert_eq!(world.permit(&Principal::Unnamed, &put("b", 0)), Err(Answer::UserEmpty));
-    assert_eq!(world.permit(&Principal::Unnamed, &compact), Err(Answer::UserEmpty));
-    world.permit(&Principal::Member, &compact).unwrap();
+    assert_eq!(
+        world.authorize(&Principal::Unnamed, &put("b", 0)),
+        Err(ApiError::UserEmpty)
+    );
+    assert_eq!(world.authorize(&Principal::Unnamed, &compact), Err(ApiError::UserEmpty));
+    world.authorize(&Principal::Member, &compact).unwrap();
     let expiry = |expired_in_term| Command::LeaseRevoke(wire::LeaseRevoke { id: 1, expired_in_term });
-    world.permit(&Principal::Unnamed, &expiry(3)).unwrap();
-    assert_eq!(world.permit(&Principal::Unnamed, &expiry(0)), Err(Answer::UserEmpty));
+    world.authorize(&Principal::Unnamed, &expiry(3)).unwrap();
+    assert_eq!(
+        world.authorize(&Principal::Unnamed, &expiry(0)),
+        Err(ApiError::UserEmpty)
+    );
 
     world.run(user_add("bob")).unwrap();
-    assert_eq!(world.permit(&alice, &put("b", 0)), Err(Answer::AuthOldRevision));
+    assert_eq!(world.authorize(&alice, &put("b", 0)), Err(ApiError::AuthOldRevision));
     let alice = world.user("alice");
-    world.permit(&alice, &put("b", 0)).unwrap();
+    world.authorize(&alice, &put("b", 0)).unwrap();
     world.run(user_delete("alice")).unwrap();
     let late = world.user("alice");
-    assert_eq!(world.permit(&late, &put("b", 0)), Err(Answer::PermissionDenied));
-    assert_eq!(world.permit(&late, &compact), Err(Answer::UserNotFound));
+    assert_eq!(world.authorize(&late, &put("b", 0)), Err(ApiError::PermissionDenied));
+    assert_eq!(world.authorize(&late, &compact), Err(ApiError::UserNotFound));
     world.run(disable()).unwrap();
-    world.permit(&Principal::Unnamed, &compact).unwrap();
-    world.permit(&late, &put("b", 0)).unwrap();
+    world.authorize(&Principal::Unnamed, &compact).unwrap();
+    world.authorize(&late, &put("b", 0)).unwrap();
 }
 
 /// A user who attaches a key to a lease must be able to revoke it. In a transaction, etcd did not check that
@@ -331,18 +337,18 @@ fn a_lease_with_foreign_keys_is_closed() {
         expired_in_term: 0,
     });
     for command in [put("b", 7), put_in_txn(7), revoke.clone()] {
-        world.permit(&alice, &command).unwrap();
+        world.authorize(&alice, &command).unwrap();
     }
     world.tables.leases.attach(b"b", 7);
-    world.permit(&alice, &put("b", 7)).unwrap();
+    world.authorize(&alice, &put("b", 7)).unwrap();
     // Root attaches a key that alice may not write, after alice's right was remembered.
-    world.permit(&world.user("root"), &put("z", 7)).unwrap();
+    world.authorize(&world.user("root"), &put("z", 7)).unwrap();
     world.tables.leases.attach(b"z", 7);
     for command in [put("b", 7), put_in_txn(7), revoke.clone()] {
-        assert_eq!(world.permit(&alice, &command), Err(Answer::PermissionDenied));
+        assert_eq!(world.authorize(&alice, &command), Err(ApiError::PermissionDenied));
     }
-    world.permit(&alice, &put("b", 0)).unwrap();
-    world.permit(&Principal::Member, &revoke).unwrap();
+    world.authorize(&alice, &put("b", 0)).unwrap();
+    world.authorize(&Principal::Member, &revoke).unwrap();
 }
 
 #[test]
@@ -350,10 +356,13 @@ fn imported_users_count_once_all_members_know_them() {
     let mut world = World::enabled();
     world.tables.members = Default::default();
     assert_eq!(world.tables.auth_in_force(), 0);
-    world.permit(&Principal::Unnamed, &put("b", 0)).unwrap();
+    world.authorize(&Principal::Unnamed, &put("b", 0)).unwrap();
     world.tables.members.raise_level(AUTH_KNOWN, &mut world.records);
     assert_eq!(world.tables.auth_in_force(), world.tables.auth.revision());
-    assert_eq!(world.permit(&Principal::Unnamed, &put("b", 0)), Err(Answer::UserEmpty));
+    assert_eq!(
+        world.authorize(&Principal::Unnamed, &put("b", 0)),
+        Err(ApiError::UserEmpty)
+    );
 }
 
 #[test]
@@ -425,20 +434,20 @@ fn users_of_the_v2_api_change_one_step_at_a_time() {
     world.run(write(0, "users/a", Some("1"))).unwrap();
     assert_eq!(
         world.run(write(0, "users/b", Some("2"))),
-        Err(Answer::AuthOldRevision),
+        Err(ApiError::AuthOldRevision),
         "the member had read an older state"
     );
     world.run(write(1, "enabled", Some("true"))).unwrap();
-    // A member that does not know this yet has judged nothing.
-    for (judged_by, expected) in [(0, Err(Answer::AuthOldRevision)), (2, Ok(()))] {
-        assert_eq!(world.permit(&Principal::Unnamed, &v2_write(judged_by)), expected);
+    // A member that does not know this yet has authorized nothing.
+    for (authorized_by, expected) in [(0, Err(ApiError::AuthOldRevision)), (2, Ok(()))] {
+        assert_eq!(world.authorize(&Principal::Unnamed, &v2_write(authorized_by)), expected);
     }
     world.run(write(2, "users/a", None)).unwrap();
     assert_eq!(world.tables.auth.v2.below("users/").count(), 0);
     world.run(write(3, "enabled", Some("false"))).unwrap();
-    assert_eq!(world.permit(&Principal::Unnamed, &v2_write(0)), Ok(()));
+    assert_eq!(world.authorize(&Principal::Unnamed, &v2_write(0)), Ok(()));
     assert_eq!(
-        world.permit(&Principal::Unnamed, &v2_write(3)),
-        Err(Answer::AuthOldRevision)
+        world.authorize(&Principal::Unnamed, &v2_write(3)),
+        Err(ApiError::AuthOldRevision)
     );
 }

@@ -1,18 +1,18 @@
 //! Users and roles of the v2 API. They are apart from those of v3.
 //!
-//! The records are JSON as etcd 3.4 stores it, and the store does not look into them. A member derives a change from the
-//! records that it has read. The change counts only if they are still the newest when it is applied.
+//! The records are JSON as etcd 3.4 stores it, and the store does not look into them. A member derives a change from
+//! the records that it has read. The change counts only if they are still the newest when it is applied.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_types::Error as Answer;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::V2UsersWrite;
 
 use super::record;
 use crate::backend::{Record, SystemTable, SystemWrite};
 
-/// The record that says whether users have to log in.
+/// The record that says whether authentication is enabled.
 pub const ENABLED: &str = "enabled";
 
 /// Begins the names of the stored records. The one with nothing after it is the version.
@@ -34,7 +34,7 @@ impl V2Users {
         self.get(ENABLED).is_some_and(|value| value == "true")
     }
 
-    /// The version while users have to log in, else 0.
+    /// The version while authentication is enabled, else 0.
     pub fn in_force(&self) -> u64 {
         if self.is_enabled() { self.version } else { 0 }
     }
@@ -55,9 +55,9 @@ impl V2Users {
             .map(|(_, value)| value)
     }
 
-    pub(super) fn run(&mut self, write: V2UsersWrite, system: &mut Vec<SystemWrite>) -> Result<(), Answer> {
+    pub(super) fn run(&mut self, write: V2UsersWrite, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         if write.version != self.version {
-            return Err(Answer::AuthOldRevision);
+            return Err(ApiError::AuthOldRevision);
         }
         self.version += 1;
         let version = Bytes::copy_from_slice(&self.version.to_be_bytes());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_types::Error as Answer;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::authpb::{Permission, Role, User, UserAddOptions};
 use quorate_types::proto::quorate::auth_write::Change;
 use quorate_types::proto::quorate::{AuthRolePermission, AuthUserAdd, AuthUserPassword, AuthUserRole};
@@ -13,7 +13,7 @@ use crate::backend::{Record, SystemTable, SystemWrite};
 type Records = Vec<SystemWrite>;
 
 impl Auth {
-    pub fn run(&mut self, change: Change, system: &mut Records) -> Result<(), Answer> {
+    pub fn run(&mut self, change: Change, system: &mut Records) -> Result<(), ApiError> {
         match change {
             Change::Enable(enable) => self.enable(&enable.token_key, system),
             Change::Disable(_) => {
@@ -39,13 +39,13 @@ impl Auth {
         }
     }
 
-    fn enable(&mut self, token_key: &[u8], system: &mut Records) -> Result<(), Answer> {
+    fn enable(&mut self, token_key: &[u8], system: &mut Records) -> Result<(), ApiError> {
         if self.is_enabled {
             return Ok(());
         }
-        let root = self.user(ROOT).ok_or(Answer::RootUserNotExist)?;
+        let root = self.user(ROOT).ok_or(ApiError::RootUserNotExist)?;
         if !root.roles.iter().any(|role| role == ROOT) {
-            return Err(Answer::RootRoleNotExist);
+            return Err(ApiError::RootRoleNotExist);
         }
         self.is_enabled = true;
         system.push((SystemTable::Auth, ENABLED.into(), Some(Bytes::from_static(&[1]).into())));
@@ -72,20 +72,20 @@ impl Auth {
         ));
     }
 
-    fn add_user(&mut self, add: AuthUserAdd, system: &mut Records) -> Result<(), Answer> {
+    fn add_user(&mut self, add: AuthUserAdd, system: &mut Records) -> Result<(), ApiError> {
         let AuthUserAdd {
             name,
             password,
             no_password,
         } = add;
         if name.is_empty() {
-            return Err(Answer::UserEmpty);
+            return Err(ApiError::UserEmpty);
         }
         if self.user(&name).is_some() {
-            return Err(Answer::UserExists);
+            return Err(ApiError::UserExists);
         }
         self.next_revision(system);
-        self.note_password(name.as_bytes(), system);
+        self.record_password_change(name.as_bytes(), system);
         self.store_user(
             User {
                 name: Bytes::copy_from_slice(name.as_bytes()),
@@ -98,12 +98,12 @@ impl Auth {
         Ok(())
     }
 
-    fn delete_user(&mut self, name: &str, system: &mut Records) -> Result<(), Answer> {
+    fn delete_user(&mut self, name: &str, system: &mut Records) -> Result<(), ApiError> {
         if self.is_enabled && name == ROOT {
-            return Err(Answer::InvalidAuthManagement);
+            return Err(ApiError::InvalidAuthManagement);
         }
         let name = name.as_bytes();
-        self.users.remove(name).ok_or(Answer::UserNotFound)?;
+        self.users.remove(name).ok_or(ApiError::UserNotFound)?;
         self.next_revision(system);
         system.push((SystemTable::Auth, record(USERS, name), None));
         if self.passwords.remove(name).is_some() {
@@ -112,25 +112,25 @@ impl Auth {
         Ok(())
     }
 
-    /// As in etcd, no password fits an empty hash, and a user that was made without a password gets none.
-    fn set_password(&mut self, change: &AuthUserPassword, system: &mut Records) -> Result<(), Answer> {
+    /// As in etcd, no password fits an empty hash, and a user that was created without a password gets none.
+    fn set_password(&mut self, change: &AuthUserPassword, system: &mut Records) -> Result<(), ApiError> {
         let mut user = self.find_user(&change.name)?;
         user.password = match has_no_password(&user) {
             true => Bytes::new(),
             false => Bytes::copy_from_slice(&change.password),
         };
         self.next_revision(system);
-        self.note_password(&user.name, system);
+        self.record_password_change(&user.name, system);
         self.store_user(user, system);
         Ok(())
     }
 
     /// The role `root` may be granted although it was never added.
-    fn grant_role(&mut self, grant: AuthUserRole, system: &mut Records) -> Result<(), Answer> {
+    fn grant_role(&mut self, grant: AuthUserRole, system: &mut Records) -> Result<(), ApiError> {
         let AuthUserRole { name, role } = grant;
         let mut user = self.find_user(&name)?;
         if role != ROOT && !self.roles.contains_key(role.as_bytes()) {
-            return Err(Answer::RoleNotFound);
+            return Err(ApiError::RoleNotFound);
         }
         if user.roles.contains(&role) {
             return Ok(());
@@ -142,26 +142,26 @@ impl Auth {
         Ok(())
     }
 
-    fn revoke_role(&mut self, revoke: &AuthUserRole, system: &mut Records) -> Result<(), Answer> {
+    fn revoke_role(&mut self, revoke: &AuthUserRole, system: &mut Records) -> Result<(), ApiError> {
         let AuthUserRole { name, role } = revoke;
         if self.is_enabled && name == ROOT && role == ROOT {
-            return Err(Answer::InvalidAuthManagement);
+            return Err(ApiError::InvalidAuthManagement);
         }
         let mut user = self.find_user(name)?;
         if !remove(&mut user.roles, role) {
-            return Err(Answer::RoleNotGranted);
+            return Err(ApiError::RoleNotGranted);
         }
         self.next_revision(system);
         self.store_user(user, system);
         Ok(())
     }
 
-    fn add_role(&mut self, name: &str, system: &mut Records) -> Result<(), Answer> {
+    fn add_role(&mut self, name: &str, system: &mut Records) -> Result<(), ApiError> {
         if name.is_empty() {
-            return Err(Answer::RoleEmpty);
+            return Err(ApiError::RoleEmpty);
         }
         if self.roles.contains_key(name.as_bytes()) {
-            return Err(Answer::RoleExists);
+            return Err(ApiError::RoleExists);
         }
         self.next_revision(system);
         let role = Role {
@@ -172,11 +172,11 @@ impl Auth {
         Ok(())
     }
 
-    fn delete_role(&mut self, name: &str, system: &mut Records) -> Result<(), Answer> {
+    fn delete_role(&mut self, name: &str, system: &mut Records) -> Result<(), ApiError> {
         if self.is_enabled && name == ROOT {
-            return Err(Answer::InvalidAuthManagement);
+            return Err(ApiError::InvalidAuthManagement);
         }
-        self.roles.remove(name.as_bytes()).ok_or(Answer::RoleNotFound)?;
+        self.roles.remove(name.as_bytes()).ok_or(ApiError::RoleNotFound)?;
         self.next_revision(system);
         system.push((SystemTable::Auth, record(ROLES, name.as_bytes()), None));
         let holders: Vec<User> = self.users.values().cloned().collect();
@@ -188,7 +188,7 @@ impl Auth {
         Ok(())
     }
 
-    fn grant_permission(&mut self, grant: AuthRolePermission, system: &mut Records) -> Result<(), Answer> {
+    fn grant_permission(&mut self, grant: AuthRolePermission, system: &mut Records) -> Result<(), ApiError> {
         let AuthRolePermission {
             role,
             permission,
@@ -198,7 +198,7 @@ impl Auth {
         // An empty range would be no permission at all, and looks like one.
         let is_range = range_end.is_empty() || *range_end == *b"\0" || range_end > key;
         if key.is_empty() || !is_range {
-            return Err(Answer::InvalidAuthManagement);
+            return Err(ApiError::InvalidAuthManagement);
         }
         let mut role = self.find_role(&role)?;
         let granted = &mut role.key_permission;
@@ -222,37 +222,37 @@ impl Auth {
         Ok(())
     }
 
-    fn revoke_permission(&mut self, revoke: &AuthRolePermission, system: &mut Records) -> Result<(), Answer> {
+    fn revoke_permission(&mut self, revoke: &AuthRolePermission, system: &mut Records) -> Result<(), ApiError> {
         let mut role = self.find_role(&revoke.role)?;
         let before = role.key_permission.len();
         role.key_permission
             .retain(|known| known.key != revoke.key || known.range_end != revoke.range_end);
         if role.key_permission.len() == before {
-            return Err(Answer::PermissionNotGranted);
+            return Err(ApiError::PermissionNotGranted);
         }
         self.next_revision(system);
         self.store_role(role, system);
         Ok(())
     }
 
-    fn find_user(&self, name: &str) -> Result<User, Answer> {
-        self.user(name).cloned().ok_or(Answer::UserNotFound)
+    fn find_user(&self, name: &str) -> Result<User, ApiError> {
+        self.user(name).cloned().ok_or(ApiError::UserNotFound)
     }
 
-    fn find_role(&self, name: &str) -> Result<Role, Answer> {
-        self.roles.get(name.as_bytes()).cloned().ok_or(Answer::RoleNotFound)
+    fn find_role(&self, name: &str) -> Result<Role, ApiError> {
+        self.roles.get(name.as_bytes()).cloned().ok_or(ApiError::RoleNotFound)
     }
 
-    /// Every change that a user's rights or password can follow from calls this.
+    /// Every change that a user's permissions or password can follow from calls this.
     fn next_revision(&mut self, system: &mut Records) {
         self.revision = self.revision() + 1;
-        self.rights.0.get_mut().clear();
+        self.user_permissions.0.get_mut().clear();
         let value = Bytes::copy_from_slice(&self.revision.to_be_bytes());
         system.push((SystemTable::Auth, REVISION.into(), Some(value.into())));
     }
 
     /// The user's password is set at the present revision.
-    fn note_password(&mut self, user: &[u8], system: &mut Records) {
+    fn record_password_change(&mut self, user: &[u8], system: &mut Records) {
         self.passwords.insert(Bytes::copy_from_slice(user), self.revision);
         let value = Bytes::copy_from_slice(&self.revision.to_be_bytes());
         system.push((SystemTable::Secret, password_record(user), Some(value.into())));

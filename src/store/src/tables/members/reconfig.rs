@@ -230,8 +230,8 @@ mod tests {
             ("SSL", 3, &[1, 3], &[1], true), // a learner
             ("S", 9, &[1], &[1], true),      // an unknown id
         ] {
-            let answer = is_safe_to_remove(&members(kinds), id, 1, &set(now), &set(steady));
-            assert_eq!(answer, safe, "{kinds} without {id}, {now:?}, {steady:?}");
+            let response = is_safe_to_remove(&members(kinds), id, 1, &set(now), &set(steady));
+            assert_eq!(response, safe, "{kinds} without {id}, {now:?}, {steady:?}");
         }
     }
 }

@@ -37,8 +37,8 @@ impl<'n> Fields<'n> {
             path: &view.path,
             value: view.value.as_deref(),
             is_dir: view.is_dir,
-            end: view.life.map(|life| life.end),
-            ttl_secs: view.life.map_or(0, |life| life.secs),
+            end: view.remaining_ttl.map(|remaining_ttl| remaining_ttl.end),
+            ttl_secs: view.remaining_ttl.map_or(0, |remaining_ttl| remaining_ttl.secs),
             modified: view.modified,
             created: view.created,
         }
@@ -129,7 +129,7 @@ mod tests {
     use prost::Message;
     use quorate_types::proto::quorate::{V2Event, V2Node};
 
-    use super::super::event::Life;
+    use super::super::event::RemainingTtl;
     use super::*;
 
     fn message(view: &NodeView) -> V2Node {
@@ -137,8 +137,8 @@ mod tests {
             path: view.path.to_vec().into(),
             value: view.value.as_ref().map(|value| value.to_vec().into()),
             dir: view.is_dir,
-            end: view.life.map(|life| life.end),
-            ttl_secs: view.life.map_or(0, |life| life.secs),
+            end: view.remaining_ttl.map(|remaining_ttl| remaining_ttl.end),
+            ttl_secs: view.remaining_ttl.map_or(0, |remaining_ttl| remaining_ttl.secs),
             modified: view.modified,
             created: view.created,
         }
@@ -146,20 +146,20 @@ mod tests {
 
     #[test]
     fn events_are_encoded_as_prost_does() {
-        let view = |len: usize, life, modified| NodeView {
+        let view = |len: usize, remaining_ttl, modified| NodeView {
             path: b"/a/b"[..].into(),
             value: (len < 1000).then(|| vec![b'v'; len].into()),
             is_dir: len >= 1000,
-            life,
+            remaining_ttl,
             modified,
             created: u64::MAX,
         };
-        let life = |end, secs| Some(Life { end, secs });
+        let remaining_ttl = |end, secs| Some(RemainingTtl { end, secs });
         let nodes = [
             view(0, None, 0),
-            view(127, life(0, 1), 127),
-            view(128, life(-1, 0), 128),
-            view(1000, life(i64::MAX, i64::MAX), u64::MAX),
+            view(127, remaining_ttl(0, 1), 127),
+            view(128, remaining_ttl(-1, 0), 128),
+            view(1000, remaining_ttl(i64::MAX, i64::MAX), u64::MAX),
         ];
         for (at, action) in Action::ALL.into_iter().enumerate() {
             for (node, before) in nodes

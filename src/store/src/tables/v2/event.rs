@@ -1,4 +1,4 @@
-//! What a write did, what a read found, and why a request was refused, in the terms of etcd's v2 API.
+//! Events, nodes and errors, in the terms of etcd's v2 API.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub struct Event {
     pub node: NodeView,
     /// The node as it was.
     pub before: Option<NodeView>,
-    /// It changed only the TTL, and no waiting client hears of it.
+    /// It changed only the TTL, and no waiting client is notified of it.
     pub is_refresh: bool,
 }
 
@@ -63,21 +63,21 @@ pub struct NodeView {
     /// `None` for directories, and for a file that the event removed.
     pub value: Option<Value>,
     pub is_dir: bool,
-    pub life: Option<Life>,
+    pub remaining_ttl: Option<RemainingTtl>,
     pub modified: u64,
     pub created: u64,
 }
 
-/// What is left of a TTL.
+/// The remainder of a TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Life {
+pub struct RemainingTtl {
     /// By the replicated clock, in milliseconds.
     pub end: i64,
-    /// Seconds left when the view was made, rounded up.
+    /// Seconds left when the view was created, rounded up.
     pub secs: i64,
 }
 
-impl Life {
+impl RemainingTtl {
     pub(super) fn of(end: i64, clock: i64) -> Self {
         let millis = end.saturating_sub(clock).max(0) as u64;
         Self {
@@ -93,7 +93,7 @@ impl NodeView {
             path: path.clone(),
             value: node.value().cloned(),
             is_dir: node.is_dir(),
-            life: node.end.map(|end| Life::of(end, clock)),
+            remaining_ttl: node.end.map(|end| RemainingTtl::of(end, clock)),
             modified: node.modified,
             created: node.created,
         }
@@ -104,11 +104,11 @@ impl NodeView {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     pub event: Arc<Event>,
-    /// The paths of all nodes that are gone, that of the event's own node included.
+    /// The paths of all nodes that were removed, that of the event's own node included.
     pub removed: Vec<Path>,
 }
 
-/// Why a request was refused. Nothing was changed.
+/// The reason why a request was refused. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     pub code: ErrorCode,
@@ -129,7 +129,7 @@ macro_rules! codes {
                 self as u16
             }
 
-            /// The status of the HTTP answer.
+            /// The status of the HTTP response.
             pub const fn status(self) -> u16 {
                 match self { $(Self::$name => $status,)* }
             }

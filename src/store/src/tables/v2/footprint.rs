@@ -34,12 +34,12 @@ fn of_subtree(path_len: usize, node: &Node) -> usize {
     bytes
 }
 
-/// What a write with a clean path adds to an empty tree, which is the most that it can add.
+/// The memory that a write with a clean path adds to an empty tree, which is the most that it can add.
 pub fn growth_max(write: &V2Write) -> usize {
     creation(write, 2)
 }
 
-/// What a write adds if the nodes are missing whose paths have `missing_from` bytes or more.
+/// The memory that a write adds if the nodes are missing whose paths have `missing_from` bytes or more.
 fn creation(write: &V2Write, missing_from: usize) -> usize {
     let directory = |len| if len >= missing_from { cost(len, 0) } else { 0 };
     let above: usize = path::above(&write.path).map(|above| directory(above.len())).sum();
@@ -70,7 +70,7 @@ impl Tree {
         }
     }
 
-    /// What a write with a clean path would add to [`Tree::bytes`] if its conditions held.
+    /// The memory that a write with a clean path would add to [`Tree::bytes`] if its conditions held.
     pub fn growth(&self, write: &V2Write) -> usize {
         let len = write.path.len();
         match (write.kind(), self.find(&write.path)) {

@@ -1,7 +1,7 @@
 //! The last events. A client that waits from an index in the past gets the first event after it from here.
 //!
-//! Every member stores the last [`EVENTS_MAX`] events and knows their checksums. In memory it keeps only the newest ones
-//! that fit its own limit. So the limit affects neither the file nor the comparison of members.
+//! Every member stores the last [`EVENTS_MAX`] events and knows their checksums. In memory it keeps only the newest
+//! ones that fit its own limit. So the limit affects neither the file nor the comparison of members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) const EVENTS_MAX: usize = 1000;
 pub struct History {
     events: VecDeque<Arc<Event>>,
     /// For each stored event, the checksum of it and all before it.
-    sums: VecDeque<u32>,
+    checksums: VecDeque<u32>,
     bytes: usize,
     /// `None`: no limit. The newest event is kept in any case.
     pub(super) bytes_max: Option<usize>,
@@ -33,10 +33,10 @@ impl Event {
 
 impl History {
     pub(super) fn push(&mut self, event: Arc<Event>, sum: u32) {
-        if self.sums.len() == EVENTS_MAX {
-            self.sums.pop_front();
+        if self.checksums.len() == EVENTS_MAX {
+            self.checksums.pop_front();
         }
-        self.sums.push_back(sum);
+        self.checksums.push_back(sum);
         self.bytes += event.bytes();
         while (self.events.len() == EVENTS_MAX || self.bytes_max.is_some_and(|max| self.bytes > max))
             && let Some(oldest) = self.events.pop_front()
@@ -54,7 +54,7 @@ impl History {
     pub(super) fn into_events(self) -> impl Iterator<Item = Arc<Event>> {
         assert_eq!(
             self.events.len(),
-            self.sums.len(),
+            self.checksums.len(),
             "a store that is copied has no memory limit"
         );
         self.events.into_iter()
@@ -65,14 +65,14 @@ impl History {
     }
 
     /// The checksum over all events up to the last one. Members that have applied the same writes have the same one.
-    pub(super) fn last_sum(&self) -> u32 {
-        self.sums.back().copied().unwrap_or(0)
+    pub(super) fn last_checksum(&self) -> u32 {
+        self.checksums.back().copied().unwrap_or(0)
     }
 
     /// The checksum over all events up to `index`. `None` if that event is not stored.
-    pub fn sum_at(&self, index: u64) -> Option<u32> {
+    pub fn checksum_at(&self, index: u64) -> Option<u32> {
         let back = self.events.back()?.index.checked_sub(index)?;
-        self.sums.iter().nth_back(usize::try_from(back).ok()?).copied()
+        self.checksums.iter().nth_back(usize::try_from(back).ok()?).copied()
     }
 
     /// The first event from `index` on that a client sees which waits at `path`, which is clean. `None`: it has not

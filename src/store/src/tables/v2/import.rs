@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use super::event::{Action, Event, Life, NodeView};
+use super::event::{Action, Event, NodeView, RemainingTtl};
 use super::history::EVENTS_MAX;
 use super::node::{Children, Content, Node};
 use super::{Tree, Value, directory, footprint, path};
 
 /// A node as another store had it.
 #[derive(Clone, Debug)]
-pub struct Foreign {
+pub struct ImportedNode {
     /// `None`: a directory.
     pub value: Option<Value>,
     pub created: u64,
@@ -21,14 +21,14 @@ pub struct Foreign {
 
 /// A node in an event, as another store had it.
 #[derive(Clone, Debug)]
-pub struct ForeignView {
+pub struct ImportedView {
     pub path: Vec<u8>,
     pub is_dir: bool,
     pub ttl_secs: i64,
-    pub node: Foreign,
+    pub node: ImportedNode,
 }
 
-impl ForeignView {
+impl ImportedView {
     fn view(self) -> NodeView {
         let Self {
             path,
@@ -40,7 +40,7 @@ impl ForeignView {
             path: path.into(),
             value: node.value,
             is_dir,
-            life: node.end.map(|end| Life { end, secs: ttl_secs }),
+            remaining_ttl: node.end.map(|end| RemainingTtl { end, secs: ttl_secs }),
             modified: node.modified,
             created: node.created,
         }
@@ -49,8 +49,8 @@ impl ForeignView {
 
 impl Tree {
     /// Adds a node. Directories come before what is in them.
-    pub fn add_foreign(&mut self, path: &[u8], node: Foreign) {
-        let Foreign {
+    pub fn import_node(&mut self, path: &[u8], node: ImportedNode) {
+        let ImportedNode {
             value,
             created,
             modified,
@@ -60,40 +60,34 @@ impl Tree {
             created,
             ..Node::new(value, modified, end)
         };
-        self.place(path, node, modified);
+        self.insert_at(path, node, modified);
         self.touched.push(path.into());
-        self.ends_at(path, None, end);
+        self.expires_at(path, None, end);
     }
 
     /// Adds an event of the past. They come in their order, and without gaps.
-    pub fn add_foreign_event(
-        &mut self,
-        action: &str,
-        node: ForeignView,
-        before: Option<ForeignView>,
-        is_refresh: bool,
-    ) {
+    pub fn import_event(&mut self, action: &str, node: ImportedView, before: Option<ImportedView>, is_refresh: bool) {
         let action = Action::ALL.into_iter().find(|known| known.name() == action);
         self.keep(Arc::new(Event {
             // etcd has no other ones.
             action: action.unwrap_or(Action::Set),
             index: node.node.modified,
             node: node.view(),
-            before: before.map(ForeignView::view),
+            before: before.map(ImportedView::view),
             is_refresh,
         }));
     }
 
-    /// Sets when a node ends, to the millisecond. A write gives whole seconds from now on.
+    /// Sets when a node expires, to the millisecond. A write gives whole seconds from now on.
     pub fn expire_at(&mut self, path: &[u8], end: Option<i64>) {
         let Some(node) = self.find_mut(path) else { return };
         let before = std::mem::replace(&mut node.end, end);
-        self.ends_at(path, before, end);
+        self.expires_at(path, before, end);
         self.touched.push(path.into());
     }
 
-    /// The directory at `root` as a tree of its own, with the same index. Clients hear of no events elsewhere. `now`:
-    /// what its clock shows. What has ended by then expires at the first entry of the log.
+    /// The directory at `root` as a tree of its own, with the same index. Clients are not notified of events elsewhere.
+    /// `now`: what its clock shows. Nodes whose TTL has run out by then expire at the first entry of the log.
     pub fn below(mut self, root: &[u8], now: i64) -> Self {
         let mut tree = Self {
             root: directory(&mut self.root, root, &mut 0).cloned().unwrap_or_default(),
@@ -105,7 +99,7 @@ impl Tree {
         walk(&tree.root, &mut Vec::new(), &mut paths);
         for (path, end) in paths {
             tree.bytes += tree.find(&path).map_or(0, |node| footprint::of_node(path.len(), node));
-            tree.ends_at(&path, None, end);
+            tree.expires_at(&path, None, end);
             tree.touched.push(path.into());
         }
         for event in self.history.events() {
@@ -155,7 +149,7 @@ fn moved(event: &Event, root: &[u8]) -> Event {
             path: b"/"[..].into(),
             value: None,
             is_dir: true,
-            life: None,
+            remaining_ttl: None,
             modified: event.index,
             created: event.index,
         };

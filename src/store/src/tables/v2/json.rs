@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::event::{Error, Event, Life, NodeView};
+use super::event::{Error, Event, NodeView, RemainingTtl};
 
 /// Turns an end on the replicated clock into the text of a time, such as `2026-01-31T10:00:00.5Z`. Only the member that
-/// answers knows the time of day.
+/// responds knows the time of day.
 pub type TimeOfDay<'a> = &'a dyn Fn(i64) -> String;
 
 /// Appends the event, without a line end.
@@ -39,18 +39,25 @@ impl Error {
 }
 
 fn node(out: &mut String, view: &NodeView, time: TimeOfDay<'_>) {
-    open(out, &view.path, view.value.as_deref(), view.is_dir, view.life, time);
+    open(
+        out,
+        &view.path,
+        view.value.as_deref(),
+        view.is_dir,
+        view.remaining_ttl,
+        time,
+    );
     close(out, view.modified, view.created);
 }
 
-/// Begins a node, up to the place of its children. Fields that are empty or zero are left out, except for the value of
-/// a file.
+/// Begins a node, up to the position of its children. Fields that are empty or zero are left out, except for the value
+/// of a file.
 pub(super) fn open(
     out: &mut String,
     path: &[u8],
     value: Option<&[u8]>,
     is_dir: bool,
-    life: Option<Life>,
+    remaining_ttl: Option<RemainingTtl>,
     time: TimeOfDay<'_>,
 ) {
     out.push('{');
@@ -66,16 +73,16 @@ pub(super) fn open(
         field(out, "dir");
         out.push_str("true");
     }
-    expiry(out, life, time);
+    expiry(out, remaining_ttl, time);
 }
 
-pub(super) fn expiry(out: &mut String, life: Option<Life>, time: TimeOfDay<'_>) {
-    if let Some(life) = life {
+pub(super) fn expiry(out: &mut String, remaining_ttl: Option<RemainingTtl>, time: TimeOfDay<'_>) {
+    if let Some(remaining_ttl) = remaining_ttl {
         field(out, "expiration");
-        let _ = write!(out, r#""{}""#, time(life.end));
-        if life.secs != 0 {
+        let _ = write!(out, r#""{}""#, time(remaining_ttl.end));
+        if remaining_ttl.secs != 0 {
             field(out, "ttl");
-            let _ = write!(out, "{}", life.secs);
+            let _ = write!(out, "{}", remaining_ttl.secs);
         }
     }
 }

@@ -1,14 +1,14 @@
-//! The answer to a read: a node with its children, or with all nodes below it.
+//! The response to a read: a node with its children, or with all nodes below it.
 //!
 //! It shows one moment of the tree, however long its client takes to read it, and writes do not wait for it. So a large
-//! answer is written piece by piece, and only one piece is in memory. [`super::readers`] cancels it if it keeps too many
-//! old nodes alive.
+//! response is written piece by piece, and only one piece is in memory. [`super::readers`] cancels it if it keeps too
+//! many old nodes alive.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::event::Life;
+use super::event::RemainingTtl;
 use super::json::{self, TimeOfDay};
 use super::node::{Children, Content, Name, Node};
 
@@ -120,7 +120,7 @@ impl Cursor {
         let mut last = None;
         let mut next = Next::End;
         for (name, child) in directory.children.after(from) {
-            // Below the node that was asked for, these names are hidden.
+            // Below the node that was requested, these names are hidden.
             if name.starts_with(b"_") {
                 continue;
             }
@@ -164,7 +164,7 @@ impl Cursor {
         next
     }
 
-    /// Writes a node without children. Of a file with a long value, it writes only what comes before the value.
+    /// Writes a node without children. For a file with a long value, it writes only what comes before the value.
     fn leaf(&mut self, out: &mut String, node: &Node, time: TimeOfDay<'_>) {
         if node.value().is_some_and(|value| value.len() > SLICE_BYTES) {
             json::open(out, &self.path, None, false, None, time);
@@ -191,20 +191,20 @@ impl Cursor {
             *written += slice.len();
         }
         out.push('"');
-        json::expiry(out, node.end.map(|end| Life::of(end, self.clock)), time);
+        json::expiry(out, node.end.map(|end| RemainingTtl::of(end, self.clock)), time);
         json::close(out, node.modified, node.created);
         self.file = None;
         true
     }
 
     fn begin(&self, out: &mut String, node: &Node, time: TimeOfDay<'_>) {
-        let life = node.end.map(|end| Life::of(end, self.clock));
+        let remaining_ttl = node.end.map(|end| RemainingTtl::of(end, self.clock));
         json::open(
             out,
             &self.path,
             node.value().map(|value| &**value),
             node.is_dir(),
-            life,
+            remaining_ttl,
             time,
         );
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// What Go's `path.Clean` makes of the path below `/`.
+/// Cleans the path below `/` as Go's `path.Clean` does.
 pub fn clean(path: &[u8]) -> Cow<'_, [u8]> {
     if is_clean(path) {
         return Cow::Borrowed(path);
@@ -63,8 +63,8 @@ pub fn above(path: &[u8]) -> impl Iterator<Item = &[u8]> {
         .map(|(at, _)| if at == 0 { &path[..1] } else { &path[..at] })
 }
 
-/// Whether a name below the directory `above` begins with `_`. What happens there is not shown to those who wait at
-/// that directory.
+/// Whether a name below the directory `above` begins with `_`. Changes there are not shown to the watchers of that
+/// directory.
 pub fn hides(above: &[u8], path: &[u8]) -> bool {
     let from = if above == b"/" { 0 } else { above.len() };
     path[from..].windows(2).any(|pair| pair == b"/_")

@@ -1,4 +1,4 @@
-//! How the tree is stored: one record for each node, one for each of the last events, and one for index and clock.
+//! The stored form of the tree: one record for each node, one for each of the last events, and one for index and clock.
 //!
 //! ```text
 //!  n · path                  V2Node
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::quorate::{V2Event, V2Node, V2State};
 
-use super::event::{Action, Event, Life, NodeView};
+use super::event::{Action, Event, NodeView, RemainingTtl};
 use super::history::EVENTS_MAX;
 use super::node::{Children, Content, Node};
 use super::{Path, Tree, encode, footprint};
@@ -24,9 +24,9 @@ const EVENT: u8 = b'e';
 const STATE: u8 = b's';
 
 /// The key of `V2Event.sum`: field 6, fixed32.
-const SUM_KEY: u8 = 6 << 3 | 5;
+const CHECKSUM_KEY: u8 = 6 << 3 | 5;
 /// The field with its key.
-const SUM_BYTES: usize = 5;
+const CHECKSUM_BYTES: usize = 5;
 
 impl Tree {
     /// Appends the records that have changed since the last call.
@@ -57,8 +57,8 @@ impl Tree {
         system.push((SystemTable::V2, name(STATE, b""), Some(state.encode_to_vec().into())));
     }
 
-    /// Lets the next [`Tree::take_records`] return everything, for the first records of another store. The checksums of the
-    /// events begin anew, because those before the oldest one are not known.
+    /// Lets the next [`Tree::take_records`] return everything, for the first records of another store. The checksums of
+    /// the events begin anew, because those before the oldest one are not known.
     pub fn touch_all(&mut self) {
         self.written.clear();
         self.touched.clear();
@@ -72,8 +72,8 @@ impl Tree {
     /// Keeps an event for the clients that wait from an index in the past, and for [`Tree::take_records`].
     pub(super) fn keep(&mut self, event: Arc<Event>) {
         encode::event(&event, &mut self.encoded);
-        let sum = crc32c::crc32c_append(self.history.last_sum(), &self.encoded);
-        let bytes = self.encoded.len() + SUM_BYTES;
+        let sum = crc32c::crc32c_append(self.history.last_checksum(), &self.encoded);
+        let bytes = self.encoded.len() + CHECKSUM_BYTES;
         self.encoded.clear();
         self.history.push(event.clone(), sum);
         // The new event takes the slot of that one.
@@ -87,21 +87,21 @@ impl Tree {
     pub fn restore(view: &View, history_bytes_max: usize) -> Result<Self, Error> {
         let mut tree = Self::default();
         tree.limit_history(history_bytes_max);
-        let mut damaged = None;
+        let mut corrupt = None;
         // The events sort first. They are read below, in the order of their indexes.
         view.scan_system_from(SystemTable::V2, &[EVENT + 1], |name, value| {
             if tree.restore_record(name, value).is_none() {
-                damaged = Some(format!("V2 {}", name.escape_ascii()));
+                corrupt = Some(format!("V2 {}", name.escape_ascii()));
             }
         })?;
-        if let Some(name) = damaged {
-            return Err(Error::Damaged { what: "record", name });
+        if let Some(name) = corrupt {
+            return Err(Error::Corrupt { what: "record", name });
         }
         for index in tree.index.saturating_sub(EVENTS_MAX as u64) + 1..=tree.index {
             let record = view.system(SystemTable::V2, &slot(index))?;
             if record.and_then(|record| tree.restore_event(index, record)).is_none() {
                 let name = format!("V2 event {index}");
-                return Err(Error::Damaged { what: "record", name });
+                return Err(Error::Corrupt { what: "record", name });
             }
         }
         tree.touched = Vec::new();
@@ -130,10 +130,10 @@ impl Tree {
             NODE => {
                 let node = restored(V2Node::decode(value).ok()?)?;
                 if let Some(end) = node.end {
-                    self.ends.insert((end, path.into()));
+                    self.expiries.insert((end, path.into()));
                 }
                 // Directories come before what is in them, because their paths are shorter.
-                self.place(path, node, 0);
+                self.insert_at(path, node, 0);
             }
             STATE => {
                 let V2State { index, clock } = V2State::decode(value).ok()?;
@@ -145,9 +145,9 @@ impl Tree {
     }
 }
 
-fn touch(children: &Children, folder: &[u8], touched: &mut Vec<Path>) {
+fn touch(children: &Children, directory: &[u8], touched: &mut Vec<Path>) {
     for (name, node) in children.iter() {
-        let path = [folder, b"/", name].concat();
+        let path = [directory, b"/", name].concat();
         if let Content::Directory(children) = &node.content {
             touch(children, &path, touched);
         }
@@ -170,7 +170,7 @@ impl Encode for EventRecord {
         let mut record = Vec::with_capacity(self.bytes);
         encode::event(&self.event, &mut record);
         // The fields of a message may come in any order and in several parts.
-        record.push(SUM_KEY);
+        record.push(CHECKSUM_KEY);
         record.extend_from_slice(&self.sum.to_le_bytes());
         record
     }
@@ -234,7 +234,7 @@ fn restored_view(node: V2Node) -> NodeView {
         path: node.path[..].into(),
         value: node.value.map(|value| value[..].into()),
         is_dir: node.dir,
-        life: node.end.map(|end| Life { end, secs }),
+        remaining_ttl: node.end.map(|end| RemainingTtl { end, secs }),
         modified: node.modified,
         created: node.created,
     }

@@ -1,4 +1,4 @@
-//! The answers are those of etcd 3.4 to the same requests.
+//! The responses are those of etcd 3.4 to the same requests.
 
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ fn of_event(event: &Event) -> String {
     text
 }
 
-fn shown(answer: Result<Arc<Event>, Error>) -> String {
-    answer.map_or_else(refusal, |event| of_event(&event))
+fn shown(response: Result<Arc<Event>, Error>) -> String {
+    response.map_or_else(refusal, |event| of_event(&event))
 }
 
 fn refusal(error: Error) -> String {
@@ -112,7 +112,7 @@ fn a_key_is_set_changed_and_deleted() {
 }
 
 #[test]
-fn directories_are_made_listed_and_removed() {
+fn directories_are_created_listed_and_removed() {
     let mut tree = Tree::new(0);
     tree.set(b"/dir/b/deep", write("1")).unwrap();
     tree.set(b"/dir/a", write("")).unwrap();
@@ -124,7 +124,7 @@ fn directories_are_made_listed_and_removed() {
     );
     assert!(got(&tree, "/dir", true).contains(r#"{"key":"/dir/b/deep","value":"1""#));
     assert!(got(&tree, "/dir/_hidden", false).contains(r#""value":"x""#));
-    for (answer, error) in [
+    for (response, error) in [
         (
             shown(tree.set(b"/dir", write("1"))),
             "102,\"message\":\"Not a file\",\"cause\":\"/dir\"",
@@ -147,7 +147,7 @@ fn directories_are_made_listed_and_removed() {
             "108,\"message\":\"Directory not empty\"",
         ),
     ] {
-        assert!(answer.starts_with(&format!("{{\"errorCode\":{error}")), "{answer}");
+        assert!(response.starts_with(&format!("{{\"errorCode\":{error}")), "{response}");
     }
     tree.take_changes();
     assert_eq!(
@@ -179,13 +179,13 @@ fn text_is_escaped_as_go_does() {
         value: Some(value.into()),
         ..write("")
     };
-    let answer = shown(tree.set("/é".as_bytes(), write));
+    let response = shown(tree.set("/é".as_bytes(), write));
     let escaped = "\"key\":\"/é\",\"value\":\"\\u003ca\\u0026\\\"\\\\\\n\\u0001\x7f\\u2028\\ufffd\\ufffd\"";
-    assert!(answer.contains(escaped), "{answer}");
+    assert!(response.contains(escaped), "{response}");
 }
 
 #[test]
-fn nodes_expire_by_the_replicated_clock_in_the_order_of_their_ends() {
+fn nodes_expire_by_the_replicated_clock_in_the_order_of_their_expiries() {
     let mut tree = Tree::new(0);
     tree.advance(5_000);
     assert_eq!(
@@ -216,9 +216,9 @@ fn nodes_expire_by_the_replicated_clock_in_the_order_of_their_ends() {
         of_event(event),
         r#"{"action":"expire","node":{"key":"/a","modifiedIndex":10,"createdIndex":2},"prevNode":{"key":"/a","value":"1","expiration":"at 7000","modifiedIndex":2,"createdIndex":2}}"#
     );
-    assert!(tree.has_ends() && got(&tree, "/kept", false).contains("for ever"));
+    assert!(tree.has_expiries() && got(&tree, "/kept", false).contains("for ever"));
     tree.advance(i64::MAX);
-    assert!(!tree.has_ends());
+    assert!(!tree.has_expiries());
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_wait_from_the_past_gets_the_first_event_that_concerns_it() {
     );
 }
 
-/// However small the parts are, and whatever is written meanwhile, the answer is that of the moment of the question.
+/// However small the parts are, and whatever is written meanwhile, the response is that of the moment of the request.
 #[test]
 fn a_listing_is_the_same_in_parts() {
     let mut tree = Tree::new(0);
@@ -306,8 +306,8 @@ fn a_limit_shortens_the_history_but_changes_no_record_or_checksum() {
         let records = records
             .into_iter()
             .map(|(_, name, record)| (name, record.unwrap().encode()));
-        let sums = (0..1202).map(|index| tree.history().sum_at(index));
-        (records.collect::<Vec<_>>(), sums.collect::<Vec<_>>())
+        let checksums = (0..1202).map(|index| tree.history().checksum_at(index));
+        (records.collect::<Vec<_>>(), checksums.collect::<Vec<_>>())
     });
     assert!(ours == theirs);
     assert!(small.history().bytes() <= 100_000);

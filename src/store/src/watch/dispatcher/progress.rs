@@ -11,43 +11,43 @@ use quorate_types::Revision;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProgressRequest {
     pub(super) stream: StreamId,
-    /// The store's revision when the request arrived. It is answered only when the dispatcher has reached this
-    /// revision, so the answer covers every write that was acknowledged before the request.
+    /// The store's revision when the request arrived. It gets its response only when the dispatcher has reached this
+    /// revision, so the response covers every write that was acknowledged before the request.
     pub(super) target: Revision,
 }
 
 enum Verdict {
-    Tell,
-    /// Some watcher is behind or starts at a later revision. The request gets no answer, and the client asks again.
+    Report,
+    /// Some watcher is behind or starts at a later revision. The request gets no response, and the client retries.
     Silent,
-    /// All watchers are up to date, but history has served some of them beyond the dispatched revision. Answer when the
-    /// dispatcher has reached this revision.
+    /// All watchers are up to date, but history has served some of them beyond the dispatched revision. Respond when
+    /// the dispatcher has reached this revision.
     WaitFor(Revision),
 }
 
 impl Dispatcher {
-    /// Accepts a progress request. Watchers that are created later must not prevent the answer, so a watcher that
+    /// Accepts a progress request. Watchers that are created later must not prevent the response, so a watcher that
     /// prevents it is looked for now.
-    pub(super) fn ask_progress(&mut self, stream: StreamId) {
+    pub(super) fn request_progress(&mut self, stream: StreamId) {
         let target = self.revision();
         if self.can_report_progress(stream, target) {
-            self.asked.push(ProgressRequest { stream, target });
+            self.progress_requests.push(ProgressRequest { stream, target });
         } else {
-            self.answer_asked(stream, Verdict::Silent);
+            self.finish_progress_request(stream, Verdict::Silent);
         }
     }
 
-    /// Answers the requests that the stream's present watchers allow to answer, because another watcher is about to be
+    /// Responds to the requests that the stream's present watchers satisfy, because another watcher is about to be
     /// added.
-    pub(super) fn answer_before_create(&mut self, stream: StreamId) {
+    pub(super) fn reply_before_create(&mut self, stream: StreamId) {
         let mut at = 0;
-        while let Some(asked) = self.asked.get(at).copied() {
-            let tell = asked.stream == stream
-                && asked.target <= self.dispatched
-                && matches!(self.stream_progress(stream), Verdict::Tell);
-            if tell {
-                self.asked.remove(at);
-                self.answer_asked(stream, Verdict::Tell);
+        while let Some(request) = self.progress_requests.get(at).copied() {
+            let can_report = request.stream == stream
+                && request.target <= self.dispatched
+                && matches!(self.stream_progress(stream), Verdict::Report);
+            if can_report {
+                self.progress_requests.remove(at);
+                self.finish_progress_request(stream, Verdict::Report);
             } else {
                 at += 1;
             }
@@ -68,31 +68,31 @@ impl Dispatcher {
         !stream.ids.is_empty() && stream.ids.values().all(begun)
     }
 
-    pub(super) fn answer_progress(&mut self) {
+    pub(super) fn reply_to_progress(&mut self) {
         let mut at = 0;
-        while let Some(ProgressRequest { stream, target }) = self.asked.get(at).copied() {
+        while let Some(ProgressRequest { stream, target }) = self.progress_requests.get(at).copied() {
             if target > self.dispatched {
                 at += 1;
                 continue;
             }
             let verdict = self.stream_progress(stream);
             if let Verdict::WaitFor(revision) = verdict {
-                self.asked[at].target = revision;
+                self.progress_requests[at].target = revision;
                 at += 1;
                 continue;
             }
-            self.asked.remove(at);
-            self.answer_asked(stream, verdict);
+            self.progress_requests.remove(at);
+            self.finish_progress_request(stream, verdict);
         }
     }
 
-    fn answer_asked(&mut self, stream: StreamId, verdict: Verdict) {
+    fn finish_progress_request(&mut self, stream: StreamId, verdict: Verdict) {
         let revision = self.dispatched;
         let Some(open) = self.stream_mut(stream) else {
             return;
         };
         match verdict {
-            Verdict::Tell => open.outbox.answer_progress(Response::progress(-1, revision)),
+            Verdict::Report => open.outbox.reply_to_progress(Response::progress(-1, revision)),
             Verdict::Silent | Verdict::WaitFor(_) => open.outbox.settle(),
         }
         self.touch(stream);
@@ -125,7 +125,7 @@ impl Dispatcher {
         if next > self.dispatched.next() {
             Verdict::WaitFor(Revision(next.0 - 1))
         } else {
-            Verdict::Tell
+            Verdict::Report
         }
     }
 

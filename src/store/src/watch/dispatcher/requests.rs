@@ -5,7 +5,7 @@ use super::super::outbox::{Outbox, QueuePosition};
 use super::super::response::{Response, forbidden};
 use super::{Dispatcher, State, Stream, Watcher};
 use crate::command::Principal;
-use crate::tables::auth::rights::Reader;
+use crate::tables::auth::permissions::Reader;
 use bytes::Bytes;
 use quorate_types::error::watch_cancel;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
@@ -19,19 +19,19 @@ impl Dispatcher {
     pub(super) fn request(&mut self, request: Request) {
         match request {
             Request::Open(stream, outbox) => self.open(stream, outbox),
-            Request::ActFor(stream, principal) => {
+            Request::SetPrincipal(stream, principal) => {
                 if let Some(open) = self.stream_mut(stream) {
                     open.principal = principal;
                 }
             }
             Request::Create(stream, request) => {
-                self.answer_before_create(stream);
+                self.reply_before_create(stream);
                 let range = exact_range(&request.key, &request.range_end);
                 match self.create(stream, range, &request) {
-                    Created::Watcher(answer) | Created::Refused(answer) => self.answer(stream, Some(answer)),
-                    Created::Compacted(answer, at) => {
-                        let id = answer.watch_id;
-                        self.answer(stream, Some(answer));
+                    Created::Watcher(reply) | Created::Refused(reply) => self.reply(stream, Some(reply)),
+                    Created::Compacted(reply, at) => {
+                        let id = reply.watch_id;
+                        self.reply(stream, Some(reply));
                         if let Some(open) = self.stream_mut(stream) {
                             open.outbox.push_cancelled(Response::compacted(id, at));
                         }
@@ -40,14 +40,14 @@ impl Dispatcher {
                 }
             }
             Request::Refuse(stream, reason) => {
-                let answer = Response::refused(self.revision(), reason);
-                self.answer(stream, Some(answer));
+                let reply = Response::refused(self.revision(), reason);
+                self.reply(stream, Some(reply));
             }
             Request::Cancel(stream, id) => {
-                let answer = self.cancel(stream, id);
-                self.answer(stream, answer);
+                let reply = self.cancel(stream, id);
+                self.reply(stream, reply);
             }
-            Request::Progress(stream) => self.ask_progress(stream),
+            Request::Progress(stream) => self.request_progress(stream),
             Request::Drained(stream) => {
                 let parked = self.stream_mut(stream).map(|stream| std::mem::take(&mut stream.parked));
                 for ticket in parked.unwrap_or_default() {
@@ -85,26 +85,26 @@ impl Dispatcher {
         for at in stream.ids.into_values().flatten() {
             self.forget(at);
         }
-        self.asked.retain(|asked| asked.stream != id);
+        self.progress_requests.retain(|request| request.stream != id);
         self.touched.retain(|touched| *touched != id); // a new stream may get this id within the same turn
         self.shared.counters.streams.fetch_sub(1, Ordering::Relaxed);
         self.shared.inbox.free(id);
     }
 
-    pub(super) fn answer(&mut self, stream: StreamId, answer: Option<Response>) {
+    pub(super) fn reply(&mut self, stream: StreamId, reply: Option<Response>) {
         let Some(open) = self.stream_mut(stream) else {
             return;
         };
-        match answer {
-            Some(answer) => {
-                open.outbox.answer(answer);
+        match reply {
+            Some(reply) => {
+                open.outbox.reply(reply);
                 self.touch(stream);
             }
             None => open.outbox.settle(),
         }
     }
 
-    /// Creates a watcher. Its answer enters the outbox before its events, because both are queued by this thread.
+    /// Creates a watcher. Its response enters the outbox before its events, because both are queued by this thread.
     fn create(&mut self, stream: StreamId, range: KeyRange, request: &WatchCreateRequest) -> Created {
         let revision = self.revision();
         let (dispatched, compacted) = (self.dispatched, self.history.compacted());

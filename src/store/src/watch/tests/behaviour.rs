@@ -1,4 +1,4 @@
-//! What single watchers and streams receive, rule by rule.
+//! The responses that single watchers and streams receive, rule by rule.
 
 use super::super::{History, Options};
 use super::world::{Op, World, delete, put, revision, revisions, watch};
@@ -79,12 +79,12 @@ fn future_watch_gets_no_notice() {
     world.hub.tick_progress();
     stream.progress();
     let got = world.drain(&mut stream);
-    let told: Vec<(i64, i64)> = got.iter().map(|notice| (notice.watch_id, revision(notice))).collect();
-    assert_eq!(told, [(0, 3), (-1, 3)]);
+    let reported: Vec<(i64, i64)> = got.iter().map(|notice| (notice.watch_id, revision(notice))).collect();
+    assert_eq!(reported, [(0, 3), (-1, 3)]);
 }
 
 #[test]
-fn created_refused_and_cancelled_are_answered_in_the_order_of_the_requests() {
+fn created_refused_and_cancelled_are_sent_in_the_order_of_the_requests() {
     let mut world = World::new();
     let mut stream = world.hub.stream();
     stream.create(watch("a", "", 0));
@@ -234,167 +234,6 @@ fn events_that_are_queued_together_share_a_response() {
     assert_eq!(revision(&got[0]), 4);
 }
 
-/// In etcd a progress notice could overtake events (etcd#15220).
-#[test]
-fn progress_never_overtakes_events() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    let request = WatchCreateRequest {
-        progress_notify: true,
-        ..watch("a", "", 0)
-    };
-    world.create(&mut stream, request);
-    world.write(&[put("a", "2")]);
-    stream.progress(); // asked when the write is applied but not dispatched: the answer covers it
-    world.write(&[put("a", "3")]);
-    let got = world.drain(&mut stream);
-    assert_eq!(revisions(&got), [vec![2, 3], vec![]]);
-    assert_eq!((got[1].watch_id, revision(&got[1])), (-1, 3));
-
-    // The write is applied but not published yet, so the answer waits for it.
-    let batch = world.past.apply(&[put("a", "4")]).unwrap();
-    stream.progress();
-    assert_eq!(world.drain(&mut stream), []);
-    world.hub.publish(vec![batch]);
-    let got = world.drain(&mut stream);
-    assert_eq!(revisions(&got), [vec![4], vec![]]);
-    assert_eq!(revision(&got[1]), 4);
-}
-
-/// In etcd a progress notice could overtake events (etcd#15220).
-#[test]
-fn progress_answers_stay_ordered() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    let request = WatchCreateRequest {
-        progress_notify: true,
-        ..watch("a", "", 0)
-    };
-    world.create(&mut stream, request);
-    // Later events of the same watcher must not overtake a notice either, or the notice would go back in revisions.
-    let mut last = 0;
-    for round in 0..4 {
-        world.put(if round % 2 == 0 { "a" } else { "b" }, "");
-        stream.progress();
-        world.stepper.settle();
-        world.hub.tick_progress();
-        world.stepper.settle();
-    }
-    for response in world.drain(&mut stream) {
-        assert!(revision(&response) >= last, "{response:?} after {last}");
-        last = revision(&response);
-    }
-    assert_eq!(last, 5);
-}
-
-#[test]
-fn notices_come_to_those_who_want_them_and_heard_nothing_since_the_last() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    for (key, progress_notify) in [("a", true), ("b", true), ("c", false)] {
-        world.create(
-            &mut stream,
-            WatchCreateRequest {
-                progress_notify,
-                ..watch(key, "", 0)
-            },
-        );
-    }
-    world.put("a", "");
-    let mut told = Vec::new();
-    for _ in 0..2 {
-        world.drain(&mut stream);
-        world.hub.tick_progress();
-        told.push(
-            world
-                .drain(&mut stream)
-                .iter()
-                .map(|r| (r.watch_id, revision(r)))
-                .collect::<Vec<_>>(),
-        );
-    }
-    assert_eq!(told, [vec![(1, 2)], vec![(0, 2), (1, 2)]]);
-}
-
-#[test]
-fn progress_of_a_stream_needs_watchers_and_all_of_them_up_to_date() {
-    let mut world = World::new();
-    for _ in 0..5 {
-        world.put("a", "");
-    }
-    let mut stream = world.hub.stream();
-    stream.progress();
-    assert_eq!(world.drain(&mut stream), [], "no watcher, no answer");
-    world.create(&mut stream, watch("a", "", 0));
-    stream.create(watch("a", "", 2));
-    world.stepper.dispatch(); // created, but its history is not read yet
-    stream.progress();
-    let got = world.drain(&mut stream);
-    assert_eq!(
-        revisions(&got),
-        [vec![], vec![2, 3, 4, 5, 6]],
-        "one is behind: no answer"
-    );
-    stream.progress();
-    let got = world.drain(&mut stream);
-    assert_eq!((got.len(), got[0].watch_id, revision(&got[0])), (1, -1, 6));
-}
-
-#[test]
-fn a_question_is_not_silenced_by_the_watcher_that_is_created_after_it() {
-    let mut world = World::new();
-    for _ in 0..5 {
-        world.put("a", "");
-    }
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("a", "", 0));
-    stream.progress();
-    stream.create(watch("a", "", 2)); // in the same turn, and behind
-    let got = world.drain(&mut stream);
-    assert_eq!((got[0].watch_id, revision(&got[0]), got[0].created), (-1, 6, false));
-    assert!(got[1].created);
-    assert_eq!(revisions(&got[2..]), [[2, 3, 4, 5, 6]]);
-}
-
-/// In etcd a progress notice could overtake events (etcd#15220).
-#[test]
-fn progress_never_says_less_than_history_has_delivered() {
-    let mut world = World::new();
-    for value in ["2", "3"] {
-        world.put("a", value);
-    }
-    let mut stream = world.hub.stream();
-    let request = WatchCreateRequest {
-        progress_notify: true,
-        ..watch("a", "", 2)
-    };
-    stream.create(request);
-    world.stepper.dispatch(); // the watcher is created, and its history asked for
-    let mut batches = vec![world.past.apply(&[put("a", "4")]).unwrap()];
-    stream.progress();
-    world.stepper.dispatch(); // asked at revision 4, which the dispatcher has not seen
-    batches.push(world.past.apply(&[put("a", "5")]).unwrap());
-    world.stepper.read_history(); // history serves even revision 5
-    world.hub.publish(vec![batches.remove(0)]);
-    for _ in 0..2 {
-        // In the second round there was no event since the last tick, so a notice would be due.
-        world.hub.tick_progress();
-        let got = world.drain(&mut stream);
-        assert!(
-            got.iter()
-                .all(|response| response.created || !response.events.is_empty()),
-            "{got:?}"
-        );
-    }
-    world.hub.publish(batches);
-    let got = world.drain(&mut stream);
-    assert_eq!(got.len(), 1);
-    assert_eq!((got[0].watch_id, revision(&got[0]), got[0].events.len()), (-1, 5, 0));
-    world.hub.tick_progress();
-    let got = world.drain(&mut stream);
-    assert_eq!((got[0].watch_id, revision(&got[0]), got[0].events.len()), (0, 5, 0));
-}
-
 #[test]
 fn filters_drop_kinds_of_events_and_empty_responses() {
     let mut world = World::new();
@@ -425,7 +264,7 @@ fn filters_drop_kinds_of_events_and_empty_responses() {
 }
 
 #[test]
-fn previous_pairs_are_read_once_for_all_who_want_them() {
+fn previous_pairs_are_read_once_for_all_watchers_that_want_them() {
     let mut world = World::new();
     let mut stream = world.hub.stream();
     for (key, end) in [("a", ""), ("a", ""), ("", "\0")] {
@@ -502,178 +341,8 @@ fn a_previous_pair_that_was_compacted_is_left_out() {
     assert_eq!(prev, [None, Some(3)]);
 }
 
-/// etcd lost the delete for a watch that starts at the compaction revision (etcd#19179).
 #[test]
-fn watch_at_compaction_revision_sees_delete() {
-    let mut world = World::new();
-    world.put("a", "");
-    let deleted = world.write(&[delete("a")]);
-    world.put("b", "");
-    world.past.compact(deleted);
-    let mut stream = world.hub.stream();
-    let got = world.create(&mut stream, watch("a", "", deleted));
-    assert!(got[0].created && !got[0].canceled);
-    assert_eq!(revisions(&got[1..]), [[deleted]]);
-    let kv = got[1].events[0].kv.as_ref().unwrap();
-    assert_eq!(
-        (kv.version, kv.create_revision, kv.value.len()),
-        (0, 0, 0),
-        "a delete has key and revision only"
-    );
-}
-
-/// etcd dropped an event when compaction hit a delete (etcd#18089).
-#[test]
-fn compaction_on_delete_keeps_the_event() {
-    let mut world = World::with(Options {
-        recent_batches: 0,
-        ..Options::default()
-    });
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("a", "", 0));
-    world.put("a", "");
-    // The hub misses the delete because of a snapshot, and it is compacted before the watcher has read it.
-    let deleted = world.past.apply(&[delete("a")]).unwrap().revision.0;
-    world.past.compact(deleted);
-    world.hub.resync_all();
-    let got = world.drain(&mut stream);
-    assert_eq!(revisions(&got).concat(), [2, deleted]);
-}
-
-#[test]
-fn a_watcher_that_compaction_overtakes_ends_with_one_response_and_keeps_its_id() {
-    let mut world = World::new();
-    for _ in 0..5 {
-        world.put("a", "");
-    }
-    world.past.compact(4);
-    let mut stream = world.hub.stream();
-    let got = world.create(
-        &mut stream,
-        WatchCreateRequest {
-            watch_id: 9,
-            ..watch("a", "", 3)
-        },
-    );
-    assert_eq!(got.len(), 2);
-    assert!(got[0].created && !got[0].canceled && revision(&got[0]) == 6);
-    assert!(!got[1].created && got[1].canceled);
-    assert_eq!((got[1].watch_id, got[1].compact_revision, revision(&got[1])), (9, 4, 0));
-    assert_eq!(got[1].cancel_reason, "");
-    assert_eq!(got[1].header.as_ref().unwrap().raft_term, 2);
-
-    world.put("a", "");
-    assert_eq!(world.drain(&mut stream), []);
-    let again = WatchCreateRequest {
-        watch_id: 9,
-        ..watch("a", "", 0)
-    };
-    assert_eq!(
-        world.create(&mut stream, again.clone())[0].cancel_reason,
-        watch_cancel::DUPLICATE_ID
-    );
-    stream.cancel(9);
-    let got = world.create(&mut stream, again);
-    assert!(got[0].canceled && got[0].watch_id == 9 && got[0].compact_revision == 0);
-    assert!(got[1].created && got[1].watch_id == 9);
-}
-
-#[test]
-fn compaction_does_not_touch_a_watcher_that_has_seen_everything() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("quiet", "", 0));
-    for _ in 0..10 {
-        world.put("loud", "");
-    }
-    world.past.compact(11);
-    // Not even if the watcher has to read history right then, because it had no earlier events.
-    world.past.apply(&[put("quiet", "")]).unwrap();
-    world.hub.resync_all();
-    assert_eq!(revisions(&world.drain(&mut stream)), [[12]]);
-}
-
-/// In etcd a watch went back in time after a partition and a snapshot (etcd#15271).
-#[test]
-fn watch_never_goes_back_after_snapshot() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("a", "z", 0));
-    world.put("a", "2");
-    world.put("a", "3");
-    world.drain(&mut stream);
-    // This write is published but not dispatched when a snapshot arrives that contains it and later ones.
-    world.write(&[put("b", "4")]);
-    for value in ["5", "6"] {
-        world.past.apply(&[put("c", value)]).unwrap();
-    }
-    world.hub.resync_all();
-    assert_eq!(revisions(&world.drain(&mut stream)).concat(), [4, 5, 6]);
-    world.put("a", "7");
-    assert_eq!(revisions(&world.drain(&mut stream)), [[7]]);
-}
-
-/// As when a node starts: a batch may be applied after the hub has read the store's revision and before the node
-/// publishes its first batch.
-#[test]
-fn a_resync_makes_up_for_batches_that_no_hub_was_told_of() {
-    let mut world = World::new();
-    world.past.apply(&[put("a", "2")]).unwrap();
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("a", "", 0));
-    stream.progress();
-    assert_eq!(
-        world.drain(&mut stream),
-        [],
-        "the hub waits for a batch that it expects to be published"
-    );
-    world.hub.resync_all();
-    let got = world.drain(&mut stream);
-    assert_eq!((got[0].watch_id, revision(&got[0])), (-1, 2));
-}
-
-#[test]
-fn a_gap_between_published_batches_is_filled_from_history() {
-    let mut world = World::new();
-    let mut stream = world.hub.stream();
-    world.create(&mut stream, watch("a", "", 0));
-    world.write(&[put("a", "2")]);
-    world.past.apply(&[put("a", "3")]).unwrap();
-    world.write(&[put("a", "4")]);
-    assert_eq!(revisions(&world.drain(&mut stream)).concat(), [2, 3, 4]);
-}
-
-#[test]
-fn the_header_of_old_events_is_the_stores_revision() {
-    let mut world = World::with(Options {
-        response_bytes: 1, // one transaction per read
-        ..Options::default()
-    });
-    for _ in 0..3 {
-        world.put("a", "");
-    }
-    world.put("b", "");
-    let mut stream = world.hub.stream();
-    let got = world.create(&mut stream, watch("a", "", 2));
-    assert_eq!(revisions(&got[1..]), [[2], [3], [4]]);
-    assert!(got.iter().all(|response| revision(response) == 5));
-}
-
-#[test]
-fn catching_up_takes_at_most_a_thousand_revisions_per_response() {
-    let mut world = World::new();
-    for _ in 0..2500 {
-        world.write(&[put("a", "")]);
-    }
-    let mut stream = world.hub.stream();
-    let got = world.create(&mut stream, watch("a", "", 1));
-    let revisions = revisions(&got);
-    assert!(revisions.iter().all(|response| response.len() <= 1000));
-    assert_eq!(revisions.concat(), (2..=2501).collect::<Vec<_>>());
-}
-
-#[test]
-fn large_responses_are_split_for_those_who_take_fragments_only() {
+fn large_responses_are_split_for_watchers_that_take_fragments_only() {
     let mut world = World::with(Options {
         fragment_bytes: 10_000,
         ..Options::default()

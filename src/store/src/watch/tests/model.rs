@@ -134,14 +134,14 @@ struct Watcher {
     /// The requested start revision; 0 means "from now on".
     start: i64,
     /// The store's revision at the time of the request.
-    asked_at: i64,
+    requested_at: i64,
     /// The first revision whose events it must get; known after the `created` response.
     from: Option<i64>,
     seen: usize,
     last_event: i64,
     /// Fragments of a response that is not complete yet.
     pieces: Vec<mvccpb::Event>,
-    cancel_asked: bool,
+    cancel_requested: bool,
     compacted: bool,
 }
 
@@ -149,7 +149,7 @@ struct Client {
     stream: WatchStream,
     /// Watchers by id, in the order of their creation. The first one has not been reported as cancelled yet.
     watchers: BTreeMap<i64, VecDeque<Watcher>>,
-    progress_asked: usize,
+    progress_requested: usize,
     last_progress: i64,
 }
 
@@ -217,7 +217,7 @@ impl Model {
             Step::Create { stream, id, spec } => self.clients[stream].create(id, spec, now),
             Step::Cancel { stream, id } => self.clients[stream].cancel(id),
             Step::Progress { stream } => {
-                self.clients[stream].progress_asked += 1;
+                self.clients[stream].progress_requested += 1;
                 self.clients[stream].stream.progress();
             }
             Step::Tick => self.world.hub.tick_progress(),
@@ -254,29 +254,29 @@ impl Model {
         let now = self.world.past.revision().0;
         let mut live = 0;
         for client in &mut self.clients {
-            let mut may_tell = true;
+            let mut may_report = true;
             let mut here = 0;
             for watcher in client.watchers.values().flatten() {
-                assert!(!watcher.cancel_asked, "a cancel was not answered: {watcher:?}");
+                assert!(!watcher.cancel_requested, "a cancel got no response: {watcher:?}");
                 assert!(watcher.pieces.is_empty(), "half a response: {watcher:?}");
-                let from = watcher.from.expect("every create is answered");
+                let from = watcher.from.expect("every create gets a response");
                 // A watcher that compaction has ended keeps its id, and etcd treats it as one that is behind.
-                may_tell &= !watcher.compacted;
+                may_report &= !watcher.compacted;
                 if !watcher.compacted {
-                    let owed = watcher.owed(&self.world, from, now).len();
-                    assert_eq!(watcher.seen, owed, "events are missing: {watcher:?}");
+                    let expected_events = watcher.expected_events(&self.world, from, now).len();
+                    assert_eq!(watcher.seen, expected_events, "events are missing: {watcher:?}");
                     here += 1;
-                    may_tell &= watcher.start <= now;
+                    may_report &= watcher.start <= now;
                 }
             }
-            // Now that all watchers are up to date, a progress request is answered.
+            // Now that all watchers are up to date, a progress request gets a response.
             client.last_progress = 0;
-            client.progress_asked = 1;
+            client.progress_requested = 1;
             client.stream.progress();
             self.world.stepper.settle();
             while client.take(&self.world) {}
-            let told = if may_tell && here > 0 { now } else { 0 };
-            assert_eq!(client.last_progress, told);
+            let reported = if may_report && here > 0 { now } else { 0 };
+            assert_eq!(client.last_progress, reported);
             live += here;
         }
         let stats = self.world.hub.stats();
@@ -308,14 +308,14 @@ impl Client {
         Self {
             stream: world.hub.stream(),
             watchers: BTreeMap::new(),
-            progress_asked: 0,
+            progress_requested: 0,
             last_progress: 0,
         }
     }
 
     fn create(&mut self, id: i64, spec: Spec, now: i64) {
         let watchers = self.watchers.entry(id).or_default();
-        if watchers.back().is_some_and(|last| !last.cancel_asked) {
+        if watchers.back().is_some_and(|last| !last.cancel_requested) {
             return; // in use
         }
         let (key, range_end) = RANGES[spec.range];
@@ -340,12 +340,12 @@ impl Client {
             ),
             spec,
             start,
-            asked_at: now,
+            requested_at: now,
             from: None,
             seen: 0,
             last_event: 0,
             pieces: Vec::new(),
-            cancel_asked: false,
+            cancel_requested: false,
             compacted: false,
         });
     }
@@ -353,7 +353,7 @@ impl Client {
     fn cancel(&mut self, id: i64) {
         self.stream.cancel(id);
         if let Some(last) = self.watchers.get_mut(&id).and_then(VecDeque::back_mut) {
-            last.cancel_asked = true;
+            last.cancel_requested = true;
         }
     }
 
@@ -367,35 +367,35 @@ impl Client {
         assert!(at <= world.past.revision().0);
         if response.watch_id == -1 {
             assert_eq!(
-                self.progress_asked
+                self.progress_requested
                     .checked_sub(1)
-                    .map(|left| self.progress_asked = left),
+                    .map(|left| self.progress_requested = left),
                 Some(())
             );
             assert!(at >= self.last_progress, "progress went back");
             self.last_progress = at;
             let current = self.watchers.values().filter_map(VecDeque::front);
-            let mut told = 0;
+            let mut reported = 0;
             for watcher in current.filter(|watcher| watcher.from.is_some() && !watcher.compacted) {
                 watcher.check_progress(world, at);
-                told += 1;
+                reported += 1;
             }
-            assert!(told > 0, "progress of no watcher");
+            assert!(reported > 0, "progress of no watcher");
             return true;
         }
         let watchers = self
             .watchers
             .get_mut(&response.watch_id)
-            .expect("an id that was asked for");
+            .expect("an id that was requested");
         let watcher = watchers.front_mut().expect("a watcher that was not cancelled");
         if response.created {
-            assert!(!response.canceled && watcher.from.is_none() && at >= watcher.asked_at);
+            assert!(!response.canceled && watcher.from.is_none() && at >= watcher.requested_at);
             watcher.from = Some(if watcher.start == 0 { at + 1 } else { watcher.start });
             watcher.last_event = 0;
         } else if response.compact_revision != 0 {
             watcher.check_compacted(world, &response);
         } else if response.canceled {
-            assert!(watcher.cancel_asked && watcher.from.is_some());
+            assert!(watcher.cancel_requested && watcher.from.is_some());
             watchers.pop_front();
         } else if response.events.is_empty() {
             assert!(watcher.spec.notify && !watcher.compacted);
@@ -408,7 +408,7 @@ impl Client {
 }
 
 impl Watcher {
-    fn owed(&self, world: &World, from: i64, to: i64) -> Vec<mvccpb::Event> {
+    fn expected_events(&self, world: &World, from: i64, to: i64) -> Vec<mvccpb::Event> {
         let mut events = world.past.events(&self.range, from, to);
         events.retain(|event| match event.r#type() {
             EventType::Put => !self.spec.no_put,
@@ -425,8 +425,8 @@ impl Watcher {
             return;
         }
         let got = std::mem::take(&mut self.pieces);
-        let owed = self.owed(world, self.from.expect("created comes first"), i64::MAX);
-        let rest = &owed[self.seen..];
+        let expected_events = self.expected_events(world, self.from.expect("created comes first"), i64::MAX);
+        let rest = &expected_events[self.seen..];
         assert!(got.len() <= rest.len(), "more than there is: {got:?}");
         for (got, want) in got.iter().zip(rest) {
             assert_eq!((&got.kv, got.r#type), (&want.kv, want.r#type), "{self:?}");
@@ -439,7 +439,7 @@ impl Watcher {
         }
         assert!(header >= self.last_event);
         self.seen += got.len();
-        let torn = owed
+        let torn = expected_events
             .get(self.seen)
             .is_some_and(|next| next.kv.as_ref().unwrap().mod_revision == self.last_event);
         assert!(!torn, "a transaction in two responses: {self:?}");
@@ -453,7 +453,11 @@ impl Watcher {
             "{at} for {self:?}"
         );
         assert!(self.pieces.is_empty());
-        assert_eq!(self.seen, self.owed(world, from, at).len(), "promised {at} to {self:?}");
+        assert_eq!(
+            self.seen,
+            self.expected_events(world, from, at).len(),
+            "promised {at} to {self:?}"
+        );
     }
 
     fn check_compacted(&mut self, world: &World, response: &pb::WatchResponse) {
@@ -472,7 +476,7 @@ proptest! {
 
     /// Covers bugs that etcd had with events and progress: etcd#15220, #15271, #17247, #17529, #20221.
     #[test]
-    fn every_client_gets_exactly_what_it_is_owed(steps in steps()) {
+    fn every_client_gets_exactly_its_events(steps in steps()) {
         let mut model = Model::new();
         for step in steps {
             model.step(step);

@@ -70,7 +70,7 @@ fn many_slow_streams_are_bounded_together() {
         assert_eq!(revisions(&got).concat(), (2..=1001).collect::<Vec<_>>());
     }
     assert_eq!(world.hub.stats().queued_bytes, 0);
-    // What is queued for a dropped stream no longer counts.
+    // Responses that are queued for a dropped stream no longer count.
     world.put("a", &value);
     assert!(world.hub.stats().queued_bytes > 0);
     drop(streams);
@@ -198,7 +198,7 @@ fn progress_that_waits_behind_events_goes_back_with_them() {
     world.create(&mut stream, request);
     stream.progress();
     world.stepper.settle();
-    world.put("a", "2"); // an answer with a lower revision is queued before it
+    world.put("a", "2"); // a response with a lower revision is queued before it
     stream.progress();
     world.stepper.settle();
     for _ in 0..2 {
@@ -306,7 +306,7 @@ fn a_dispatcher_that_is_far_behind_lets_go_of_batches_and_loses_no_event() {
 }
 
 #[test]
-fn who_is_behind_by_little_needs_no_history() {
+fn a_watcher_that_is_behind_by_little_needs_no_history() {
     let mut world = World::with(small());
     let mut stream = world.hub.stream();
     for _ in 0..9 {
@@ -321,7 +321,7 @@ fn who_is_behind_by_little_needs_no_history() {
 }
 
 #[test]
-fn watchers_that_stand_at_the_same_place_share_a_read() {
+fn watchers_at_the_same_revision_share_a_read() {
     let mut world = World::new();
     for _ in 0..10 {
         world.put("a", "");
@@ -383,7 +383,7 @@ fn watchers_of_one_range_at_many_revisions_catch_up() {
 }
 
 #[test]
-fn nobody_is_remembered_twice_while_two_ranges_catch_up() {
+fn no_watcher_is_remembered_twice_while_two_ranges_catch_up() {
     const WATCHERS: usize = 20;
     let mut world = World::with(Options {
         response_bytes: 1, // one transaction per read
@@ -409,9 +409,9 @@ fn nobody_is_remembered_twice_while_two_ranges_catch_up() {
 }
 
 #[derive(Default)]
-struct Complaints(Mutex<Vec<HistoryError>>);
+struct ErrorLog(Mutex<Vec<HistoryError>>);
 
-impl Observer for Complaints {
+impl Observer for ErrorLog {
     fn history_failed(&self, error: &HistoryError) {
         self.0.lock().push(error.clone());
     }
@@ -419,9 +419,9 @@ impl Observer for Complaints {
 
 #[test]
 fn a_failed_read_is_reported_and_tried_again_and_nothing_is_skipped() {
-    let complaints = Arc::new(Complaints::default());
+    let errors = Arc::new(ErrorLog::default());
     let mut world = World::with(Options {
-        observer: complaints.clone(),
+        observer: errors.clone(),
         ..small()
     });
     for _ in 0..20 {
@@ -431,7 +431,7 @@ fn a_failed_read_is_reported_and_tried_again_and_nothing_is_skipped() {
     world.past.fail(3);
     let got = world.create(&mut stream, watch("a", "", 2));
     assert_eq!(revisions(&got).concat(), (2..=21).collect::<Vec<_>>());
-    assert_eq!(complaints.0.lock().len(), 3);
+    assert_eq!(errors.0.lock().len(), 3);
 
     // If the previous pair of a live event can't be read, the event comes late rather than without the pair.
     world.create(
@@ -444,38 +444,38 @@ fn a_failed_read_is_reported_and_tried_again_and_nothing_is_skipped() {
     world.past.fail(2);
     world.put("a", "");
     let got = world.drain(&mut stream);
-    assert_eq!(complaints.0.lock().len(), 5);
+    assert_eq!(errors.0.lock().len(), 5);
     let with_prev: Vec<_> = got.iter().filter(|response| response.watch_id == 1).collect();
     assert_eq!(with_prev.len(), 1);
     assert_eq!(with_prev[0].events[0].prev_kv.as_ref().unwrap().mod_revision, 21);
 }
 
 #[test]
-fn a_client_that_asks_without_reading_is_asked_for_patience() {
+fn a_client_that_sends_requests_without_reading_gets_back_pressure() {
     let mut world = World::with(Options {
         requests_max: 10,
         ..Options::default()
     });
     let mut stream = world.hub.stream();
     let mut cx = Context::from_waker(Waker::noop());
-    let mut asked = 0;
+    let mut requested = 0;
     while stream.poll_ready(&mut cx).is_ready() {
-        match asked % 3 {
+        match requested % 3 {
             0 => stream.create(watch("a", "", 0)),
             1 => stream.cancel(0),
             _ => stream.progress(),
         }
-        asked += 1;
+        requested += 1;
         world.stepper.settle();
-        assert!(asked < 100);
+        assert!(requested < 100);
     }
-    assert!(asked >= 10);
+    assert!(requested >= 10);
     while stream.try_next().is_some() {}
     assert!(stream.poll_ready(&mut cx).is_ready());
 }
 
 #[test]
-fn requests_without_an_answer_are_not_held_against_the_client() {
+fn requests_without_a_response_are_not_held_against_the_client() {
     let mut world = World::with(Options {
         requests_max: 2,
         ..Options::default()

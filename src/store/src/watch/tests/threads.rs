@@ -1,7 +1,7 @@
 //! The hub on its own threads. Order and completeness must not depend on their timing.
 
 use super::super::{History, Hub, Options};
-use super::world::{Past, put, watch, wire};
+use super::world::{FakeHistory, put, watch, wire};
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
@@ -18,7 +18,7 @@ impl Wake for Unpark {
 #[test]
 fn readers_on_other_threads_see_every_event_in_order_until_the_hub_stops() {
     const WRITES: i64 = 3000;
-    let past = Past::new();
+    let past = FakeHistory::new();
     let options = Options {
         outbox_bytes_max: 16 << 10, // small enough that readers fall behind
         inbox_bytes_max: 64 << 10,
@@ -72,7 +72,7 @@ fn readers_on_other_threads_see_every_event_in_order_until_the_hub_stops() {
 
 #[test]
 fn the_last_handle_stops_the_threads() {
-    let past = Past::new();
+    let past = FakeHistory::new();
     let hub = Hub::start(past.clone(), Options::default()).unwrap();
     let stream = hub.stream();
     drop(hub.clone());

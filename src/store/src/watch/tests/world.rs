@@ -4,7 +4,7 @@ use super::super::{Header, History, HistoryError, Hub, Options, Replay, Response
 use crate::command::{AUTH_KNOWN, Principal};
 use crate::event::{Event, EventBatch, EventKind};
 use crate::tables::Tables;
-use crate::tables::auth::rights::Reader;
+use crate::tables::auth::permissions::Reader;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use prost::Message;
@@ -39,7 +39,7 @@ pub fn delete(key: &str) -> Op {
 }
 
 #[derive(Debug)]
-pub struct Past {
+pub struct FakeHistory {
     state: Mutex<State>,
 }
 
@@ -61,7 +61,7 @@ struct State {
     tables: Tables,
 }
 
-impl Past {
+impl FakeHistory {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
@@ -159,7 +159,7 @@ impl Past {
         (state.reads, state.pair_reads)
     }
 
-    /// How many calls asked for single pairs.
+    /// How many calls requested single pairs.
     pub fn pair_calls(&self) -> usize {
         self.state.lock().pair_calls
     }
@@ -209,7 +209,7 @@ impl State {
     }
 }
 
-impl History for Past {
+impl History for FakeHistory {
     fn revision(&self) -> Revision {
         Revision(self.state.lock().revision)
     }
@@ -285,7 +285,7 @@ impl History for Past {
 
 /// A store, its hub and the stepper that runs the hub.
 pub struct World {
-    pub past: Arc<Past>,
+    pub past: Arc<FakeHistory>,
     pub hub: Hub,
     pub stepper: Stepper,
 }
@@ -296,7 +296,7 @@ impl World {
     }
 
     pub fn with(options: Options) -> Self {
-        let past = Past::new();
+        let past = FakeHistory::new();
         let (hub, stepper) = Hub::manual(past.clone(), options);
         Self { past, hub, stepper }
     }

@@ -1,4 +1,4 @@
-//! What holds for the escaping of request targets, whatever the input. Seeded tests and a fuzz target call [`check`].
+//! Invariants of the escaping of request targets, whatever the input. Seeded tests and a fuzz target call [`check`].
 
 use super::Position;
 

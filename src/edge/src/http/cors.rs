@@ -1,0 +1,165 @@
+//! Access rules for browsers. A web page can send requests to every port that its user's machine can reach. These rules
+//! keep pages of foreign origins from writing, and pages with a rebound host name from reading.
+
+use std::collections::HashSet;
+
+use http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
+};
+use http::{HeaderMap, HeaderValue, Method, Request};
+
+use super::websocket;
+
+/// `--cors`: the origins whose pages may use the client port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Cors {
+    #[default]
+    Any,
+    /// Exact `Origin` values, scheme and port included.
+    Only(HashSet<String>),
+}
+
+/// The decision of [`Cors`] about one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CorsVerdict {
+    /// Serve the request, and allow this origin in the response's headers.
+    Allow(HeaderValue),
+    /// Serve the request without CORS headers, so that the browser hides the response from the page.
+    Silent,
+    /// Refuse a write from a page whose origin is not listed. Hiding the response would not undo the write.
+    Forbid,
+}
+
+impl Cors {
+    pub(crate) fn check<B>(&self, request: &Request<B>) -> CorsVerdict {
+        let Cors::Only(origins) = self else {
+            return CorsVerdict::Allow(HeaderValue::from_static("*"));
+        };
+        let Some(origin) = request.headers().get(ORIGIN) else {
+            return CorsVerdict::Silent;
+        };
+        if origin.to_str().is_ok_and(|origin| origins.contains(origin)) {
+            return CorsVerdict::Allow(origin.clone());
+        }
+        match *request.method() {
+            // Browsers let pages of all origins read what comes over a WebSocket.
+            Method::GET if websocket::is_upgrade(request) => CorsVerdict::Forbid,
+            Method::GET | Method::HEAD | Method::OPTIONS => CorsVerdict::Silent,
+            _ => CorsVerdict::Forbid,
+        }
+    }
+}
+
+const ALLOWED_METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE";
+const ALLOWED_HEADERS: &str = "accept, content-type, authorization";
+
+pub(crate) fn allow_headers(headers: &mut HeaderMap, origin: HeaderValue) {
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(ALLOWED_METHODS));
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
+}
+
+/// `--host-whitelist`: the host names that plaintext HTTP requests may use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum HostWhitelist {
+    #[default]
+    Any,
+    /// Names without a port.
+    Only(HashSet<String>),
+}
+
+impl HostWhitelist {
+    /// The request's host name, if it is not allowed.
+    pub(crate) fn refused<B>(&self, request: &Request<B>) -> Option<String> {
+        let HostWhitelist::Only(hosts) = self else {
+            return None;
+        };
+        let named = match request.uri().host() {
+            Some(host) => host.to_owned(),
+            None => {
+                let host = request.headers().get(HOST).map_or(&b""[..], HeaderValue::as_bytes);
+                without_port(&String::from_utf8_lossy(host)).to_owned()
+            }
+        };
+        (!hosts.contains(&named)).then_some(named)
+    }
+}
+
+/// `host:port` → `host`, `[v6]:port` → `v6`.
+fn without_port(host: &str) -> &str {
+    if let Some(rest) = host.strip_prefix('[') {
+        return rest.split_once(']').map_or(rest, |(inside, _)| inside);
+    }
+    match host.rsplit_once(':') {
+        Some((name, _)) if !name.contains(':') => name,
+        _ => host,
+    }
+}
+
+/// The text of a 421 response.
+pub(crate) fn misdirected_text(host: &str) -> String {
+    // The name is the client's input, so shorten it and keep only printable characters.
+    let host: String = host.chars().filter(|c| c.is_ascii_graphic()).take(100).collect();
+    format!(
+        "This member does not accept requests for the host name {host:?}.\n\n\
+         Plaintext HTTP works only with listed host names. Otherwise a web page could reach this member through its \
+         own host name (DNS rebinding, CVE-2018-5702). If the name is correct, use TLS (--cert-file, --key-file), \
+         or add the name to the list:\n\n    --host-whitelist \"{host}\"\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(method: Method, headers: &[(&str, &str)]) -> Request<()> {
+        let mut request = Request::builder().method(method).uri("/v3/kv/put");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request.body(()).unwrap()
+    }
+
+    fn only(entries: &[&str]) -> HashSet<String> {
+        entries.iter().map(|entry| (*entry).to_owned()).collect()
+    }
+
+    /// A web page could write to every member that its user's machine reached (CVE-2018-1098).
+    #[test]
+    fn foreign_origin_write_is_refused() {
+        let cors = Cors::Only(only(&["http://a.example:80"]));
+        let listed = [("origin", "http://a.example:80")];
+        let foreign = [("origin", "http://a.example")];
+        assert_eq!(
+            cors.check(&request(Method::POST, &listed)),
+            CorsVerdict::Allow(HeaderValue::from_static("http://a.example:80"))
+        );
+        assert_eq!(cors.check(&request(Method::POST, &foreign)), CorsVerdict::Forbid);
+        assert_eq!(cors.check(&request(Method::PUT, &foreign)), CorsVerdict::Forbid);
+        assert_eq!(cors.check(&request(Method::GET, &foreign)), CorsVerdict::Silent);
+        let socket = [foreign[0], ("connection", "Upgrade"), ("upgrade", "websocket")];
+        assert_eq!(cors.check(&request(Method::GET, &socket)), CorsVerdict::Forbid);
+        assert_eq!(cors.check(&request(Method::POST, &[])), CorsVerdict::Silent);
+        assert_eq!(
+            Cors::Any.check(&request(Method::POST, &foreign)),
+            CorsVerdict::Allow(HeaderValue::from_static("*"))
+        );
+    }
+
+    #[test]
+    fn hosts_are_compared_without_port() {
+        let hosts = HostWhitelist::Only(only(&["good.example", "::1", "10.0.0.1"]));
+        for good in ["good.example", "good.example:2379", "[::1]:2379", "10.0.0.1:1"] {
+            assert_eq!(hosts.refused(&request(Method::GET, &[("host", good)])), None, "{good}");
+        }
+        for bad in ["evil.example", "good.example.evil", "", "[::2]:1"] {
+            assert!(
+                hosts.refused(&request(Method::GET, &[("host", bad)])).is_some(),
+                "{bad}"
+            );
+        }
+        assert_eq!(HostWhitelist::Any.refused(&request(Method::GET, &[])), None);
+        let text = misdirected_text("evil.example\r\n<b>");
+        assert!(text.contains("evil.example<b>") && text.contains("--host-whitelist") && !text.contains('\r'));
+    }
+}

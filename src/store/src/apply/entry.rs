@@ -1,0 +1,375 @@
+//! Applies one entry. A [`Step`] holds the locks of index and tables, yields them to waiting readers between slices of
+//! long commands, and collects the changes for the backend and the events for watchers.
+
+mod kv;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use parking_lot::RwLockWriteGuard;
+use quorate_types::proto::etcdserverpb::AlarmType;
+use quorate_types::proto::quorate as wire;
+use quorate_types::{Error as ApiError, KeyRange, MemberId, Revision};
+
+use super::APPLY_SLICE_KEYS;
+use super::response_limit::{EarlierOps, ResponseBudget};
+use crate::backend::{Row, RowId, SystemWrite, View};
+use crate::command::{Command, Effect, Outcome, Principal, Reply};
+use crate::error::Error;
+use crate::event::{Event, EventBatch};
+use crate::mvcc::version::Version;
+use crate::state::{Mvcc, Shared};
+use crate::tables::Tables;
+use crate::tables::origins::Origin;
+use crate::tables::v2::Tree;
+use crate::tables::v2::event::Change;
+
+pub(super) struct Step<'s> {
+    shared: &'s Shared,
+    pub(super) mvcc: RwLockWriteGuard<'s, Mvcc>,
+    pub(super) tables: RwLockWriteGuard<'s, Tables>,
+    /// Locked by the first command that needs it.
+    v2: Option<RwLockWriteGuard<'s, Tree>>,
+    term: u64,
+    /// The store's revision. The current transaction writes the next one.
+    pub(super) revision: i64,
+    rows: Vec<Row>,
+    system: Vec<SystemWrite>,
+    batches: Vec<Arc<EventBatch>>,
+    /// Events of the current transaction.
+    events: Vec<Event>,
+    /// A caller waits for the responses. If not, they are built without pairs, which saves the reads.
+    has_waiter: bool,
+    /// Memory left for responses. Counted even if no caller waits, because all members must refuse the same commands.
+    pub(super) budget: ResponseBudget,
+    /// Values to be filled into the responses later, see [`super::response_values`].
+    fills: Vec<Option<RowId>>,
+    /// The error in reading a value that the current command's response needs.
+    unreadable: Option<Error>,
+    unread: Option<Error>,
+    compactions: Vec<Compaction>,
+    view: Option<View>,
+}
+
+/// A compaction command that was applied.
+pub(super) struct Compaction {
+    pub revision: i64,
+    pub previous: i64,
+}
+
+pub(super) struct EntryEffects {
+    pub revision: i64,
+    pub compacted: i64,
+    pub rows: Vec<Row>,
+    pub system: Vec<SystemWrite>,
+    pub batches: Vec<Arc<EventBatch>>,
+    pub v2: Vec<Change>,
+    pub fills: Vec<Option<RowId>>,
+    /// The first error in reading a value that a response needs.
+    pub unread: Option<Error>,
+    pub compactions: Vec<Compaction>,
+}
+
+impl<'s> Step<'s> {
+    pub fn new(shared: &'s Shared, term: u64, has_waiter: bool) -> Self {
+        let mvcc = shared.mvcc.write();
+        let tables = shared.tables.write();
+        Self {
+            shared,
+            mvcc,
+            tables,
+            v2: None,
+            term,
+            revision: shared.revision(),
+            rows: Vec::new(),
+            system: Vec::new(),
+            batches: Vec::new(),
+            events: Vec::new(),
+            has_waiter,
+            budget: ResponseBudget::default(),
+            fills: Vec::new(),
+            unreadable: None,
+            unread: None,
+            compactions: Vec::new(),
+            view: None,
+        }
+    }
+
+    pub fn finish(mut self) -> EntryEffects {
+        debug_assert!(self.events.is_empty(), "every command ends its transaction");
+        let v2 = self.v2.as_mut().map_or_else(Vec::new, |v2| {
+            v2.take_records(&mut self.system);
+            self.shared.footprint.set_v2(v2);
+            v2.take_changes()
+        });
+        self.shared.footprint.set_index(&self.mvcc.index);
+        self.shared.footprint.set_tables(&self.tables);
+        EntryEffects {
+            revision: self.revision,
+            compacted: self.mvcc.compacted,
+            rows: self.rows,
+            system: self.system,
+            batches: self.batches,
+            v2,
+            fills: self.fills,
+            unread: self.unread,
+            compactions: self.compactions,
+        }
+    }
+
+    /// Called before the commands of a batch, with the time that the leader has stamped on it. Returns false if they
+    /// must not run.
+    pub fn begin(&mut self, origin: Origin, time: Option<i64>) -> bool {
+        // The record of a member's batches is deleted with the member. So a late repetition could not be recognised,
+        // and all batches of removed members are skipped.
+        if self.tables.members.is_removed(MemberId(origin.member)) {
+            return false;
+        }
+        let fresh = self.tables.origins.advance(origin);
+        if fresh && let Some(time) = time {
+            self.v2().advance(time);
+        }
+        fresh
+    }
+
+    fn v2(&mut self) -> &mut Tree {
+        self.v2.get_or_insert_with(|| self.shared.v2.write())
+    }
+
+    /// Runs one command. An error is fatal; a refusal is an outcome.
+    pub fn run(&mut self, principal: &Principal, command: Command) -> Result<Outcome, Error> {
+        let fills = self.fills.len();
+        let permitted = self.authorize(principal, &command);
+        let executed = permitted.and_then(|()| self.execute(command));
+        let unreadable = self.unreadable.take();
+        let result = match executed {
+            Ok(_) if unreadable.is_some() => {
+                self.fills.truncate(fills);
+                self.unread = self.unread.take().or(unreadable);
+                Err(ApiError::AnswerUnreadable)
+            }
+            Ok(reply) => Ok(reply),
+            Err(Error::Refused(refusal)) => {
+                debug_assert!(self.events.is_empty(), "what is refused has changed nothing");
+                self.fills.truncate(fills);
+                Err(refusal)
+            }
+            Err(fatal) => return Err(fatal),
+        };
+        self.seal();
+        Ok(Outcome {
+            revision: Revision(self.revision),
+            result,
+        })
+    }
+
+    /// Refuses commands whose principal no longer has permission for them, and those that a raised alarm forbids. The
+    /// module `access` of `quorate-server` decides which permissions a request needs.
+    fn authorize(&mut self, principal: &Principal, command: &Command) -> Result<(), Error> {
+        self.tables.authorize(principal, command)?;
+        let alarms = &self.tables.alarms;
+        let corrupt = alarms.any(AlarmType::Corrupt);
+        let no_space = alarms.any(AlarmType::Nospace);
+        if !corrupt && !no_space {
+            return Ok(());
+        }
+        match Effect::of(command) {
+            Effect::Grows | Effect::Frees if corrupt => Err(ApiError::Corrupt.into()),
+            Effect::Grows if no_space => Err(ApiError::NoSpace.into()),
+            Effect::Grows | Effect::Frees | Effect::Administers => Ok(()),
+        }
+    }
+
+    fn execute(&mut self, command: Command) -> Result<Reply, Error> {
+        match command {
+            Command::Put(request) => {
+                self.check_put(&request)?;
+                if request.prev_kv {
+                    let mut ahead = EarlierOps::new(self.budget.next());
+                    self.charge_put(&request, &mut ahead)?;
+                    self.budget.take(ahead.response_bytes());
+                }
+                Ok(Reply::Put(self.put(&request)?))
+            }
+            Command::DeleteRange(request) => {
+                if request.prev_kv {
+                    let mut ahead = EarlierOps::new(self.budget.next());
+                    self.charge_delete(&request, &mut ahead)?;
+                    self.budget.take(ahead.response_bytes());
+                }
+                Ok(Reply::DeleteRange(self.delete_range(&request)))
+            }
+            Command::Txn(request) => Ok(Reply::Txn(self.txn(&request)?)),
+            Command::Compact(request) => self.compact(request.revision),
+            Command::LeaseGrant(grant) => {
+                let (id, ttl_secs) = (grant.id, grant.ttl_secs);
+                self.tables.leases.grant(id, ttl_secs, &mut self.system)?;
+                Ok(Reply::LeaseGrant { id, ttl_secs })
+            }
+            Command::LeaseRevoke(revoke) => self.revoke(revoke.id, revoke.expired_in_term),
+            Command::LeaseCheckpoint(checkpoint) => {
+                if checkpoint.term == self.term {
+                    for wire::LeaseRemainder { id, remaining_secs } in checkpoint.remainders {
+                        self.tables.leases.checkpoint(id, remaining_secs, &mut self.system);
+                    }
+                }
+                Ok(Reply::Done)
+            }
+            Command::MemberAdd(add) => {
+                self.tables.members.add(add, &mut self.system)?;
+                Ok(self.members())
+            }
+            Command::MemberUpdate(update) => {
+                self.tables.members.update(update, &mut self.system)?;
+                Ok(self.members())
+            }
+            Command::MemberPromote(promote) => {
+                self.tables.members.promote(promote, &mut self.system)?;
+                Ok(self.members())
+            }
+            Command::MemberRemove(remove) => {
+                let id = remove.id;
+                self.tables.members.remove(remove, &mut self.system)?;
+                self.tables.origins.forget(id, &mut self.system);
+                Ok(self.members())
+            }
+            Command::MemberPublish(publish) => {
+                self.tables.members.publish(publish, &mut self.system)?;
+                Ok(self.members())
+            }
+            Command::ClusterInit(init) => {
+                self.tables.members.init(init, &mut self.system);
+                self.publish_level();
+                Ok(Reply::Done)
+            }
+            Command::AlarmSet(set) => {
+                let alarm = self
+                    .tables
+                    .alarms
+                    .set(set.member_id, set.alarm, set.active, &mut self.system);
+                Ok(Reply::Alarm(alarm))
+            }
+            Command::LevelRaise(raise) => {
+                self.tables.members.raise_level(raise.level, &mut self.system);
+                self.publish_level();
+                Ok(Reply::Done)
+            }
+            Command::Downgrade(downgrade) => {
+                self.tables.members.downgrade(downgrade.target, &mut self.system);
+                Ok(Reply::Done)
+            }
+            Command::V2Write(write) => Ok(Reply::V2(write.kind(), self.v2().run(&write))),
+            Command::AuthWrite(write) => {
+                if let Some(change) = write.change {
+                    let Tables { auth, auth_bytes, .. } = &mut *self.tables;
+                    auth.run_counted(&change, &mut self.system, auth_bytes)?;
+                    self.publish_auth();
+                }
+                Ok(Reply::Done)
+            }
+        }
+    }
+
+    /// Users and roles that were imported count from a certain level on.
+    fn publish_level(&self) {
+        self.shared.level.store(self.tables.members.level(), Ordering::Release);
+        self.publish_auth();
+    }
+
+    fn publish_auth(&self) {
+        let auth = &self.tables.auth;
+        self.shared.auth.store(self.tables.auth_in_force(), Ordering::Release);
+        self.shared.v2_users.store(auth.v2.in_force(), Ordering::Release);
+    }
+
+    fn members(&self) -> Reply {
+        Reply::Members(self.tables.members.list())
+    }
+
+    /// Takes effect at once: reads below `revision` fail from now on. The versions are removed later, in the
+    /// background.
+    fn compact(&mut self, revision: i64) -> Result<Reply, Error> {
+        if revision <= self.mvcc.compacted {
+            return Err(ApiError::Compacted.into());
+        }
+        if revision > self.revision {
+            return Err(ApiError::FutureRevision.into());
+        }
+        self.compactions.push(Compaction {
+            revision,
+            previous: self.mvcc.compacted,
+        });
+        self.mvcc.compacted = revision;
+        Ok(Reply::Compact)
+    }
+
+    /// Deletes the lease and its attached keys, in byte order and in one revision. An expiry that was proposed in
+    /// another term does nothing, because that leader may have missed a renewal.
+    fn revoke(&mut self, id: i64, expired_in_term: u64) -> Result<Reply, Error> {
+        #[cfg(feature = "planted")]
+        let expired_in_term = match crate::planted::is(crate::planted::Bug::StaleLeaseRevoke) {
+            true => 0,
+            false => expired_in_term,
+        };
+        if expired_in_term != 0 && expired_in_term != self.term {
+            return Ok(Reply::Done);
+        }
+        let keys = self.tables.leases.revoke(id, &mut self.system);
+        let keys = keys.ok_or(ApiError::LeaseNotFound)?;
+        // Growing step by step would need twice the memory.
+        self.rows.reserve(keys.len());
+        self.events.reserve_exact(keys.len());
+        for (nth, key) in keys.into_iter().enumerate() {
+            self.delete(&KeyRange::single(key.into_vec().into()), false);
+            if (nth + 1) % APPLY_SLICE_KEYS == 0 {
+                self.yield_locks();
+            }
+        }
+        Ok(Reply::LeaseRevoke)
+    }
+
+    /// The revision shown in headers inside a transaction.
+    pub(super) fn revision_so_far(&self) -> i64 {
+        self.revision + i64::from(!self.events.is_empty())
+    }
+
+    /// The revision that the current transaction writes, and at which it reads its own writes.
+    fn own_revision(&self) -> i64 {
+        self.revision + 1
+    }
+
+    /// Reads a value at once, while the locks are held: for a value that decides how the command continues.
+    pub(super) fn value(&mut self, version: Version) -> Result<Bytes, Error> {
+        let Self { shared, rows, view, .. } = self;
+        value_now(shared, rows, view, version)
+    }
+
+    /// Yields the locks to waiting readers. They see nothing of this entry, because its revision is not published yet.
+    pub(super) fn yield_locks(&mut self) {
+        RwLockWriteGuard::bump(&mut self.mvcc);
+        RwLockWriteGuard::bump(&mut self.tables);
+    }
+
+    /// Ends the transaction. If it changed anything, the changes become a new revision.
+    fn seal(&mut self) {
+        if self.events.is_empty() {
+            return;
+        }
+        self.revision = self.own_revision();
+        let mut events = std::mem::take(&mut self.events);
+        events.shrink_to_fit();
+        self.batches.push(Arc::new(EventBatch {
+            revision: Revision(self.revision),
+            events,
+        }));
+    }
+}
+
+/// Looks in this entry's own rows first, which the backend does not have yet, then where readers look.
+fn value_now(shared: &Shared, rows: &[Row], view: &mut Option<View>, version: Version) -> Result<Bytes, Error> {
+    if let Ok(at) = rows.binary_search_by_key(&version.row(), |row| row.id) {
+        return Ok(rows[at].value.clone());
+    }
+    shared.value(None, view, version)
+}

@@ -1,0 +1,41 @@
+//! Settings of the backend: commit interval, cache size and disk reserve.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::observer::Observer;
+
+#[derive(Clone)]
+pub struct Options {
+    /// The longest time that a change waits for the next commit. Default 1 s.
+    pub commit_interval: Duration,
+    /// A commit starts as soon as this much is queued, of which records count an eighth. Default 8 MiB. redb buffers
+    /// writes in half of its cache: pages that do not fit are written early, and read again for their checksums within
+    /// the same commit.
+    pub commit_bytes: usize,
+    /// [`Backend::push`] blocks while this much is not durable. Default 256 MiB. Admission control should refuse writes
+    /// long before.
+    pub pending_bytes_max: usize,
+    /// Size of redb's page cache. Default 32 MiB.
+    pub cache_bytes: usize,
+    /// Space kept allocated beside the file, to be used when the disk is full. Default 64 MiB.
+    pub reserve_bytes: u64,
+    /// Read the whole file when it is opened, and refuse it if any of its pages is corrupt. Default false: pages are
+    /// checked when they are read.
+    pub check_all: bool,
+    pub observer: Arc<dyn Observer>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            commit_interval: Duration::from_secs(1),
+            commit_bytes: 8 << 20,
+            pending_bytes_max: 256 << 20,
+            cache_bytes: 32 << 20,
+            reserve_bytes: 64 << 20,
+            check_all: false,
+            observer: Arc::new(()),
+        }
+    }
+}

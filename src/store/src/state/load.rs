@@ -1,0 +1,127 @@
+//! Loads the state of a file: the index from the rows without their values, leases and members from their records.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use super::compaction::Compaction;
+use super::footprint::Gauges;
+use super::hash_kv::Hashes;
+use super::{Mvcc, Options, Shared};
+use crate::backend::{Applied, Backend, Recovered, SystemTable, View};
+use crate::error::Error;
+use crate::mvcc::index::Index;
+use crate::mvcc::index_builder::IndexBuilder;
+use crate::mvcc::open_reads::OpenReads;
+use crate::mvcc::value_cache::ValueCache;
+use crate::tables::Tables;
+use crate::tables::leases::{LEASE_BYTES, attachment_bytes};
+use crate::tables::v2::Tree;
+
+/// Name of the record in which raft's membership is stored.
+pub(crate) const RAFT_MEMBERSHIP_RECORD: &[u8] = b"raft-membership";
+
+/// The tables that clients can fill.
+const LARGE_TABLES: [SystemTable; 3] = [SystemTable::Lease, SystemTable::Auth, SystemTable::Secret];
+
+/// The state of a file, loaded into memory.
+pub(crate) struct Restored {
+    pub shared: Arc<Shared>,
+    pub applied: Option<Applied>,
+    pub membership: Option<Bytes>,
+}
+
+impl Restored {
+    pub fn of(opened: (Backend, Recovered), options: &Options, compaction: Arc<Compaction>) -> Result<Self, Error> {
+        let index = restore_index(&opened.0.view()?, options)?;
+        Self::with(opened, Some(index), options, compaction)
+    }
+
+    /// Like [`Restored::of`], with an index that was already built from the rows of the file. Without an index,
+    /// it loads only what describes the cluster: no keys, leases or users.
+    pub fn with(
+        (backend, recovered): (Backend, Recovered),
+        index: Option<Index>,
+        options: &Options,
+        compaction: Arc<Compaction>,
+    ) -> Result<Self, Error> {
+        let view = backend.view()?;
+        let mut tables = Tables::restore(|table, each| match index.is_none() && LARGE_TABLES.contains(&table) {
+            true => Ok(()),
+            false => view.scan_system(table, each),
+        })?;
+        let (index, v2) = match index {
+            Some(index) => (index, Tree::restore(&view, options.v2_history_bytes)?),
+            None => Default::default(),
+        };
+        index.each_newest(|key, newest| tables.leases.attach(key, newest.lease));
+        let level = AtomicU32::new(tables.members.level());
+        let auth = AtomicU64::new(tables.auth_in_force());
+        let v2_users = AtomicU64::new(tables.auth.v2.in_force());
+        let membership = view.system(SystemTable::Cluster, RAFT_MEMBERSHIP_RECORD)?;
+        drop(view);
+        // Nothing was ever committed to a file whose revision is 0. Then `applied` is None, not an entry with index 0.
+        let fresh = recovered.revision == 0;
+        let revision = recovered.revision.max(1);
+        #[cfg(feature = "planted")]
+        let revision = match crate::planted::is(crate::planted::Bug::LowerRevisionAfterCrash) {
+            true => (revision - 1).max(1),
+            false => revision,
+        };
+        let compacted = if fresh { -1 } else { recovered.compacted };
+        let applied = (!fresh).then_some(recovered.applied);
+        let learners = ArcSwap::from_pointee(tables.members.learners());
+        let shared = Arc::new(Shared {
+            footprint: Gauges::of(&index, &tables, &v2),
+            mvcc: RwLock::new(Mvcc { index, compacted }),
+            tables: RwLock::new(tables),
+            v2: RwLock::new(v2),
+            backend,
+            values: ValueCache::new(options.value_cache_bytes),
+            reads: Arc::new(OpenReads::default()),
+            hashes: Hashes::default(),
+            learners,
+            level,
+            auth,
+            v2_users,
+            compaction,
+            range_bytes_max: options.range_bytes_max,
+            installed: recovered.installed,
+            revision: AtomicI64::new(revision),
+            applied_index: AtomicU64::new(applied.map_or(0, |applied| applied.index)),
+        });
+        Ok(Self {
+            shared,
+            applied,
+            membership,
+        })
+    }
+
+    /// Whether a compaction may have left rows that are still to be removed.
+    pub fn is_compacted(&self) -> bool {
+        self.shared.mvcc.read().compacted >= 0
+    }
+}
+
+/// Roughly the memory that the state of a file will take, of which only the index is loaded yet.
+pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error> {
+    let mut bytes = index.heap_bytes() + Tree::stored_bytes(view)?;
+    for table in LARGE_TABLES {
+        view.scan_system(table, |name, value| bytes += LEASE_BYTES + name.len() + value.len())?;
+    }
+    index.each_newest(|key, newest| {
+        if newest.lease != 0 {
+            bytes += attachment_bytes(key);
+        }
+    });
+    Ok(bytes)
+}
+
+fn restore_index(view: &View, options: &Options) -> Result<Index, Error> {
+    let mut index = IndexBuilder::new(options.state_bytes);
+    view.scan_meta(|row| index.add(&row))?;
+    Ok(index.finish())
+}

@@ -1,0 +1,115 @@
+//! Compaction with transactions, watches, crashes and waiting callers.
+
+use std::sync::mpsc;
+
+use quorate_store::event::EventKind;
+use quorate_store::{Error, Options, Store};
+use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::{Error as ApiError, KeyRange, Revision};
+
+use crate::kit::node::{Node, compact, delete, everything, options, put, txn};
+
+/// Whether a revision is compacted depends on the order of entries only, not on how far the removal has come. Otherwise
+/// members could differ (etcd#18667).
+#[test]
+fn txn_on_compacted_revision_is_equal_everywhere() {
+    let run = |remove: bool| {
+        let mut node = Node::new();
+        node.apply(vec![
+            put("a", "1"),
+            put("a", "2"),
+            put("b", "3"),
+            delete("b", ""),
+            put("a", "4"),
+        ]);
+        node.one(compact(5)).unwrap();
+        if remove {
+            node.compact_all();
+        }
+        let reads = (-2..9).map(|revision| node.one(txn(vec![Request::RequestRange(everything(revision))])));
+        let reads: Vec<_> = reads.collect();
+        let outside: Vec<_> = (1..9)
+            .map(|revision| node.all(revision).map_err(|error| error.to_string()))
+            .collect();
+        let pairs: Vec<_> = (1..9)
+            .map(|at| node.store.pair_at(b"a", Revision(at)).unwrap())
+            .collect();
+        let history = node.store.history(&KeyRange::all(), Revision(5), 10, 1 << 20).unwrap();
+        (reads, outside, pairs, history, node.store.hash_kv(0).unwrap())
+    };
+    assert_eq!(run(false), run(true));
+}
+
+/// A deletion at the compaction revision itself stays visible to a watch that starts there (etcd#18089, etcd#19179).
+#[test]
+fn compaction_on_delete_keeps_the_event() {
+    let mut node = Node::new();
+    node.apply(vec![put("a", "1"), put("b", "2"), delete("a", ""), put("c", "3")]);
+    node.one(compact(4)).unwrap();
+    node.compact_all();
+    for _ in 0..2 {
+        let history = node.store.history(&KeyRange::all(), Revision(4), 10, 1 << 20).unwrap();
+        assert_eq!(history.batches.len(), 2);
+        assert_eq!(history.batches[0].events[0].kind, EventKind::Delete);
+        assert_eq!(history.batches[0].events[0].key, "a");
+        let below = node.store.history(&KeyRange::all(), Revision(3), 10, 1 << 20);
+        assert!(matches!(below, Err(Error::Refused(ApiError::Compacted))));
+        assert_eq!(node.all(4).unwrap(), [("b".into(), "2".into(), 3)]);
+        node = node.restart();
+    }
+}
+
+/// A crash between two slices of a removal must not lower the revision (etcd#17780).
+#[test]
+fn crash_in_compaction_never_lowers_revision() {
+    let mut node = Node::new();
+    for round in 0..4 {
+        let puts = (0..300).map(|key| put(&format!("{key:04}"), &format!("{round}")));
+        node.apply(puts.collect());
+        node.one(delete("0250", "\0")).unwrap();
+    }
+    let (revision, state) = (node.store.revision(), node.all(0).unwrap());
+    node.one(compact(revision.0)).unwrap();
+    let mut crashes = 0;
+    loop {
+        let more = node.applier.compact_step(64).unwrap();
+        node = node.restart();
+        assert_eq!((node.store.revision(), node.store.compacted()), (revision, revision.0));
+        assert_eq!(node.all(0).unwrap(), state);
+        crashes += 1;
+        // After a restart the removal starts again, so let it get one slice further each time.
+        for _ in 0..crashes {
+            node.applier.compact_step(64).unwrap();
+        }
+        if !more || crashes > 12 {
+            break;
+        }
+    }
+    node.compact_all();
+    let node = node.restart();
+    let history = node.store.history(&KeyRange::all(), revision, 10, 1 << 20).unwrap();
+    assert_eq!(history.batches[0].events.len(), 50, "what the last revision deleted");
+    assert_eq!(node.all(0).unwrap(), state);
+}
+
+/// A caller that waits for a compaction always gets a response, even if the store closes before or after the call.
+#[test]
+fn a_waiter_for_a_compaction_is_always_notified() {
+    for background_compaction in [false, true] {
+        let mut node = Node::with(Options {
+            background_compaction,
+            ..options()
+        });
+        node.one(put("a", "1")).unwrap();
+        let (done, reported) = mpsc::channel();
+        let request = |store: &Store| {
+            let done = done.clone();
+            store.on_compacted(2, move |result| done.send(result.is_ok()).unwrap());
+        };
+        request(&node.store);
+        drop(node.applier);
+        request(&node.store);
+        drop(done);
+        assert_eq!(reported.iter().collect::<Vec<_>>(), [false, false]);
+    }
+}
