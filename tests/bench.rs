@@ -1,56 +1,91 @@
-//! Tests that the benchmark runs, with a few operations of some workloads, on Debian's etcd and the node just built.
-//! The benchmark checks every answer. Its figures mean nothing after so few operations.
+//! Tests that the benchmark runs, with a few operations of some workloads. The benchmark checks every response. Its
+//! figures mean nothing after so few operations, so no test asserts their values.
 #![allow(clippy::unwrap_used)]
 
-use quorate_bench::args::Args;
-use quorate_bench::suite;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
-const ETCD: &str = "/usr/bin/etcd";
+use quorate_bench::{args, suite};
+use quorate_kit::tools::{self, require};
+use serde_json::Value;
 
-fn run(more: &[&str]) -> usize {
+/// A busy machine causes no election with this timeout.
+const STABLE_CLUSTER: &str = "--members 3 --election-ms 8000";
+
+/// Each run loads the machine, so runs take turns.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+fn quorate() -> PathBuf {
+    quorate_kit::binary::program(env!("CARGO_BIN_EXE_quorate"))
+}
+
+fn etcd() -> Option<PathBuf> {
+    require(tools::program("etcd"))
+}
+
+/// Runs the workloads on `ours`, and on `other` if there is one. Each server must produce all figures of each workload.
+fn compare(ours: &Path, other: Option<&Path>, workloads: &[&str], flags: &str) {
+    if !cfg!(target_os = "linux") {
+        return tools::skip("the benchmark reads /proc");
+    }
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path().to_str().unwrap();
-    let words = ["--quick", "--ops", "200", "--dir", dir];
-    let words = words.iter().chain(more).map(|word| (*word).to_owned());
-    let args = Args::parse(words).unwrap().unwrap();
-    suite::run_to_end(args).unwrap()
-}
+    let json = dir.path().join("figures.json");
+    let paths = [
+        format!("--dir={}", dir.path().display()),
+        format!("--json={}", json.display()),
+        format!("--ours={}", ours.display()),
+        other.map_or("--alone".to_owned(), |etcd| format!("--etcd={}", etcd.display())),
+    ];
+    let names = workloads.join(",");
+    let flags = format!("--quick --ops 40 --clients 4 --repeats 1 --workloads {names} {flags}");
+    let arguments = flags.split_whitespace().map(str::to_owned).chain(paths);
+    let failures = suite::run_to_end(args::parse(arguments).unwrap().unwrap()).unwrap();
 
-fn side_by_side(more: &[&str]) -> usize {
-    let ours = quorate_kit::binary::program(env!("CARGO_BIN_EXE_quorate"));
-    let both = ["--etcd", ETCD, "--ours", ours.to_str().unwrap()];
-    run(&[&both, more].concat())
-}
-
-/// Runs a cluster of three etcd members, with a short election timeout to save time.
-fn three_members(more: &[&str]) -> usize {
-    let cluster = ["--alone", "--ours", ETCD, "--members", "3", "--election-ms", "500"];
-    run(&[&cluster, more].concat())
-}
-
-#[test]
-fn compare_runs_and_finds_no_wrong_answer() {
-    assert_eq!(side_by_side(&["--workloads", "put-256,get-lin"]), 0);
-}
-
-#[test]
-fn compare_runs_with_client_certificates_and_prints_targets() {
-    let more = ["--workloads", "get-lin", "--tls", "--targets", "--clients", "100"];
-    assert_eq!(side_by_side(&more), 0);
+    let report: Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+    assert_eq!(failures, 0, "{}", report["failures"]);
+    let measurements = report["measurements"].as_array().unwrap();
+    let servers = 1 + usize::from(other.is_some());
+    assert_eq!(measurements.len(), workloads.len() * servers, "{report}");
+    for measurement in measurements {
+        let mut figures = measurement["metrics"].as_object().unwrap().values();
+        assert!(figures.all(Value::is_number), "{measurement}");
+    }
 }
 
 #[test]
-fn compare_runs_on_three_members_that_show_each_other_certificates() {
-    let more = ["--workloads", "put-256,get-follower", "--peer-tls", "--targets"];
-    assert_eq!(three_members(&more), 0);
+fn compare_finds_no_wrong_response() {
+    let Some(etcd) = etcd() else { return };
+    compare(&quorate(), Some(&etcd), &["put-256"], "");
 }
 
+#[test]
+fn compare_runs_with_client_certificates_and_targets() {
+    let Some(etcd) = etcd() else { return };
+    compare(&quorate(), Some(&etcd), &["get-lin"], "--tls --targets");
+}
+
+#[test]
+fn compare_runs_on_three_members_with_peer_tls() {
+    let Some(etcd) = etcd() else { return };
+    let flags = format!("{STABLE_CLUSTER} --peer-tls --targets");
+    compare(&etcd, None, &["get-follower"], &flags);
+}
+
+/// Quorate proposes pending writes again after an election, so an additional election fails no request.
 #[test]
 fn compare_kills_and_restarts_members() {
-    assert_eq!(three_members(&["--workloads", "leader,rolling", "--repeats", "1"]), 0);
+    let workloads = ["leader-kill", "leader-stop", "rolling"];
+    compare(&quorate(), None, &workloads, "--members 3 --election-ms 500");
 }
 
 #[test]
-fn compare_adds_a_member() {
-    assert_eq!(three_members(&["--workloads", "join", "--join-mib", "1"]), 0);
+fn compare_moves_the_leader_and_adds_a_member() {
+    let flags = format!("{STABLE_CLUSTER} --join-mib 1 --join-value 32768 --join-rate 20");
+    compare(&quorate(), None, &["leader-move", "join"], &flags);
+}
+
+#[test]
+fn compare_sends_wrong_passwords() {
+    compare(&quorate(), None, &["login-flood"], "--ours-arg=--bcrypt-cost=4");
 }

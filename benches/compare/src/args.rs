@@ -1,13 +1,15 @@
 //! The command line.
 
-pub use quorate_load::load::Limit;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_load::closed_loop::Limit;
+
+use crate::catalogue;
 use crate::cluster::Via;
-use crate::scale::{FULL, QUICK, Scale};
+use crate::data_sizes::{FULL, QUICK};
+use crate::options::Options;
 use crate::targets;
-use crate::workload::{self, Workload};
 
 /// This variable names another etcd to compare with, besides the packaged one.
 const PEER: &str = "QUORATE_PEER";
@@ -34,7 +36,7 @@ compare: etcd and Quorate in turn, under the same clients
   --ops N             measure this many operations instead
   --memory-keys N     keys of the `memory` scenario (default 1000000)
   --watchers N        watchers of the `watchers` scenario (default 10000, 100 per stream)
-  --repeats N         how often `leader-kill` and `leader-stop` stop the leader (default 10)
+  --repeats N         how often the `leader-*` scenarios replace the leader (default 10)
   --join-mib N        MiB of data in `join` and `defrag` (default 1024)
   --join-value N      bytes of each value of it (default 1024)
   --join-rate N       puts per second during `join` and `defrag` (default 100)
@@ -49,109 +51,73 @@ compare: etcd and Quorate in turn, under the same clients
   --help
 ";
 
-#[derive(Clone, Debug)]
-pub struct Args {
-    pub etcds: Vec<PathBuf>,
-    pub ours: PathBuf,
-    pub etcd_args: Vec<String>,
-    pub ours_args: Vec<String>,
-    pub members: usize,
-    pub via: Via,
-    pub election: Option<Duration>,
-    pub round_trip: Option<Duration>,
-    pub workloads: Vec<Workload>,
-    pub clients: Vec<usize>,
-    pub conns: Option<usize>,
-    pub threads: usize,
-    pub rounds: usize,
-    pub limit: Limit,
-    pub scale: Scale,
-    pub tls: bool,
-    pub peer_tls: bool,
-    pub users: bool,
-    pub targets: bool,
-    pub quick: bool,
-    pub dir: PathBuf,
-    pub markdown: bool,
-    pub json: Option<PathBuf>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct BadArgument(String);
 
-impl std::fmt::Display for BadArgument {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for BadArgument {}
-
-impl Args {
-    /// Returns `None` for `--help`. `--list` prints and exits here, so that it works together with any other flag.
-    pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Self>, BadArgument> {
-        let mut given = Given {
-            peer: std::env::var_os(PEER).map(PathBuf::from),
-            ..Given::default()
+/// Returns `None` for `--help`. `--list` prints and exits here, so that it works together with any other flag.
+pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Options>, BadArgument> {
+    let mut flags = Flags {
+        peer: std::env::var_os(PEER).map(PathBuf::from),
+        ..Flags::default()
+    };
+    let mut words = words;
+    while let Some(word) = words.next() {
+        let (flag, inline) = match word.split_once('=') {
+            Some((flag, value)) => (flag.to_owned(), Some(value.to_owned())),
+            None => (word, None),
         };
-        let mut words = words;
-        while let Some(word) = words.next() {
-            let (flag, inline) = match word.split_once('=') {
-                Some((flag, value)) => (flag.to_owned(), Some(value.to_owned())),
-                None => (word, None),
-            };
-            let mut value = || {
-                inline
-                    .clone()
-                    .or_else(|| words.next())
-                    .ok_or_else(|| BadArgument(format!("{flag} needs a value")))
-            };
-            match flag.as_str() {
-                "--help" | "-h" => return Ok(None),
-                "--list" => {
-                    print!("{}", workload::listing());
-                    std::process::exit(0);
-                }
-                "--etcd" => given.etcds.push(value()?.into()),
-                "--ours" => given.ours = Some(value()?.into()),
-                "--etcd-arg" => given.etcd_args.push(value()?),
-                "--ours-arg" => given.ours_args.push(value()?),
-                "--alone" => given.alone = true,
-                "--members" => given.members = Some(one_of(&flag, &value()?, &["1", "3", "5"])?),
-                "--via" => given.via = Some(value()?),
-                "--election-ms" => given.election_ms = Some(positive(&flag, &value()?)? as u64),
-                "--round-trip-ms" => given.round_trip_ms = Some(positive(&flag, &value()?)? as u64),
-                "--workloads" => given.workloads = Some(value()?),
-                "--clients" => given.clients = Some(list(&flag, &value()?)?),
-                "--conns" => given.conns = Some(positive(&flag, &value()?)?),
-                "--threads" => given.threads = Some(positive(&flag, &value()?)?),
-                "--rounds" => given.rounds = Some(positive(&flag, &value()?)?),
-                "--seconds" => given.limit = Some(Limit::Time(seconds(&flag, &value()?)?)),
-                "--ops" => given.limit = Some(Limit::Ops(positive(&flag, &value()?)? as u64)),
-                "--memory-keys" => given.memory_keys = Some(positive(&flag, &value()?)? as u64),
-                "--watchers" => given.watchers = Some(positive(&flag, &value()?)? as u64),
-                "--repeats" => given.repeats = Some(positive(&flag, &value()?)?),
-                "--join-value" => given.join_value = Some(positive(&flag, &value()?)? as u64),
-                "--join-mib" => given.join_mib = Some(positive(&flag, &value()?)? as u64),
-                "--join-rate" => given.join_rate = Some(positive(&flag, &value()?)? as u64),
-                "--tls" => given.tls = true,
-                "--peer-tls" => given.peer_tls = true,
-                "--users" => given.users = true,
-                "--targets" => given.targets = true,
-                "--quick" => given.quick = true,
-                "--dir" => given.dir = Some(value()?.into()),
-                "--markdown" => given.markdown = true,
-                "--json" => given.json = Some(value()?.into()),
-                _ => return Err(BadArgument(format!("unknown flag {flag}"))),
+        let mut value = || {
+            inline
+                .clone()
+                .or_else(|| words.next())
+                .ok_or_else(|| BadArgument(format!("{flag} needs a value")))
+        };
+        match flag.as_str() {
+            "--help" | "-h" => return Ok(None),
+            "--list" => {
+                print!("{}", catalogue::listing());
+                std::process::exit(0);
             }
+            "--etcd" => flags.etcds.push(value()?.into()),
+            "--ours" => flags.ours = Some(value()?.into()),
+            "--etcd-arg" => flags.etcd_args.push(value()?),
+            "--ours-arg" => flags.ours_args.push(value()?),
+            "--alone" => flags.alone = true,
+            "--members" => flags.members = Some(one_of(&flag, &value()?, &["1", "3", "5"])?),
+            "--via" => flags.via = Some(value()?),
+            "--election-ms" => flags.election_ms = Some(positive(&flag, &value()?)? as u64),
+            "--round-trip-ms" => flags.round_trip_ms = Some(positive(&flag, &value()?)? as u64),
+            "--workloads" => flags.workloads = Some(value()?),
+            "--clients" => flags.clients = Some(list(&flag, &value()?)?),
+            "--conns" => flags.conns = Some(positive(&flag, &value()?)?),
+            "--threads" => flags.threads = Some(positive(&flag, &value()?)?),
+            "--rounds" => flags.rounds = Some(positive(&flag, &value()?)?),
+            "--seconds" => flags.limit = Some(Limit::Time(seconds(&flag, &value()?)?)),
+            "--ops" => flags.limit = Some(Limit::Ops(positive(&flag, &value()?)? as u64)),
+            "--memory-keys" => flags.memory_keys = Some(positive(&flag, &value()?)? as u64),
+            "--watchers" => flags.watchers = Some(positive(&flag, &value()?)? as u64),
+            "--repeats" => flags.repeats = Some(positive(&flag, &value()?)?),
+            "--join-value" => flags.join_value = Some(positive(&flag, &value()?)? as u64),
+            "--join-mib" => flags.join_mib = Some(positive(&flag, &value()?)? as u64),
+            "--join-rate" => flags.join_rate = Some(positive(&flag, &value()?)? as u64),
+            "--tls" => flags.tls = true,
+            "--peer-tls" => flags.peer_tls = true,
+            "--users" => flags.users = true,
+            "--targets" => flags.targets = true,
+            "--quick" => flags.quick = true,
+            "--dir" => flags.dir = Some(value()?.into()),
+            "--markdown" => flags.markdown = true,
+            "--json" => flags.json = Some(value()?.into()),
+            _ => return Err(BadArgument(format!("unknown flag {flag}"))),
         }
-        given.settle().map(Some)
     }
+    flags.with_defaults().map(Some)
 }
 
 /// The flags as given. Defaults are filled in afterwards, because they depend on `--quick`, which may come last.
 #[derive(Default)]
-struct Given {
+struct Flags {
     etcds: Vec<PathBuf>,
     ours: Option<PathBuf>,
     etcd_args: Vec<String>,
@@ -184,16 +150,16 @@ struct Given {
     json: Option<PathBuf>,
 }
 
-impl Given {
-    fn settle(self) -> Result<Args, BadArgument> {
+impl Flags {
+    fn with_defaults(self) -> Result<Options, BadArgument> {
         let quick = self.quick;
-        let mut scale = if quick { QUICK } else { FULL };
-        scale.memory_keys = self.memory_keys.unwrap_or(scale.memory_keys);
-        scale.watchers = self.watchers.unwrap_or(scale.watchers);
-        scale.repeats = self.repeats.unwrap_or(scale.repeats);
-        scale.join_bytes = self.join_mib.map_or(scale.join_bytes, |mib| mib << 20);
-        scale.join_value_bytes = self.join_value.unwrap_or(scale.join_value_bytes);
-        scale.join_rate = self.join_rate.unwrap_or(scale.join_rate);
+        let mut sizes = if quick { QUICK } else { FULL };
+        sizes.memory_keys = self.memory_keys.unwrap_or(sizes.memory_keys);
+        sizes.watchers = self.watchers.unwrap_or(sizes.watchers);
+        sizes.repeats = self.repeats.unwrap_or(sizes.repeats);
+        sizes.join_bytes = self.join_mib.map_or(sizes.join_bytes, |mib| mib << 20);
+        sizes.join_value_bytes = self.join_value.unwrap_or(sizes.join_value_bytes);
+        sizes.join_rate = self.join_rate.unwrap_or(sizes.join_rate);
         let etcds = match (self.alone, self.etcds.is_empty()) {
             (true, true) => Vec::new(),
             (true, false) => return Err(BadArgument("--alone excludes --etcd".into())),
@@ -216,11 +182,11 @@ impl Given {
             return Err(BadArgument("--round-trip-ms needs --members 3 or 5".into()));
         }
         let workloads = match self.workloads {
-            Some(named) => workload::select(&named, members).map_err(BadArgument)?,
+            Some(named) => catalogue::select(&named, members).map_err(|error| BadArgument(error.to_string()))?,
             None if self.targets => targets::workloads(members),
-            None => workload::default_set(quick, members),
+            None => catalogue::default_set(quick, members),
         };
-        Ok(Args {
+        Ok(Options {
             etcds,
             ours: self.ours.unwrap_or_else(|| "target/release/quorate".into()),
             etcd_args: self.etcd_args,
@@ -240,7 +206,7 @@ impl Given {
             limit: self
                 .limit
                 .unwrap_or(Limit::Time(Duration::from_millis(if quick { 700 } else { 4_000 }))),
-            scale,
+            sizes,
             tls: self.tls,
             peer_tls: self.peer_tls,
             users: self.users,
@@ -283,71 +249,72 @@ fn seconds(flag: &str, value: &str) -> Result<Duration, BadArgument> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalogue::Workload;
 
-    fn parse(line: &str) -> Result<Option<Args>, BadArgument> {
-        Args::parse(line.split_whitespace().map(str::to_owned))
+    fn parse(line: &str) -> Result<Option<Options>, BadArgument> {
+        super::parse(line.split_whitespace().map(str::to_owned))
     }
 
     #[test]
     fn defaults_compare_with_the_packaged_etcd() {
-        let args = parse("").unwrap().unwrap();
-        assert_eq!(args.etcds[0], PathBuf::from("/usr/bin/etcd"));
-        assert_eq!(args.ours, PathBuf::from("target/release/quorate"));
-        assert_eq!(args.clients, [1, 100, 1000]);
-        assert_eq!(args.limit, Limit::Time(Duration::from_secs(4)));
+        let options = parse("").unwrap().unwrap();
+        assert_eq!(options.etcds[0], PathBuf::from("/usr/bin/etcd"));
+        assert_eq!(options.ours, PathBuf::from("target/release/quorate"));
+        assert_eq!(options.clients, [1, 100, 1000]);
+        assert_eq!(options.limit, Limit::Time(Duration::from_secs(4)));
         assert!(
-            !args.workloads.contains(&Workload::Memory),
+            !options.workloads.contains(&Workload::Memory),
             "a million keys are asked for by name"
         );
     }
 
     #[test]
     fn etcd_can_be_given_more_than_once() {
-        let args = parse("--etcd a --etcd=b --ours c --clients 1,7 --ops 10")
+        let options = parse("--etcd a --etcd=b --ours c --clients 1,7 --ops 10")
             .unwrap()
             .unwrap();
-        assert_eq!(args.etcds, [PathBuf::from("a"), PathBuf::from("b")]);
-        assert_eq!(args.clients, [1, 7]);
-        assert_eq!(args.limit, Limit::Ops(10));
+        assert_eq!(options.etcds, [PathBuf::from("a"), PathBuf::from("b")]);
+        assert_eq!(options.clients, [1, 7]);
+        assert_eq!(options.limit, Limit::Ops(10));
     }
 
     #[test]
     fn targets_choose_what_they_need() {
-        let args = parse("--targets --quick").unwrap().unwrap();
-        assert!(args.workloads.contains(&Workload::Memory) && args.workloads.contains(&Workload::Watchers));
+        let options = parse("--targets --quick").unwrap().unwrap();
+        assert!(options.workloads.contains(&Workload::Memory) && options.workloads.contains(&Workload::Watchers));
         assert!(
-            !args.workloads.contains(&Workload::LeaseGrant),
+            !options.workloads.contains(&Workload::LeaseGrant),
             "no target is set for it"
         );
-        assert_eq!(args.clients, [1, 100, 1000]);
-        let args = parse("--targets --workloads put-256").unwrap().unwrap();
-        assert_eq!(args.workloads, [Workload::Put256]);
+        assert_eq!(options.clients, [1, 100, 1000]);
+        let options = parse("--targets --workloads put-256").unwrap().unwrap();
+        assert_eq!(options.workloads, [Workload::Put256]);
     }
 
     #[test]
     fn a_cluster_has_workloads_and_targets_of_its_own() {
-        let args = parse("--members 3 --via leader --join-mib 8 --election-ms 200 --peer-tls")
+        let options = parse("--members 3 --via leader --join-mib 8 --election-ms 200 --peer-tls")
             .unwrap()
             .unwrap();
-        assert_eq!((args.members, args.via), (3, Via::Leader));
-        assert_eq!(args.election, Some(Duration::from_millis(200)));
-        assert_eq!(args.scale.join_bytes, 8 << 20);
-        assert!(args.workloads.contains(&Workload::GetFollower) && args.peer_tls);
-        let args = parse("--targets --members 3 --alone").unwrap().unwrap();
-        assert!(args.workloads.contains(&Workload::Rolling) && args.etcds.is_empty());
-        assert!(!args.workloads.contains(&Workload::Memory));
+        assert_eq!((options.members, options.via), (3, Via::Leader));
+        assert_eq!(options.election, Some(Duration::from_millis(200)));
+        assert_eq!(options.sizes.join_bytes, 8 << 20);
+        assert!(options.workloads.contains(&Workload::GetFollower) && options.peer_tls);
+        let options = parse("--targets --members 3 --alone").unwrap().unwrap();
+        assert!(options.workloads.contains(&Workload::Rolling) && options.etcds.is_empty());
+        assert!(!options.workloads.contains(&Workload::Memory));
     }
 
     #[test]
     fn quick_runs_everything_but_yields_to_explicit_flags() {
-        let args = parse("--rounds 2 --memory-keys 5 --quick").unwrap().unwrap();
-        assert_eq!(args.rounds, 2);
-        assert_eq!(args.scale.memory_keys, 5);
-        assert!(args.workloads.contains(&Workload::Memory));
+        let options = parse("--rounds 2 --memory-keys 5 --quick").unwrap().unwrap();
+        assert_eq!(options.rounds, 2);
+        assert_eq!(options.sizes.memory_keys, 5);
+        assert!(options.workloads.contains(&Workload::Memory));
     }
 
     #[test]
-    fn bad_words_say_which() {
+    fn errors_name_the_bad_flag() {
         for (line, text) in [
             ("--clients 1,zero", "--clients zero: expected a whole number above 0"),
             ("--seconds -1", "--seconds -1: expected seconds above 0, at most 3600"),

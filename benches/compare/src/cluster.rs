@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use http::HeaderValue;
 use quorate_client::{Client, ClientTlsOptions, Config, Credentials};
+use quorate_load::grpc::{CallError, Caller, Endpoint, Rpc};
+use quorate_load::procfs;
 use quorate_types::proto::etcdserverpb::*;
 
-use crate::grpc::{Caller, Endpoint, Rpc};
-use crate::node::{InitialCluster, Node, Setting, Site, Stop};
-use crate::procfs;
+use crate::node::{ClusterSettings, InitialCluster, Node, NodeLayout, Stop};
 use crate::program::Program;
 
-const AGREE_MAX: Duration = Duration::from_secs(60);
-const CATCH_UP_MAX: Duration = Duration::from_secs(1800);
-const HEALTHY_MAX: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1800);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(30);
 const HEALTHY_PAUSE: Duration = Duration::from_millis(200);
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -64,7 +64,7 @@ pub struct Leadership {
 
 pub struct Cluster {
     program: Program,
-    setting: Setting,
+    settings: ClusterSettings,
     parent: PathBuf,
     /// The value of `--initial-cluster` for a member that starts now.
     members: String,
@@ -72,39 +72,47 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all members on fresh directories under `parent` and waits until each answers a linearizable read.
-    pub async fn start(program: &Program, parent: &Path, members: usize, setting: &Setting) -> anyhow::Result<Self> {
-        let sites = (0..members)
-            .map(|member| Site::prepare(parent, format!("m{member}"), setting))
+    /// Starts all members on fresh directories under `parent` and waits until each serves a linearizable read.
+    pub async fn start(
+        program: &Program,
+        parent: &Path,
+        members: usize,
+        settings: &ClusterSettings,
+    ) -> anyhow::Result<Self> {
+        let layouts = (0..members)
+            .map(|member| NodeLayout::prepare(parent, format!("m{member}"), settings))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let words: Vec<_> = sites.iter().map(|site| site.initial_cluster_entry(setting)).collect();
-        let founding = InitialCluster {
+        let words: Vec<_> = layouts
+            .iter()
+            .map(|layout| layout.initial_cluster_entry(settings))
+            .collect();
+        let initial_cluster = InitialCluster {
             members: words.join(","),
             existing: false,
         };
-        let nodes = sites
+        let nodes = layouts
             .into_iter()
-            .map(|site| Node::spawn(program, setting, site, founding.clone()))
+            .map(|layout| Node::spawn(program, settings, layout, initial_cluster.clone()))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut cluster = Self {
             program: program.clone(),
-            setting: setting.clone(),
+            settings: settings.clone(),
             parent: parent.to_owned(),
-            members: founding.members,
+            members: initial_cluster.members,
             nodes,
         };
         for node in &mut cluster.nodes {
             node.wait_until_serving(None).await?;
         }
         cluster.leadership().await?;
-        if setting.users {
-            cluster.enable_users().await.context("make a user")?;
+        if settings.users {
+            cluster.enable_auth().await.context("make a user")?;
         }
         Ok(cluster)
     }
 
-    /// Makes a user with all rights, whose token all clients send from then on.
-    async fn enable_users(&mut self) -> anyhow::Result<()> {
+    /// Creates a user with all permissions, whose token all clients send from then on.
+    pub async fn enable_auth(&mut self) -> anyhow::Result<()> {
         let mut caller = Caller::connect(&self.any()).await?;
         let user = || USER.to_owned();
         let add = AuthUserAddRequest {
@@ -143,7 +151,7 @@ impl Cluster {
         self.nodes.iter().map(Node::pid).collect()
     }
 
-    /// A member for requests that any member can answer.
+    /// A member for requests that any member can serve.
     pub fn any(&self) -> Endpoint {
         self.nodes[0].endpoint()
     }
@@ -160,10 +168,10 @@ impl Cluster {
             match self.agreed().await {
                 Ok(Some(leadership)) => return Ok(leadership),
                 Ok(None) => ensure!(
-                    began.elapsed() < AGREE_MAX,
-                    "the members name no common leader after {AGREE_MAX:?}"
+                    began.elapsed() < LEADER_TIMEOUT,
+                    "the members name no common leader after {LEADER_TIMEOUT:?}"
                 ),
-                Err(error) if began.elapsed() > AGREE_MAX => return Err(error),
+                Err(error) if began.elapsed() > LEADER_TIMEOUT => return Err(error),
                 Err(_) => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -201,12 +209,12 @@ impl Cluster {
     /// A client of all members, which repeats requests as etcd's own client does.
     pub fn client(&self) -> anyhow::Result<Client> {
         let addresses = self.nodes.iter().map(|node| node.endpoint().addr.to_string());
-        let tls = self.setting.clients.as_ref().map(|material| ClientTlsOptions {
+        let tls = self.settings.clients.as_ref().map(|material| ClientTlsOptions {
             identity: Some((material.cert_file.clone(), material.key_file.clone())),
             trusted_ca_file: Some(material.ca_file.clone()),
             ..ClientTlsOptions::default()
         });
-        let credentials = match self.setting.users {
+        let credentials = match self.settings.users {
             true => Credentials::Password {
                 user: USER.to_owned(),
                 password: USER.to_owned(),
@@ -233,7 +241,7 @@ impl Cluster {
         Ok(began.elapsed())
     }
 
-    /// Restarts all members on their data. Returns the time until each answers a linearizable read that finds `key`.
+    /// Restarts all members on their data. Returns the time until each serves a linearizable read that finds `key`.
     pub async fn restart_all(&mut self, key: &[u8]) -> anyhow::Result<Duration> {
         let began = Instant::now();
         for node in &mut self.nodes {
@@ -246,7 +254,7 @@ impl Cluster {
     }
 
     /// Restarts the stopped member `at`. Waits until it serves, all members agree on a leader, and it has caught up.
-    pub async fn bring_back(&mut self, at: usize) -> anyhow::Result<()> {
+    pub async fn restart_member(&mut self, at: usize) -> anyhow::Result<()> {
         self.nodes[at].respawn()?;
         self.nodes[at].wait_until_serving(None).await?;
         let leader = self.leadership().await?.leader;
@@ -258,7 +266,7 @@ impl Cluster {
         let began = Instant::now();
         loop {
             self.nodes[at].check_alive()?;
-            // Ignore members that don't answer in time, and ask again.
+            // Ignore members that don't response in time, and retry.
             let goal = self.nodes[leader].own_revision().await;
             let own = self.nodes[at].own_revision().await;
             if let (Ok(goal), Ok(own)) = (&goal, &own)
@@ -267,8 +275,8 @@ impl Cluster {
                 return Ok(());
             }
             ensure!(
-                began.elapsed() < CATCH_UP_MAX,
-                "a member is at {own:?} where the leader is at {goal:?}, after {CATCH_UP_MAX:?}"
+                began.elapsed() < CATCH_UP_TIMEOUT,
+                "a member is at {own:?} where the leader is at {goal:?}, after {CATCH_UP_TIMEOUT:?}"
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -278,31 +286,33 @@ impl Cluster {
     /// successful call began. The member does not serve yet.
     pub async fn add_member(&mut self) -> anyhow::Result<(usize, Instant)> {
         let leader = self.leadership().await?.leader;
-        let site = Site::prepare(&self.parent, format!("m{}", self.nodes.len()), &self.setting)?;
+        let layout = NodeLayout::prepare(&self.parent, format!("m{}", self.nodes.len()), &self.settings)?;
         let request = MemberAddRequest {
-            peer_ur_ls: vec![site.peer_url(&self.setting)],
+            peer_ur_ls: vec![layout.peer_url(&self.settings)],
             ..Default::default()
         };
         let mut caller = Caller::connect(&self.nodes[leader].endpoint()).await?;
-        let asked = Instant::now();
+        let first_attempt = Instant::now();
         let began = loop {
             let began = Instant::now();
-            match caller.unary::<MemberAddResponse>(Rpc::MemberAdd, &request).await {
+            match caller.try_unary::<MemberAddResponse>(Rpc::MemberAdd, &request).await {
                 Ok(_) => break began,
                 // A new cluster refuses this until its members have been connected for 5 s.
-                Err(error) if format!("{error:#}").contains(UNHEALTHY) && asked.elapsed() < HEALTHY_MAX => {
+                Err(CallError::Status { message, .. })
+                    if message == UNHEALTHY && first_attempt.elapsed() < HEALTHY_TIMEOUT =>
+                {
                     tokio::time::sleep(HEALTHY_PAUSE).await;
                 }
-                Err(error) => return Err(error.context("member add")),
+                Err(error) => return Err(error).context("member add"),
             }
         };
-        self.members = format!("{},{}", self.members, site.initial_cluster_entry(&self.setting));
-        let founding = InitialCluster {
+        self.members = format!("{},{}", self.members, layout.initial_cluster_entry(&self.settings));
+        let initial_cluster = InitialCluster {
             members: self.members.clone(),
             existing: true,
         };
         self.nodes
-            .push(Node::spawn(&self.program, &self.setting, site, founding)?);
+            .push(Node::spawn(&self.program, &self.settings, layout, initial_cluster)?);
         Ok((self.nodes.len() - 1, began))
     }
 

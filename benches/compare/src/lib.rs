@@ -1,44 +1,46 @@
 //! Measures etcd and Quorate side by side: the same clients, flags, disk and data, in alternating rounds.
 //!
-//! * [`args`] — the command line; [`scale`] — the amounts of data;
-//! * [`program`] — a server binary; [`process`] — a child process that never outlives us; [`ports`] — free ports;
-//! * [`node`] — one member: its command line, start, restart and kill; [`cluster`] — all members, and the current
-//!   leader;
-//! * [`distance`] — proxies that delay the traffic between members;
-//! * [`tls`] — certificates for `--tls` and `--peer-tls`;
-//! * [`quorate_load`] — the clients; [`wire`] — their requests and answers;
-//! * [`retrying`] — a client of all members that retries as etcd's does;
-//! * [`meter`] — one measured window: rate, latency, CPU time and memory of the server;
-//! * [`workload`] — what the clients do; [`scenario`] — measurements without closed-loop clients;
-//! * [`suite`] — the order of rounds, workloads and servers;
-//! * [`report`] — medians, ratios and the table; [`targets`] — the figures that we aim at, and which of them are met.
+//! Each layer imports only from those below it:
+//!
+//! 1. [`args`] parses the command line; [`suite`] orders rounds, workloads and servers; [`dispatch`] starts a workload.
+//! 2. [`targets`], [`report`], [`environment`] and [`table`] produce the output.
+//! 3. [`workload`] has the measurements with closed-loop clients, and [`scenario`] all others.
+//! 4. [`mod@bench`] has their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
+//! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run.
+//! 6. [`cluster`] and [`node`] run the servers, with [`program`], [`process`], [`ports`], [`tls`] and [`delay_proxy`].
+//!
+//! The clients are those of [`quorate_load`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod args;
+pub mod bench;
+pub mod catalogue;
 pub mod cluster;
-pub mod distance;
+pub mod data_sizes;
+pub mod delay_proxy;
+pub mod dispatch;
+pub mod environment;
 pub mod meter;
 pub mod node;
+pub mod options;
 pub mod ports;
 pub mod process;
 pub mod program;
 pub mod report;
-pub mod scale;
+pub mod response_scan;
 pub mod scenario;
 pub mod suite;
+pub mod table;
 pub mod targets;
 pub mod tls;
-pub mod wire;
 pub mod workload;
-
-pub use quorate_load::{data, grpc, load, procfs, v2};
 
 use std::process::ExitCode;
 
 /// The whole program: 0 when every measurement succeeded, 1 when one failed, 2 for a bad command line.
 pub fn main() -> ExitCode {
-    let args = match args::Args::parse(std::env::args().skip(1)) {
+    let args = match args::parse(std::env::args().skip(1)) {
         Ok(Some(args)) => args,
         Ok(None) => {
             print!("{}", args::USAGE);

@@ -1,21 +1,20 @@
 //! One measured window: what the clients measured, and what all members of the server used.
 //!
 //! The window opens when the server is idle and closes when it is idle again. So work that a server does after its
-//! answers (background commits, garbage collection) is charged to the operations that caused it.
+//! responses (background commits, garbage collection) is charged to the operations that caused it.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use quorate_load::closed_loop::Latencies;
+use quorate_load::procfs::{self, Memory};
 use tokio::task::JoinHandle;
 
-use crate::load::Latencies;
-use crate::procfs::{self, Memory};
-
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
-const QUIET_LOOK: Duration = Duration::from_millis(250);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A member counts as idle if it uses at most this much CPU time, two clock ticks, between two checks.
-const QUIET_CPU: Duration = Duration::from_millis(20);
-const QUIET_MAX: Duration = Duration::from_secs(10);
+const IDLE_CPU_MAX: Duration = Duration::from_millis(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Names of measured values. [`PERFORMANCE`] lists the columns of the main table.
 pub const OPS_PER_SECOND: &str = "ops/s";
@@ -51,7 +50,7 @@ pub struct Meter {
 impl Meter {
     /// Waits until the members are idle, then opens the window.
     pub async fn open(pids: Vec<u32>) -> anyhow::Result<Self> {
-        quiet(&pids).await?;
+        wait_until_idle(&pids).await?;
         for pid in &pids {
             // If the kernel refuses, peaks count from the process's start. That is too high, but for all servers alike.
             let _ = procfs::reset_peak(*pid);
@@ -67,7 +66,7 @@ impl Meter {
     /// Waits until the server is idle again and returns the window's values.
     pub async fn close(self, latencies: Latencies, elapsed: Duration) -> anyhow::Result<Metrics> {
         let client_cpu = procfs::cpu_time(std::process::id()).context("read our CPU time")? - self.client_cpu;
-        quiet(&self.pids).await?;
+        wait_until_idle(&self.pids).await?;
         let server_cpu = procfs::cpu_time_of(&self.pids).context("read the server's CPU time")? - self.server_cpu;
         let memory = self.sampler.finish().await.context("read the server's memory")?;
         let ops = latencies.len() as f64;
@@ -95,13 +94,13 @@ pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Waits until the members are idle, at most for [`QUIET_MAX`]. A server that never gets idle is measured as it is.
-pub async fn quiet(pids: &[u32]) -> anyhow::Result<()> {
+/// Waits until the members are idle, at most for [`IDLE_TIMEOUT`]. A server that never gets idle is measured as it is.
+pub async fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let began = Instant::now();
-    let enough = QUIET_CPU * pids.len() as u32;
+    let enough = IDLE_CPU_MAX * pids.len() as u32;
     let mut before = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
-    while began.elapsed() < QUIET_MAX {
-        tokio::time::sleep(QUIET_LOOK).await;
+    while began.elapsed() < IDLE_TIMEOUT {
+        tokio::time::sleep(IDLE_POLL_INTERVAL).await;
         let now = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
         if now - before <= enough {
             break;
@@ -126,7 +125,7 @@ impl Peaks {
         self.0.iter().map(|memory| memory.high_water()).sum()
     }
 
-    fn look(&mut self, at: usize, memory: Memory) {
+    fn record(&mut self, at: usize, memory: Memory) {
         let highest = &mut self.0[at];
         let peak = highest.peak.max(memory.peak);
         if memory.resident() > highest.resident() {
@@ -153,7 +152,7 @@ impl Sampler {
                 for (at, pid) in watched.iter().enumerate() {
                     // A read fails while a member restarts. The peak then covers the other reads.
                     if let Ok(memory) = procfs::memory(*pid) {
-                        peaks.look(at, memory);
+                        peaks.record(at, memory);
                     }
                 }
                 tokio::select! {
@@ -174,7 +173,7 @@ impl Sampler {
         let _ = self.stop.send(());
         let mut peaks = self.task.await.context("the sampler died")?;
         for (at, memory) in last.into_iter().enumerate() {
-            peaks.look(at, memory);
+            peaks.record(at, memory);
         }
         Ok(peaks)
     }
@@ -200,12 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn of_several_members_the_largest_and_the_sum_are_told() {
+    fn peaks_give_the_largest_member_and_the_sum() {
         let memory = |anon, peak| Memory { anon, file: 1, peak };
         let mut peaks = Peaks(vec![Memory::default(); 2]);
-        peaks.look(0, memory(10, 12));
-        peaks.look(0, memory(5, 13));
-        peaks.look(1, memory(20, 20));
+        peaks.record(0, memory(10, 12));
+        peaks.record(0, memory(5, 13));
+        peaks.record(1, memory(20, 20));
         assert_eq!(peaks.largest(), memory(20, 20));
         assert_eq!(peaks.0[0], memory(10, 13));
         assert_eq!(peaks.sum(), 13 + 21);

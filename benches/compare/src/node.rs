@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::HeaderValue;
+use quorate_load::grpc::{Caller, Endpoint, Rpc};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse, StatusRequest, StatusResponse};
 
-use crate::distance::DelayProxy;
-use crate::grpc::{Caller, Endpoint, Rpc};
+use crate::delay_proxy::DelayProxy;
 use crate::ports;
 use crate::process::{Process, Signal};
 use crate::program::Program;
-use crate::tls::Material;
+use crate::tls::TlsMaterial;
 
-/// How long a server may take to answer after its start. It reads a large file completely first.
-const START_MAX: Duration = Duration::from_secs(300);
-const STOP_MAX: Duration = Duration::from_secs(60);
+/// How long a server may take to respond after its start. It reads a large file completely first.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of one readiness probe. Servers accept connections before they serve, so a probe may hang.
-const PROBE_MAX: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Settings that are the same for all servers of a run.
 #[derive(Clone, Default)]
-pub struct Setting {
+pub struct ClusterSettings {
     /// TLS of the client ports, with client certificates.
-    pub clients: Option<Material>,
+    pub clients: Option<TlsMaterial>,
     /// TLS between members, mutual.
-    pub peers: Option<Material>,
+    pub peers: Option<TlsMaterial>,
     /// `None`: the server's default.
     pub election: Option<Duration>,
     /// The round trip between two members. `None`: that of the loopback interface.
@@ -41,24 +41,24 @@ pub struct Setting {
 }
 
 /// The directory and the addresses of a member.
-pub struct Site {
+pub struct NodeLayout {
     name: String,
     dir: tempfile::TempDir,
     client_addr: SocketAddr,
     peer_addr: SocketAddr,
     /// The delaying proxy that other members connect to, if a round trip is set.
-    line: Option<DelayProxy>,
+    proxy: Option<DelayProxy>,
 }
 
-impl Site {
+impl NodeLayout {
     /// Creates a directory under `parent` and chooses free ports.
-    pub fn prepare(parent: &Path, name: String, setting: &Setting) -> anyhow::Result<Self> {
+    pub fn prepare(parent: &Path, name: String, settings: &ClusterSettings) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new()
             .prefix("node-")
             .tempdir_in(parent)
             .context("make a data directory")?;
         let peer_addr = ports::free()?;
-        let line = setting
+        let proxy = settings
             .round_trip
             .map(|round_trip| DelayProxy::to(peer_addr, round_trip));
         Ok(Self {
@@ -66,19 +66,19 @@ impl Site {
             dir,
             client_addr: ports::free()?,
             peer_addr,
-            line: line.transpose()?,
+            proxy: proxy.transpose()?,
         })
     }
 
     /// The member's entry in `--initial-cluster`.
-    pub fn initial_cluster_entry(&self, setting: &Setting) -> String {
-        format!("{}={}", self.name, self.peer_url(setting))
+    pub fn initial_cluster_entry(&self, settings: &ClusterSettings) -> String {
+        format!("{}={}", self.name, self.peer_url(settings))
     }
 
     /// The peer URL that other members connect to.
-    pub fn peer_url(&self, setting: &Setting) -> String {
-        let dialled = self.line.as_ref().map_or(self.peer_addr, |line| line.near_end);
-        format!("{}://{dialled}", scheme(setting.peers.as_ref()))
+    pub fn peer_url(&self, settings: &ClusterSettings) -> String {
+        let dialled = self.proxy.as_ref().map_or(self.peer_addr, |proxy| proxy.listen_addr);
+        format!("{}://{dialled}", scheme(settings.peers.as_ref()))
     }
 }
 
@@ -98,28 +98,36 @@ pub enum Stop {
     Kill,
 }
 
-/// A started member. Dropping it ends its process and deletes its data.
+/// A started member. Dropping it kills its process and deletes its data.
 pub struct Node {
     program: Program,
-    setting: Setting,
-    founding: InitialCluster,
-    // `process` is declared before `site`, so that it ends before its directory is deleted.
+    settings: ClusterSettings,
+    initial_cluster: InitialCluster,
+    // `process` is declared before `layout`, so that it exits before its directory is deleted.
     process: Process,
-    site: Site,
+    layout: NodeLayout,
     /// See [`Endpoint::token`].
     pub token: Option<HeaderValue>,
 }
 
 impl Node {
     /// Starts the process. It does not serve yet; see [`Self::wait_until_serving`].
-    pub fn spawn(program: &Program, setting: &Setting, site: Site, founding: InitialCluster) -> anyhow::Result<Self> {
-        let process = Process::spawn(&command(program, setting, &site, &founding), &site.dir.path().join(LOG))?;
+    pub fn spawn(
+        program: &Program,
+        settings: &ClusterSettings,
+        layout: NodeLayout,
+        initial_cluster: InitialCluster,
+    ) -> anyhow::Result<Self> {
+        let process = Process::spawn(
+            &command(program, settings, &layout, &initial_cluster),
+            &layout.dir.path().join(LOG),
+        )?;
         Ok(Self {
             program: program.clone(),
-            setting: setting.clone(),
-            founding,
+            settings: settings.clone(),
+            initial_cluster,
             process,
-            site,
+            layout,
             token: None,
         })
     }
@@ -130,15 +138,15 @@ impl Node {
 
     pub fn endpoint(&self) -> Endpoint {
         Endpoint {
-            addr: self.site.client_addr,
-            name: self.site.client_addr.ip().into(),
-            tls: self.setting.clients.as_ref().map(|tls| Arc::clone(&tls.client)),
+            addr: self.layout.client_addr,
+            name: self.layout.client_addr.ip().into(),
+            tls: self.settings.clients.as_ref().map(|tls| Arc::clone(&tls.client)),
             token: self.token.clone(),
         }
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.site.dir.path().join("data")
+        self.layout.dir.path().join("data")
     }
 
     /// Stops the process and returns how long that took.
@@ -160,9 +168,9 @@ impl Node {
         let began = Instant::now();
         while self.process.exited()?.is_none() {
             ensure!(
-                began.elapsed() < STOP_MAX,
-                "{} of {} did not stop within {STOP_MAX:?}",
-                self.site.name,
+                began.elapsed() < STOP_TIMEOUT,
+                "{} of {} did not stop within {STOP_TIMEOUT:?}",
+                self.layout.name,
                 self.program.label
             );
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -172,19 +180,19 @@ impl Node {
 
     /// Restarts the stopped member on its data, with the same command line.
     pub fn respawn(&mut self) -> anyhow::Result<()> {
-        let command = command(&self.program, &self.setting, &self.site, &self.founding);
-        self.process = Process::spawn(&command, &self.site.dir.path().join(LOG))?;
+        let command = command(&self.program, &self.settings, &self.layout, &self.initial_cluster);
+        self.process = Process::spawn(&command, &self.layout.dir.path().join(LOG))?;
         Ok(())
     }
 
     /// Evicts the stopped server's files from the page cache, so that the next start reads them from disk.
     pub fn drop_page_cache(&self) -> anyhow::Result<()> {
-        let mut folders = vec![self.data_dir()];
-        while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
+        let mut dirs = vec![self.data_dir()];
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(&dir).with_context(|| format!("read {}", dir.display()))? {
                 let path = entry.context("read a data directory")?.path();
                 if path.is_dir() {
-                    folders.push(path);
+                    dirs.push(path);
                 } else if path.is_file() {
                     let file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
                     file.sync_all().context("sync before eviction")?; // dirty pages can't be dropped
@@ -201,7 +209,7 @@ impl Node {
             None => Ok(()),
             Some(status) => bail!(
                 "{} of {} ended with {status}; its log ends:\n{}",
-                self.site.name,
+                self.layout.name,
                 self.program.label,
                 self.log_tail()
             ),
@@ -214,15 +222,15 @@ impl Node {
         let endpoint = self.endpoint();
         loop {
             self.check_alive()?;
-            let last = match tokio::time::timeout(PROBE_MAX, probe(&endpoint, key)).await {
+            let last = match tokio::time::timeout(PROBE_TIMEOUT, probe(&endpoint, key)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error,
-                Err(_) => anyhow!("no answer within {PROBE_MAX:?}"),
+                Err(_) => anyhow!("no answer within {PROBE_TIMEOUT:?}"),
             };
             ensure!(
-                began.elapsed() < START_MAX,
-                "{} of {} does not serve after {START_MAX:?} ({last:#}); its log ends:\n{}",
-                self.site.name,
+                began.elapsed() < START_TIMEOUT,
+                "{} of {} does not serve after {START_TIMEOUT:?} ({last:#}); its log ends:\n{}",
+                self.layout.name,
                 self.program.label,
                 self.log_tail()
             );
@@ -232,13 +240,13 @@ impl Node {
 
     /// The member's status, which it also returns without a leader.
     pub async fn status(&self) -> anyhow::Result<StatusResponse> {
-        let ask = async {
+        let call = async {
             let mut caller = Caller::connect(&self.endpoint()).await?;
             caller.unary(Rpc::Status, &StatusRequest::default()).await
         };
-        tokio::time::timeout(PROBE_MAX, ask)
+        tokio::time::timeout(PROBE_TIMEOUT, call)
             .await
-            .map_err(|_| anyhow!("no status within {PROBE_MAX:?}"))?
+            .map_err(|_| anyhow!("no status within {PROBE_TIMEOUT:?}"))?
     }
 
     /// The revision that this member itself has applied.
@@ -248,18 +256,18 @@ impl Node {
             serializable: true,
             ..Default::default()
         };
-        let ask = async {
+        let call = async {
             let mut caller = Caller::connect(&self.endpoint()).await?;
             caller.unary::<RangeResponse>(Rpc::Range, &request).await
         };
-        let response = tokio::time::timeout(PROBE_MAX, ask)
+        let response = tokio::time::timeout(PROBE_TIMEOUT, call)
             .await
-            .map_err(|_| anyhow!("no answer within {PROBE_MAX:?}"))??;
+            .map_err(|_| anyhow!("no answer within {PROBE_TIMEOUT:?}"))??;
         Ok(response.header.context("an answer without a header")?.revision)
     }
 
     fn log_tail(&self) -> String {
-        let log = fs::read(self.site.dir.path().join(LOG)).unwrap_or_default();
+        let log = fs::read(self.layout.dir.path().join(LOG)).unwrap_or_default();
         String::from_utf8_lossy(&log[log.len().saturating_sub(2000)..]).into_owned()
     }
 }
@@ -279,44 +287,49 @@ async fn probe(endpoint: &Endpoint, key: Option<&[u8]>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn scheme(tls: Option<&Material>) -> &'static str {
+fn scheme(tls: Option<&TlsMaterial>) -> &'static str {
     if tls.is_some() { "https" } else { "http" }
 }
 
 /// The command line, which differs between servers only in `extra_args`.
-fn command(program: &Program, setting: &Setting, site: &Site, founding: &InitialCluster) -> Vec<OsString> {
-    let (client, peer) = (site.client_addr, site.peer_url(setting));
-    let scheme = scheme(setting.clients.as_ref());
-    let mut words: Vec<OsString> = vec![program.path.clone().into(), format!("--name={}", site.name).into()];
-    words.push(with_path("--data-dir=", &site.dir.path().join("data")));
+fn command(
+    program: &Program,
+    settings: &ClusterSettings,
+    layout: &NodeLayout,
+    initial_cluster: &InitialCluster,
+) -> Vec<OsString> {
+    let (client, peer) = (layout.client_addr, layout.peer_url(settings));
+    let scheme = scheme(settings.clients.as_ref());
+    let mut words: Vec<OsString> = vec![program.path.clone().into(), format!("--name={}", layout.name).into()];
+    words.push(with_path("--data-dir=", &layout.dir.path().join("data")));
     for flag in [
         format!("--listen-client-urls={scheme}://{client}"),
         format!("--advertise-client-urls={scheme}://{client}"),
         format!(
             "--listen-peer-urls={}://{}",
-            self::scheme(setting.peers.as_ref()),
-            site.peer_addr
+            self::scheme(settings.peers.as_ref()),
+            layout.peer_addr
         ),
         format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster={}", founding.members),
+        format!("--initial-cluster={}", initial_cluster.members),
         format!("--quota-backend-bytes={}", 8_u64 << 30),
     ] {
         words.push(flag.into());
     }
-    if founding.existing {
+    if initial_cluster.existing {
         words.push("--initial-cluster-state=existing".into());
     }
-    if let Some(election) = setting.election {
+    if let Some(election) = settings.election {
         words.push(format!("--election-timeout={}", election.as_millis()).into());
         words.push(format!("--heartbeat-interval={}", (election.as_millis() / 10).max(1)).into());
     }
-    if let Some(tls) = &setting.clients {
+    if let Some(tls) = &settings.clients {
         words.push("--client-cert-auth".into());
         words.push(with_path("--cert-file=", &tls.cert_file));
         words.push(with_path("--key-file=", &tls.key_file));
         words.push(with_path("--trusted-ca-file=", &tls.ca_file));
     }
-    if let Some(tls) = &setting.peers {
+    if let Some(tls) = &settings.peers {
         words.push("--peer-client-cert-auth".into());
         words.push(with_path("--peer-cert-file=", &tls.cert_file));
         words.push(with_path("--peer-key-file=", &tls.key_file));
@@ -336,7 +349,7 @@ fn with_path(flag: &str, path: &Path) -> OsString {
 mod tests {
     use super::*;
 
-    fn words(setting: &Setting, existing: bool) -> Vec<String> {
+    fn words(settings: &ClusterSettings, existing: bool) -> Vec<String> {
         let program = Program {
             label: "x".into(),
             version: (0, 0),
@@ -345,16 +358,16 @@ mod tests {
             extra_args: vec!["--extra=1".into()],
         };
         let parent = tempfile::tempdir().unwrap();
-        let site = Site::prepare(parent.path(), "m2".into(), setting).unwrap();
-        let members = format!("m1=http://other,{}", site.initial_cluster_entry(setting));
-        let founding = InitialCluster { members, existing };
-        let words = command(&program, setting, &site, &founding);
+        let layout = NodeLayout::prepare(parent.path(), "m2".into(), settings).unwrap();
+        let members = format!("m1=http://other,{}", layout.initial_cluster_entry(settings));
+        let initial_cluster = InitialCluster { members, existing };
+        let words = command(&program, settings, &layout, &initial_cluster);
         words.into_iter().map(|word| word.into_string().unwrap()).collect()
     }
 
     #[test]
     fn every_server_gets_the_flags_that_matter() {
-        let words = words(&Setting::default(), false);
+        let words = words(&ClusterSettings::default(), false);
         let value = |flag: &str| words.iter().find_map(|word| word.strip_prefix(flag)).unwrap();
         assert_eq!(value("--quota-backend-bytes="), "8589934592");
         assert_eq!(value("--extra="), "1");
@@ -367,12 +380,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_is_far_away_is_dialled_through_a_line() {
-        let setting = Setting {
+    async fn a_distant_member_is_dialled_through_a_proxy() {
+        let settings = ClusterSettings {
             round_trip: Some(Duration::from_millis(100)),
-            ..Setting::default()
+            ..ClusterSettings::default()
         };
-        let words = words(&setting, false);
+        let words = words(&settings, false);
         let value = |flag: &str| words.iter().find_map(|word| word.strip_prefix(flag)).unwrap();
         let dialled = value("--initial-advertise-peer-urls=");
         assert_ne!(value("--listen-peer-urls="), dialled);
@@ -380,19 +393,19 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_is_told_that_the_cluster_exists() {
-        assert!(words(&Setting::default(), true).contains(&"--initial-cluster-state=existing".into()));
+    fn a_joining_member_gets_the_state_existing() {
+        assert!(words(&ClusterSettings::default(), true).contains(&"--initial-cluster-state=existing".into()));
     }
 
     #[test]
-    fn members_show_each_other_certificates_where_asked() {
+    fn peer_tls_is_mutual() {
         let dir = tempfile::tempdir().unwrap();
-        let setting = Setting {
+        let settings = ClusterSettings {
             peers: Some(crate::tls::generate(dir.path()).unwrap()),
             election: Some(Duration::from_millis(200)),
-            ..Setting::default()
+            ..ClusterSettings::default()
         };
-        let words = words(&setting, false);
+        let words = words(&settings, false);
         let has = |part: &str| words.iter().any(|word| word.starts_with(part));
         assert!(has("--peer-client-cert-auth") && has("--peer-trusted-ca-file=") && has("--peer-cert-file="));
         assert!(has("--listen-peer-urls=https://") && has("--listen-client-urls=http://"));

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::Context;
-use parking::ALIVE;
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
+use unreaped::ALIVE;
 
 const SETPRIV: &str = "/usr/bin/setpriv";
 
@@ -42,7 +42,7 @@ impl Process {
             .spawn()
             .with_context(|| format!("start {}", words[0].display()))?;
         let pid = Pid::from_child(&child);
-        parking::add(pid);
+        unreaped::add(pid);
         Ok(Self { child, pid })
     }
 
@@ -54,11 +54,11 @@ impl Process {
         kill_process(self.pid, signal).context("signal the server")
     }
 
-    /// Returns the exit status if the process has ended, and reaps it.
+    /// Returns the exit status if the process has exited, and reaps it.
     pub fn exited(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let status = self.child.try_wait().context("wait for the server")?;
         if status.is_some() {
-            parking::remove(self.pid);
+            unreaped::remove(self.pid);
         }
         Ok(status)
     }
@@ -70,7 +70,7 @@ impl Drop for Process {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
-        parking::remove(self.pid);
+        unreaped::remove(self.pid);
     }
 }
 
@@ -88,7 +88,7 @@ pub fn kill_on_panic() {
 }
 
 /// Processes that have not been reaped yet. So their ids can't have been reused, and it is safe to kill them.
-mod parking {
+mod unreaped {
     use std::sync::Mutex;
 
     use rustix::process::Pid;

@@ -1,21 +1,19 @@
 //! Medians over rounds, ratios ours/etcd, and the tables.
 
 use std::fmt::Write;
-use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::args::{Args, Limit};
+use crate::bench::Sample;
+use crate::catalogue::{LIST_CLIENTS_MAX, Workload};
+use crate::environment::Environment;
 use crate::meter::{CLIENT_CORES, ELECTIONS, PEAK_SUM, PERFORMANCE};
-use crate::workload::{LIST_CLIENTS_MAX, Sample, Workload};
+use crate::table::Table;
 
-const TMPFS_MAGIC: i64 = 0x0102_1994;
-/// If the load average per core is above this before a run, other programs use the machine.
-const BUSY: f64 = 0.3;
 /// If the clients use more than this share of their threads, throughput measures the client.
 const CLIENT_BOUND: f64 = 0.9;
 
-pub struct Measured {
+pub struct Measurement {
     pub round: usize,
     pub server: String,
     pub sample: Sample,
@@ -25,7 +23,7 @@ pub struct Results {
     /// The last one is ours.
     pub servers: Vec<String>,
     pub environment: Environment,
-    pub measured: Vec<Measured>,
+    pub measured: Vec<Measurement>,
     pub failures: Vec<String>,
     /// Workloads that a server cannot run, because it lacks the calls.
     absent: Vec<(Workload, String)>,
@@ -76,7 +74,7 @@ impl Results {
     }
 
     pub fn median(&self, row: (Workload, Option<usize>), server: &str, metric: &str) -> Option<f64> {
-        let of_row = |measured: &&Measured| {
+        let of_row = |measured: &&Measurement| {
             measured.server == server && (measured.sample.workload, measured.sample.clients) == row
         };
         let values = self.measured.iter().filter(of_row).filter_map(|measured| {
@@ -124,99 +122,6 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// The machine and the settings of a run, as lines of the report.
-pub struct Environment {
-    lines: Vec<String>,
-    threads: usize,
-    clients_max: usize,
-    members: usize,
-}
-
-impl Environment {
-    pub fn look(args: &Args) -> Self {
-        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let model = cpuinfo
-            .lines()
-            .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
-        let mut lines = vec![format!(
-            "{cores} cores ({}), Linux {}, load average at the start {}",
-            model.map_or("unknown", |(_, model)| model.trim()),
-            kernel.trim(),
-            load.split(' ').next().unwrap_or("unknown"),
-        )];
-        let window = match args.limit {
-            Limit::Time(length) => format!("windows of {} s", length.as_secs_f64()),
-            Limit::Ops(ops) => format!("windows of {ops} operations"),
-        };
-        let conns = args.conns.map_or("one connection per 100 clients".to_owned(), |conns| {
-            format!("{conns} connections")
-        });
-        lines.push(format!(
-            "medians of {} round(s), order reversed every other round; {window}; closed-loop clients on {conns}, {} client thread(s); TLS {}",
-            args.rounds,
-            args.threads,
-            if args.tls { "on, with client certificates" } else { "off" },
-        ));
-        lines.push(
-            "excluded: start, loading, a warm-up before each window (none for list-cold*). included: CPU until the \
-             server rests again, peak resident memory (anonymous + file) within the window"
-                .to_owned(),
-        );
-        lines.push(
-            "same for all: fresh data directory per workload, quota 8 GiB, default snapshot-count, fsync on, loopback, \
-             static bootstrap"
-                .to_owned(),
-        );
-        lines.push(format!(
-            "{} member(s); clients connected to {}; election timeout {}; TLS between members {}; round trip between them \
-             {}. CPU is of all members \
-             together, peak MiB of the largest",
-            args.members,
-            if args.members == 1 { "it" } else { args.via.words() },
-            args.election.map_or("the default".to_owned(), |timeout| format!(
-                "{} ms",
-                timeout.as_millis()
-            )),
-            if args.peer_tls { "on, mutual" } else { "off" },
-            args.round_trip.map_or("the loopback's".to_owned(), |round_trip| format!(
-                "{} ms",
-                round_trip.as_millis()
-            )),
-        ));
-        let on_tmpfs = rustix::fs::statfs(&args.dir).is_ok_and(|fs| i128::from(fs.f_type) == i128::from(TMPFS_MAGIC));
-        if on_tmpfs {
-            lines.push(format!(
-                "WARNING: {} is a tmpfs, where a sync costs nothing",
-                args.dir.display()
-            ));
-        }
-        if load
-            .split(' ')
-            .next()
-            .and_then(|load| load.parse::<f64>().ok())
-            .is_some_and(|load| load > BUSY * cores as f64)
-        {
-            lines.push(
-                "WARNING: the machine was already busy; other load raises even the CPU time per operation".to_owned(),
-            );
-        }
-        if args.quick {
-            lines.push(
-                "QUICK: small data and short windows; a check that everything runs, not a measurement".to_owned(),
-            );
-        }
-        Self {
-            lines,
-            threads: args.threads,
-            clients_max: args.clients.iter().copied().max().unwrap_or(0),
-            members: args.members,
-        }
-    }
-}
-
 /// Renders the whole report.
 pub fn render(results: &Results, markdown: bool) -> String {
     let mut out = String::new();
@@ -243,7 +148,7 @@ pub fn render(results: &Results, markdown: bool) -> String {
     {
         out.push_str("\n* the clients were the bottleneck: only CPU/op and memory describe the server\n");
     }
-    for Measured { round, server, sample } in &results.measured {
+    for Measurement { round, server, sample } in &results.measured {
         if let Some((_, elections)) = sample
             .metrics
             .iter()
@@ -356,83 +261,13 @@ fn ratio(ours: Option<f64>, etcd: Option<f64>) -> String {
     }
 }
 
-pub struct Table {
-    heads: Vec<String>,
-    /// `None` separates groups.
-    lines: Vec<Option<Vec<String>>>,
-    /// The number of left-aligned columns at the left, which hold text.
-    words: usize,
-}
-
-impl Table {
-    pub fn new<S: Into<String>>(heads: impl IntoIterator<Item = S>, words: usize) -> Self {
-        Self {
-            heads: heads.into_iter().map(Into::into).collect(),
-            lines: Vec::new(),
-            words,
-        }
-    }
-
-    pub fn push(&mut self, cells: impl Iterator<Item = String>) {
-        self.lines.push(Some(cells.collect()));
-    }
-
-    fn rule(&mut self) {
-        self.lines.push(None);
-    }
-
-    pub fn text(&self) -> String {
-        let all = || [&self.heads].into_iter().chain(self.lines.iter().flatten());
-        let widths: Vec<usize> = (0..self.heads.len())
-            .map(|column| {
-                all()
-                    .filter_map(|cells| cells.get(column))
-                    .map(|cell| cell.chars().count())
-                    .max()
-                    .unwrap_or(0)
-            })
-            .collect();
-        let mut out = String::new();
-        let mut line = |cells: &[String]| {
-            let mut text = String::new();
-            for (column, (cell, width)) in cells.iter().zip(&widths).enumerate() {
-                let _ = if column < self.words {
-                    write!(text, "{cell:width$}  ")
-                } else {
-                    write!(text, "{cell:>width$}  ")
-                };
-            }
-            let _ = writeln!(out, "{}", text.trim_end());
-        };
-        line(&self.heads);
-        for cells in &self.lines {
-            line(cells.as_deref().unwrap_or_default());
-        }
-        out.truncate(out.trim_end().len());
-        out.push('\n');
-        out
-    }
-
-    pub fn markdown(&self) -> String {
-        let mut out = format!("| {} |\n|", self.heads.join(" | "));
-        for column in 0..self.heads.len() {
-            out.push_str(if column < self.words { "---|" } else { "--:|" });
-        }
-        out.push('\n');
-        for cells in self.lines.iter().flatten() {
-            let _ = writeln!(out, "| {} |", cells.join(" | "));
-        }
-        out
-    }
-}
-
 /// Every single measurement, from which readers can compute the spread.
 pub fn json(results: &Results) -> Value {
     let measured: Vec<Value> = results
         .measured
         .iter()
         .map(
-            |Measured {
+            |Measurement {
                  round,
                  server,
                  sample:
@@ -467,9 +302,9 @@ pub(crate) mod tests {
     use super::*;
     use crate::meter::{CPU, OPS_PER_SECOND};
 
-    fn measured(round: usize, server: &str, workload: Workload, metrics: crate::meter::Metrics) -> Measured {
+    fn measured(round: usize, server: &str, workload: Workload, metrics: crate::meter::Metrics) -> Measurement {
         let clients = (!workload.is_scenario()).then_some(100);
-        Measured {
+        Measurement {
             round,
             server: server.into(),
             sample: Sample {
@@ -522,7 +357,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_election_within_a_window_is_told() {
+    fn an_election_within_a_window_is_reported() {
         let mut results = results();
         assert!(!render(&results, false).contains("election(s) within"));
         results.measured[0].sample.metrics.push((ELECTIONS, 2.0));
@@ -543,7 +378,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_server_has_no_calls_for_is_no_failure() {
+    fn an_unsupported_workload_is_no_failure() {
         let mut results = results();
         results
             .measured

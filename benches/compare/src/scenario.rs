@@ -1,26 +1,28 @@
 //! Measurements without closed-loop clients. Each one has its own figures, with a column per server.
 
-mod pace;
-mod steady;
-mod terms;
+mod paced_writer;
+mod retrying_writers;
+mod term_monitor;
 
 pub mod defrag;
 pub mod join;
 pub mod leader_kill;
+pub mod leader_move;
 pub mod leader_stop;
+pub mod login_flood;
 pub mod memory;
 pub mod rolling;
 pub mod watchers;
 
 use std::time::Duration;
 
-use crate::args::Args;
+use crate::options::Options;
 
 /// The default of etcd and of Quorate, which applies without `--election-ms`.
 const ELECTION_DEFAULT: Duration = Duration::from_millis(1000);
 
-fn election_timeout(args: &Args) -> Duration {
-    args.election.unwrap_or(ELECTION_DEFAULT)
+fn election_timeout(options: &Options) -> Duration {
+    options.election.unwrap_or(ELECTION_DEFAULT)
 }
 
 fn millis(time: Duration) -> f64 {

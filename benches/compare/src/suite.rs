@@ -5,25 +5,28 @@ use std::fs;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
+use quorate_load::data::Values;
 
-use crate::args::Args;
+use crate::bench::Bench;
+use crate::catalogue::Workload;
 use crate::cluster::Cluster;
-use crate::data::Values;
-use crate::node::Setting;
+use crate::dispatch;
+use crate::environment::Environment;
+use crate::node::ClusterSettings;
+use crate::options::Options;
 use crate::program::Program;
-use crate::report::{self, Environment, Measured, Results};
+use crate::report::{self, Measurement, Results};
 use crate::targets;
 use crate::tls;
-use crate::workload::{Bench, Workload};
 
 /// Returns how many measurements failed.
-pub fn run_to_end(args: Args) -> anyhow::Result<usize> {
-    let runtime = if args.threads == 1 {
+pub fn run_to_end(options: Options) -> anyhow::Result<usize> {
+    let runtime = if options.threads == 1 {
         // A single-threaded runtime needs the least CPU, because no thread has to wake another.
         tokio::runtime::Builder::new_current_thread().enable_all().build()
     } else {
         tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(args.threads)
+            .worker_threads(options.threads)
             .enable_all()
             .build()
     };
@@ -31,7 +34,7 @@ pub fn run_to_end(args: Args) -> anyhow::Result<usize> {
     // The nodes belong to this future, so dropping it on a signal stops them.
     runtime.block_on(async {
         tokio::select! {
-            result = run(&args) => result,
+            result = run(&options) => result,
             signal = interrupted() => bail!("stopped by {}", signal?),
         }
     })
@@ -47,12 +50,12 @@ async fn interrupted() -> anyhow::Result<&'static str> {
     }
 }
 
-async fn run(args: &Args) -> anyhow::Result<usize> {
+async fn run(options: &Options) -> anyhow::Result<usize> {
     let mut programs = Vec::new();
-    for path in &args.etcds {
-        programs.push(Program::etcd(path, &args.etcd_args)?);
+    for path in &options.etcds {
+        programs.push(Program::etcd(path, &options.etcd_args)?);
     }
-    programs.push(Program::ours(&args.ours, &args.ours_args)?);
+    programs.push(Program::ours(&options.ours, &options.ours_args)?);
     let labels: Vec<String> = programs.iter().map(|program| program.label.clone()).collect();
     if let Some(twice) = labels
         .iter()
@@ -62,28 +65,28 @@ async fn run(args: &Args) -> anyhow::Result<usize> {
         bail!("two servers would both be called {:?}; give each version once", twice.1);
     }
 
-    fs::create_dir_all(&args.dir).with_context(|| format!("create {}", args.dir.display()))?;
+    fs::create_dir_all(&options.dir).with_context(|| format!("create {}", options.dir.display()))?;
     let scratch = tempfile::Builder::new()
         .prefix("certs-")
-        .tempdir_in(&args.dir)
+        .tempdir_in(&options.dir)
         .context("make a directory")?;
-    let material = if args.tls || args.peer_tls {
+    let material = if options.tls || options.peer_tls {
         Some(tls::generate(&scratch.path().canonicalize()?)?)
     } else {
         None
     };
-    let setting = Setting {
-        clients: material.clone().filter(|_| args.tls),
-        peers: material.filter(|_| args.peer_tls),
-        election: args.election,
-        round_trip: args.round_trip,
-        users: args.users,
+    let settings = ClusterSettings {
+        clients: material.clone().filter(|_| options.tls),
+        peers: material.filter(|_| options.peer_tls),
+        election: options.election,
+        round_trip: options.round_trip,
+        users: options.users,
     };
     let values = Values::new();
-    let mut results = Results::new(labels, Environment::look(args));
+    let mut results = Results::new(labels, Environment::detect(options));
 
-    for round in 0..args.rounds {
-        for &workload in &args.workloads {
+    for round in 0..options.rounds {
+        for &workload in &options.workloads {
             let mut order: Vec<&Program> = programs.iter().collect();
             if round % 2 == 1 {
                 order.reverse();
@@ -96,7 +99,7 @@ async fn run(args: &Args) -> anyhow::Result<usize> {
                 eprint!(
                     "round {} of {}: {:16} {:12} ",
                     round + 1,
-                    args.rounds,
+                    options.rounds,
                     workload.name(),
                     program.label
                 );
@@ -105,11 +108,13 @@ async fn run(args: &Args) -> anyhow::Result<usize> {
                     true => &program.clone().with_v2(),
                     false => program,
                 };
-                let cluster = Cluster::start(program, &args.dir, args.members, &setting).await;
+                let cluster = Cluster::start(program, &options.dir, options.members, &settings).await;
                 let failure = match cluster {
-                    Ok(cluster) => one(args, &values, cluster, workload, round, &program.label, &mut results)
-                        .await
-                        .err(),
+                    Ok(cluster) => {
+                        run_workload(options, &values, cluster, workload, round, &program.label, &mut results)
+                            .await
+                            .err()
+                    }
                     Err(error) => Some(error),
                 };
                 eprintln!("{:5.1} s", began.elapsed().as_secs_f64());
@@ -126,19 +131,19 @@ async fn run(args: &Args) -> anyhow::Result<usize> {
         }
     }
 
-    if let Some(path) = &args.json {
+    if let Some(path) = &options.json {
         let text = serde_json::to_string_pretty(&report::json(&results)).context("write JSON")?;
         fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
     }
-    print!("{}", report::render(&results, args.markdown));
-    if args.targets {
-        print!("\n{}", targets::render(&results, args.markdown));
+    print!("{}", report::render(&results, options.markdown));
+    if options.targets {
+        print!("\n{}", targets::render(&results, options.markdown));
     }
     Ok(results.failures.len())
 }
 
-async fn one(
-    args: &Args,
+async fn run_workload(
+    options: &Options,
     values: &Values,
     cluster: Cluster,
     workload: Workload,
@@ -147,20 +152,20 @@ async fn one(
     results: &mut Results,
 ) -> anyhow::Result<()> {
     let mut bench = Bench {
-        args,
+        options,
         values: values.clone(),
         cluster,
         workload,
         samples: Vec::new(),
     };
-    let mut result = bench.run().await;
+    let mut result = dispatch::run(&mut bench).await;
     if let Err(dead) = bench.cluster.check_alive() {
-        result = Err(dead); // report why the server ended, not the clients' errors that followed
+        result = Err(dead); // report why the server exited, not the clients' errors that followed
     }
     let server = server.to_owned();
     results
         .measured
-        .extend(bench.samples.into_iter().map(|sample| Measured {
+        .extend(bench.samples.into_iter().map(|sample| Measurement {
             round,
             server: server.clone(),
             sample,

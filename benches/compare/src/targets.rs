@@ -1,17 +1,18 @@
 //! Our performance targets for one member and for a cluster, and whether they are met.
 
+use crate::catalogue::{CLUSTER_MIN, Workload};
 use crate::meter::{CPU, OPS_PER_SECOND, P50};
-use crate::report::{Results, Table, figure};
+use crate::report::{Results, figure};
 use crate::scenario::memory::{PEAK_LOADING, RESTART_KILL, RESTART_TERM};
 use crate::scenario::watchers::OVER_IDLE;
-use crate::scenario::{join, leader_kill, leader_stop, rolling};
-use crate::workload::{CLUSTER_MIN, Workload};
+use crate::scenario::{join, leader_kill, leader_move, leader_stop, login_flood, rolling};
+use crate::table::Table;
 
-use Aim::{AtLeast, AtMost, OursAtMost};
+use Threshold::{AtLeast, AtMost, OursAtMost};
 use Workload as W;
 
 #[derive(Clone, Copy, Debug)]
-enum Aim {
+enum Threshold {
     /// Limits of the ratio ours / etcd.
     AtMost(f64),
     AtLeast(f64),
@@ -23,19 +24,19 @@ struct Target {
     workload: Workload,
     clients: Option<usize>,
     metric: &'static str,
-    aim: Aim,
+    threshold: Threshold,
 }
 
-const fn target(workload: Workload, clients: Option<usize>, metric: &'static str, aim: Aim) -> Target {
+const fn target(workload: Workload, clients: Option<usize>, metric: &'static str, threshold: Threshold) -> Target {
     Target {
         workload,
         clients,
         metric,
-        aim,
+        threshold,
     }
 }
 
-const ONE: [Target; 19] = [
+const SINGLE_MEMBER: [Target; 22] = [
     target(W::Put256, Some(100), CPU, AtMost(0.4)),
     target(W::Put256, Some(1000), CPU, AtMost(0.4)),
     target(W::Put256, Some(1000), OPS_PER_SECOND, AtLeast(2.0)),
@@ -55,9 +56,12 @@ const ONE: [Target; 19] = [
     target(W::Memory, None, RESTART_TERM, AtMost(0.4)),
     target(W::Memory, None, RESTART_KILL, AtMost(0.4)),
     target(W::Watchers, None, OVER_IDLE, OursAtMost(30.0)),
+    target(W::LoginFlood, None, login_flood::P99_RATIO, OursAtMost(2.0)),
+    target(W::LoginFlood, None, login_flood::LONGEST_LOGIN, OursAtMost(2000.0)),
+    target(W::LoginFlood, None, login_flood::FAILED, OursAtMost(0.0)),
 ];
 
-const CLUSTER: [Target; 12] = [
+const CLUSTER: [Target; 16] = [
     target(W::Put256, Some(100), CPU, AtMost(0.4)),
     target(W::Put256, Some(1000), CPU, AtMost(0.4)),
     target(W::Put256, Some(100), OPS_PER_SECOND, AtLeast(2.0)),
@@ -66,6 +70,10 @@ const CLUSTER: [Target; 12] = [
     target(W::GetFollower, Some(100), CPU, AtMost(0.5)),
     target(W::LeaderKill, None, leader_kill::MEDIAN, OursAtMost(1.5)),
     target(W::LeaderStop, None, leader_stop::FAILED, OursAtMost(0.0)),
+    target(W::LeaderStop, None, leader_stop::LONGEST_REQUEST, OursAtMost(400.0)),
+    target(W::LeaderMove, None, leader_move::MEDIAN, OursAtMost(100.0)),
+    target(W::LeaderMove, None, leader_move::WORST, OursAtMost(400.0)),
+    target(W::LeaderMove, None, leader_move::FAILED, OursAtMost(0.0)),
     target(W::Join, None, join::CAUGHT_UP, AtMost(0.5)),
     target(W::Join, None, join::P99_RATIO, OursAtMost(2.0)),
     target(W::Rolling, None, rolling::LEADERS, OursAtMost(1.0)),
@@ -73,7 +81,11 @@ const CLUSTER: [Target; 12] = [
 ];
 
 fn of(members: usize) -> &'static [Target] {
-    if members < CLUSTER_MIN { &ONE } else { &CLUSTER }
+    if members < CLUSTER_MIN {
+        &SINGLE_MEMBER
+    } else {
+        &CLUSTER
+    }
 }
 
 /// The workloads that measure the targets' figures.
@@ -102,7 +114,7 @@ pub fn render(results: &Results, markdown: bool) -> String {
     for target in of(results.members()) {
         let row = (target.workload, target.clients);
         let our_figure = results.median(row, ours, target.metric);
-        let aim = match target.aim {
+        let threshold = match target.threshold {
             AtMost(limit) => format!("≤ {limit}"),
             AtLeast(limit) => format!("≥ {limit}"),
             OursAtMost(limit) => format!("{ours} ≤ {limit}"),
@@ -112,14 +124,14 @@ pub fn render(results: &Results, markdown: bool) -> String {
             target.workload.name().to_owned(),
             clients,
             target.metric.to_owned(),
-            aim,
+            threshold,
         ];
         let against = etcds.iter().flat_map(|etcd| {
             let ratio = match (our_figure, results.median(row, etcd, target.metric)) {
                 (Some(ours), Some(etcd)) if etcd > 0.0 => Some(ours / etcd),
                 _ => None,
             };
-            let (shown, met) = match target.aim {
+            let (shown, met) = match target.threshold {
                 AtMost(limit) => (ratio, ratio.map(|ratio| ratio <= limit)),
                 AtLeast(limit) => (ratio, ratio.map(|ratio| ratio >= limit)),
                 OursAtMost(limit) => (our_figure, our_figure.map(|figure| figure <= limit)),
@@ -165,7 +177,7 @@ mod tests {
             "put-256 1000 CPU µs/op ≤ 0.4 – not measured – not measured"
         );
         assert!(!text.contains("NO"), "{text}");
-        assert_eq!(text.lines().count(), ONE.len() + 1);
+        assert_eq!(text.lines().count(), SINGLE_MEMBER.len() + 1);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The server's files and the client's configuration.
 #[derive(Clone)]
-pub struct Material {
+pub struct TlsMaterial {
     pub ca_file: PathBuf,
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
@@ -18,7 +18,7 @@ pub struct Material {
 }
 
 /// Writes `ca.pem`, `cert.pem` and `key.pem` into `dir`. The certificates are valid for 127.0.0.1 only.
-pub fn generate(dir: &Path) -> anyhow::Result<Material> {
+pub fn generate(dir: &Path) -> anyhow::Result<TlsMaterial> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "compare");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -62,7 +62,7 @@ pub fn generate(dir: &Path) -> anyhow::Result<Material> {
         .with_client_auth_cert(vec![CertificateDer::from(client.der().to_vec())], client_key)
         .context("use the client's certificate")?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Material {
+    Ok(TlsMaterial {
         ca_file: ca_file.0,
         cert_file: cert_file.0,
         key_file: key_file.0,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use quorate_load::load::Limit;
+use quorate_load::closed_loop::Limit;
 use quorate_load::paced::Samples;
 use quorate_types::go;
 use serde_json::{Value, json};

@@ -8,7 +8,7 @@ const HEAD_BYTES: usize = 5; // compressed flag, then a big-endian length
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Error {
-    /// We never offer compression, so no answer may use it.
+    /// We never offer compression, so no response may use it.
     Compressed,
     /// The stream ended inside a message.
     CutShort,

@@ -1,13 +1,13 @@
 //! A gRPC client that needs as little CPU as possible: raw `h2`, request heads built once, bodies framed by hand.
 //!
-//! Many logical clients ([`Caller`]) share a connection, like goroutines that share one etcd client. An answer counts
+//! Many logical clients ([`Caller`]) share a connection, like goroutines that share one etcd client. A response counts
 //! only with HTTP status 200, `grpc-status` 0 and a complete message, so a broken server can't look fast.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
@@ -40,13 +40,14 @@ pub enum Rpc {
     MemberAdd,
     Compact,
     Defragment,
+    MoveLeader,
     UserAdd,
     UserGrantRole,
     AuthEnable,
     Authenticate,
 }
 
-const PATHS: [(Rpc, &str); 16] = [
+const PATHS: [(Rpc, &str); 17] = [
     (Rpc::Range, "/etcdserverpb.KV/Range"),
     (Rpc::RangeStream, "/etcdserverpb.KV/RangeStream"),
     (Rpc::Put, "/etcdserverpb.KV/Put"),
@@ -59,13 +60,24 @@ const PATHS: [(Rpc, &str); 16] = [
     (Rpc::MemberAdd, "/etcdserverpb.Cluster/MemberAdd"),
     (Rpc::Compact, "/etcdserverpb.KV/Compact"),
     (Rpc::Defragment, "/etcdserverpb.Maintenance/Defragment"),
+    (Rpc::MoveLeader, "/etcdserverpb.Maintenance/MoveLeader"),
     (Rpc::UserAdd, "/etcdserverpb.Auth/UserAdd"),
     (Rpc::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole"),
     (Rpc::AuthEnable, "/etcdserverpb.Auth/AuthEnable"),
     (Rpc::Authenticate, "/etcdserverpb.Auth/Authenticate"),
 ];
 
-/// A server's address, and what a client needs to be served.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    /// The server responded with a gRPC status other than 0.
+    #[error("{rpc:?}: grpc-status {code}: {message}")]
+    Status { rpc: Rpc, code: String, message: String },
+    /// The connection failed, or the response was malformed.
+    #[error(transparent)]
+    Transport(#[from] anyhow::Error),
+}
+
+/// A server's address, and the client's credentials for it.
 #[derive(Clone)]
 pub struct Endpoint {
     pub addr: SocketAddr,
@@ -109,6 +121,11 @@ impl Caller {
         let tcp = TcpStream::connect(endpoint.addr)
             .await
             .with_context(|| format!("connect to {}", endpoint.addr))?;
+        Self::over(tcp, endpoint).await
+    }
+
+    /// Like [`Self::connect`], on a socket that is already connected to the endpoint.
+    pub async fn over(tcp: TcpStream, endpoint: &Endpoint) -> anyhow::Result<Self> {
         tcp.set_nodelay(true).context("set TCP_NODELAY")?;
         let send = match &endpoint.tls {
             None => handshake(tcp).await?,
@@ -128,36 +145,43 @@ impl Caller {
         Ok(Self { send, heads })
     }
 
-    /// Sends one message and waits for the one answer.
+    /// Sends one message and waits for the one response.
     pub async fn unary<A: Message + Default>(&mut self, rpc: Rpc, message: &impl Message) -> anyhow::Result<A> {
-        let answer = self.unary_raw(rpc, frame(message)).await?;
-        A::decode(answer).with_context(|| format!("decode the answer of {rpc:?}"))
+        Ok(self.try_unary(rpc, message).await?)
     }
 
-    /// Like [`Self::unary`], but takes a framed body and returns the encoded answer.
-    pub async fn unary_raw(&mut self, rpc: Rpc, body: Bytes) -> anyhow::Result<Bytes> {
-        let (response, mut stream) = self.open(rpc).await?;
+    /// Like [`Self::unary`], for callers that expect an error status.
+    pub async fn try_unary<A: Message + Default>(&mut self, rpc: Rpc, message: &impl Message) -> Result<A, CallError> {
+        let response = self.unary_raw(rpc, frame(message)).await?;
+        Ok(A::decode(response).with_context(|| format!("decode the answer of {rpc:?}"))?)
+    }
+
+    /// Like [`Self::unary`], but takes a framed body and returns the encoded response.
+    pub async fn unary_raw(&mut self, rpc: Rpc, body: Bytes) -> Result<Bytes, CallError> {
+        let (pending, mut stream) = self.open(rpc).await?;
         stream.send_data(body, true).with_context(|| format!("send {rpc:?}"))?;
-        let mut answers = Answers::new(rpc, response);
-        let answer = answers
+        let mut responses = ResponseStream::new(rpc, pending);
+        let response = responses
             .next()
             .await?
             .ok_or_else(|| anyhow!("{rpc:?}: status 0 but no answer"))?;
-        ensure!(answers.next().await?.is_none(), "{rpc:?}: two answers to a unary call");
-        Ok(answer)
+        if responses.next().await?.is_some() {
+            return Err(anyhow!("{rpc:?}: two answers to a unary call").into());
+        }
+        Ok(response)
     }
 
-    /// Sends one message and returns the stream of answers, which the caller must read to its end.
-    pub async fn server_stream(&mut self, rpc: Rpc, body: Bytes) -> anyhow::Result<Answers> {
-        let (response, mut stream) = self.open(rpc).await?;
+    /// Sends one message and returns the stream of responses, which the caller must read to its end.
+    pub async fn server_stream(&mut self, rpc: Rpc, body: Bytes) -> anyhow::Result<ResponseStream> {
+        let (pending, mut stream) = self.open(rpc).await?;
         stream.send_data(body, true).with_context(|| format!("send {rpc:?}"))?;
-        Ok(Answers::new(rpc, response))
+        Ok(ResponseStream::new(rpc, pending))
     }
 
     /// Opens a bidirectional stream. The first read also waits for the response head.
-    pub async fn stream(&mut self, rpc: Rpc) -> anyhow::Result<(Questions, Answers)> {
-        let (response, stream) = self.open(rpc).await?;
-        Ok((Questions { stream }, Answers::new(rpc, response)))
+    pub async fn stream(&mut self, rpc: Rpc) -> anyhow::Result<(RequestStream, ResponseStream)> {
+        let (pending, stream) = self.open(rpc).await?;
+        Ok((RequestStream { stream }, ResponseStream::new(rpc, pending)))
     }
 
     async fn open(&mut self, rpc: Rpc) -> anyhow::Result<(ResponseFuture, SendStream<Bytes>)> {
@@ -172,43 +196,45 @@ impl Caller {
 }
 
 /// The sending half of a stream. Dropping it resets the stream.
-pub struct Questions {
+pub struct RequestStream {
     stream: SendStream<Bytes>,
 }
 
-impl Questions {
+impl RequestStream {
     pub fn send(&mut self, body: Bytes) -> anyhow::Result<()> {
         self.stream.send_data(body, false).context("send on a stream")
     }
 }
 
-/// The answers of one call.
-pub struct Answers {
+/// The responses of one call.
+pub struct ResponseStream {
     rpc: Rpc,
     head: Option<ResponseFuture>,
     body: Option<RecvStream>,
     deframer: Deframer,
 }
 
-impl Answers {
-    fn new(rpc: Rpc, response: ResponseFuture) -> Self {
+impl ResponseStream {
+    fn new(rpc: Rpc, pending: ResponseFuture) -> Self {
         Self {
             rpc,
-            head: Some(response),
+            head: Some(pending),
             body: None,
             deframer: Deframer::default(),
         }
     }
 
     /// The next message, or `None` once the server closed the call with status 0.
-    pub async fn next(&mut self) -> anyhow::Result<Option<Bytes>> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         let rpc = self.rpc;
-        if let Some(response) = self.head.take() {
-            let (head, body) = response
+        if let Some(pending) = self.head.take() {
+            let (head, body) = pending
                 .await
                 .with_context(|| format!("{rpc:?}: no answer"))?
                 .into_parts();
-            ensure!(head.status == 200, "{rpc:?}: HTTP status {}", head.status);
+            if head.status != 200 {
+                return Err(anyhow!("{rpc:?}: HTTP status {}", head.status).into());
+            }
             if head.headers.contains_key("grpc-status") {
                 check_status(rpc, &head.headers)?;
             }
@@ -237,11 +263,8 @@ impl Answers {
             .trailers()
             .await
             .with_context(|| format!("{rpc:?}: read trailers"))?;
-        if let Some(trailers) = trailers {
-            check_status(rpc, &trailers)?;
-        } else {
-            bail!("{rpc:?}: the call ended without a status");
-        }
+        let trailers = trailers.with_context(|| format!("{rpc:?}: the call ended without a status"))?;
+        check_status(rpc, &trailers)?;
         self.body = None;
         Ok(None)
     }
@@ -299,16 +322,21 @@ fn heads(scheme: &str, endpoint: &Endpoint) -> anyhow::Result<Vec<Request<()>>> 
     Ok(heads)
 }
 
-fn check_status(rpc: Rpc, headers: &HeaderMap) -> anyhow::Result<()> {
+fn check_status(rpc: Rpc, headers: &HeaderMap) -> Result<(), CallError> {
     let text = |name| {
         headers
             .get(name)
             .and_then(|value: &HeaderValue| value.to_str().ok())
             .unwrap_or("none")
     };
-    let status = text("grpc-status");
-    ensure!(status == "0", "{rpc:?}: grpc-status {status}: {}", text("grpc-message"));
-    Ok(())
+    match text("grpc-status") {
+        "0" => Ok(()),
+        code => Err(CallError::Status {
+            rpc,
+            code: code.to_owned(),
+            message: text("grpc-message").to_owned(),
+        }),
+    }
 }
 
 #[cfg(test)]

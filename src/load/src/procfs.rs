@@ -25,7 +25,7 @@ impl Memory {
     }
 }
 
-/// User plus system time of all threads, including ended ones. Its resolution is the kernel's clock tick, usually 10
+/// User plus system time of all threads, including exited ones. Its resolution is the kernel's clock tick, usually 10
 /// ms.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;

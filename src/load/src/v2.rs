@@ -14,7 +14,7 @@ const BODY_BYTES_MAX: usize = 64 << 20;
 
 pub struct Connection(client::Connection);
 
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub body: Bytes,
 }
@@ -27,14 +27,14 @@ impl Connection {
     }
 
     /// Sends a request and reads the whole response. `form` is the body of a PUT.
-    pub async fn ask(&mut self, method: &str, target: &str, form: &str) -> anyhow::Result<Answer> {
+    pub async fn send(&mut self, method: &str, target: &str, form: &str) -> anyhow::Result<Response> {
         let mut request = Request::builder().method(method).uri(target);
         if !form.is_empty() {
             request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
         let request = request.body(Bytes::copy_from_slice(form.as_bytes()))?;
         let response = self.0.send(request, BODY_BYTES_MAX).await?;
-        Ok(Answer {
+        Ok(Response {
             status: response.status().as_u16(),
             body: response.into_body(),
         })

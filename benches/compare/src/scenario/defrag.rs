@@ -4,23 +4,23 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use quorate_load::data;
+use quorate_load::grpc::{Caller, Rpc};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, StatusRequest, StatusResponse,
 };
 
-use super::pace::Pace;
-use crate::data;
-use crate::grpc::{Caller, Rpc};
-use crate::meter::{mib, quiet};
-use crate::workload::{Bench, Sample};
+use super::paced_writer::PacedWriter;
+use crate::bench::Bench;
+use crate::meter::{mib, wait_until_idle};
 
 const KEY_BYTES: u64 = 64;
-/// Time after the end in which puts that waited for the defragmentation are answered.
-const BEHIND: Duration = Duration::from_millis(500);
+/// Time after the end in which puts that waited for the defragmentation complete.
+const DRAIN_TIME: Duration = Duration::from_millis(500);
 
 pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
-    let value_bytes = bench.args.scale.join_value_bytes;
-    let keys = bench.args.scale.join_bytes.div_ceil(KEY_BYTES + value_bytes);
+    let value_bytes = bench.options.sizes.join_value_bytes;
+    let keys = bench.options.sizes.join_bytes.div_ceil(KEY_BYTES + value_bytes);
     for _ in 0..2 {
         bench.fill(keys, value_bytes as usize, data::memory_key).await?;
     }
@@ -31,23 +31,22 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
     let compact = CompactionRequest { revision, physical };
     if !at_once {
         let _: CompactionResponse = caller.unary(Rpc::Compact, &compact).await?;
-        quiet(&bench.cluster.pids()).await?;
+        wait_until_idle(&bench.cluster.pids()).await?;
     }
 
-    let (mut pace, before) = Pace::idle(bench).await?;
+    let (mut writer, before) = PacedWriter::idle(bench).await?;
     let (was, cpu) = (status(&mut caller).await?, bench.cluster.cpu_time()?);
-    pace.take_slowest();
+    writer.take_slowest();
     let began = Instant::now();
     if at_once {
         let _: CompactionResponse = caller.unary(Rpc::Compact, &compact).await?;
     }
     let _: DefragmentResponse = caller.unary(Rpc::Defragment, &DefragmentRequest {}).await?;
     let took = began.elapsed();
-    tokio::time::sleep(BEHIND).await;
-    let meanwhile = pace.cut().await?;
-    let slowest = pace.take_slowest().map_or(Duration::ZERO, |due| due - began);
+    tokio::time::sleep(DRAIN_TIME).await;
+    let meanwhile = writer.take_latencies().await?;
+    let slowest = writer.take_slowest().map_or(Duration::ZERO, |due| due - began);
     let (is, cpu) = (status(&mut caller).await?, bench.cluster.cpu_time()? - cpu);
-    ensure!(!before.is_empty() && !meanwhile.is_empty(), "no put was answered");
     ensure!(
         is.db_size < was.db_size,
         "the file did not shrink: {} MiB",
@@ -68,11 +67,7 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
         ("put p99 meanwhile / before", p99_then / p99),
         ("CPU of all meanwhile, s", cpu.as_secs_f64()),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 

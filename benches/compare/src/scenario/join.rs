@@ -2,19 +2,19 @@
 //! and how that affects puts at a modest, fixed rate.
 //!
 //! The member has caught up when its own revision has reached the one that the leader had a moment before, and it
-//! answers a linearizable read. Whether it has all the data is checked after the measurement.
+//! serves a linearizable read. Whether it has all the data is checked after the measurement.
 
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use quorate_load::data;
+use quorate_load::grpc::{Caller, Rpc};
+use quorate_load::procfs;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::pace::Pace;
-use crate::data;
-use crate::grpc::{Caller, Rpc};
-use crate::meter::{mib, quiet};
-use crate::procfs;
-use crate::workload::{Bench, Sample};
+use super::paced_writer::PacedWriter;
+use crate::bench::Bench;
+use crate::meter::{mib, wait_until_idle};
 
 /// Names of the figures that have targets.
 pub const CAUGHT_UP: &str = "member add until caught up, s";
@@ -24,34 +24,28 @@ const KEY_BYTES: u64 = 64;
 const PREFIX: &str = "/registry/pods/";
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let value_bytes = bench.args.scale.join_value_bytes;
-    let keys = bench.args.scale.join_bytes.div_ceil(KEY_BYTES + value_bytes);
+    let value_bytes = bench.options.sizes.join_value_bytes;
+    let keys = bench.options.sizes.join_bytes.div_ceil(KEY_BYTES + value_bytes);
     let began = Instant::now();
     bench.fill(keys, value_bytes as usize, data::memory_key).await?;
     let loading = began.elapsed();
-    quiet(&bench.cluster.pids()).await?;
+    wait_until_idle(&bench.cluster.pids()).await?;
 
-    let (mut pace, before) = Pace::idle(bench).await?;
+    let (mut writer, before) = PacedWriter::idle(bench).await?;
 
     let leader = bench.cluster.leadership().await?.leader;
-    let (cpu, sent) = (bench.cluster.cpu_time()?, pace.sent());
+    let (cpu, sent) = (bench.cluster.cpu_time()?, writer.sent());
     let (new, began) = bench.cluster.add_member().await?;
     bench.cluster.wait_until_caught_up(new, leader).await?;
     let equal = began.elapsed();
     bench.cluster.node_mut(new).wait_until_serving(None).await?;
     let caught_up = began.elapsed();
-    let meanwhile = pace.cut().await?;
-    let (cpu, sent) = (bench.cluster.cpu_time()? - cpu, pace.sent() - sent);
+    let meanwhile = writer.take_latencies().await?;
+    let (cpu, sent) = (bench.cluster.cpu_time()? - cpu, writer.sent() - sent);
     let peak = procfs::memory(bench.cluster.nodes()[new].pid())?.high_water();
     count(bench, new, keys).await?;
 
-    ensure!(
-        !before.is_empty() && !meanwhile.is_empty(),
-        "no put was answered: {} before, {} meanwhile",
-        before.len(),
-        meanwhile.len()
-    );
-    let answered = meanwhile.len();
+    let completed = meanwhile.len();
     let ([p50, p99], [p50_then, p99_then]) = (before.quantiles([0.5, 0.99]), meanwhile.quantiles([0.5, 0.99]));
     let metrics = vec![
         (CAUGHT_UP, caught_up.as_secs_f64()),
@@ -62,17 +56,13 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("put p99 meanwhile, µs", p99_then),
         (P99_RATIO, p99_then / p99),
         ("puts meanwhile, sent", sent as f64),
-        ("puts meanwhile, answered", answered as f64),
+        ("puts meanwhile, answered", completed as f64),
         ("CPU of all meanwhile, s", cpu.as_secs_f64()),
         ("peak MiB of the new member", mib(peak)),
         ("loaded MiB", mib(keys * (KEY_BYTES + value_bytes))),
         ("load ops/s", keys as f64 / loading.as_secs_f64()),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 

@@ -7,26 +7,26 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
+use quorate_load::grpc::{Caller, Endpoint, Rpc};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use tokio::task::JoinSet;
 
 use super::{election_timeout, millis, spread};
-use crate::grpc::{Caller, Endpoint, Rpc};
+use crate::bench::{Bench, put};
 use crate::node::Stop;
-use crate::workload::{Bench, Sample, put};
 
 /// Name of the figure that has a target.
 pub const MEDIAN: &str = "until a write succeeds, median, in election timeouts";
 
 const ATTEMPT_EVERY: Duration = Duration::from_millis(5);
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITES_BETWEEN: usize = 100;
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let timeout = election_timeout(bench.args);
+    let timeout = election_timeout(bench.options);
     let mut times = Vec::new();
     let mut revision = 0;
-    for repetition in 0..bench.args.scale.repeats {
+    for repetition in 0..bench.options.sizes.repeats {
         let leader = bench.cluster.leadership().await?.leader;
         let mut caller = Caller::connect(&bench.cluster.nodes()[leader].endpoint()).await?;
         for number in 0..WRITES_BETWEEN {
@@ -57,7 +57,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         }
         bench
             .cluster
-            .bring_back(leader)
+            .restart_member(leader)
             .await
             .context("bring back the killed leader")?;
     }
@@ -71,13 +71,9 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("… p90, ms", millis(p90)),
         ("… longest, ms", millis(longest)),
         ("election timeout, ms", millis(timeout)),
-        ("repetitions", bench.args.scale.repeats as f64),
+        ("repetitions", bench.options.sizes.repeats as f64),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 
@@ -91,8 +87,8 @@ async fn first_success(
     let mut ticks = tokio::time::interval(ATTEMPT_EVERY);
     let mut last = None;
     for number in 0.. {
-        if killed.elapsed() > RECOVERY_MAX {
-            bail!("no write succeeds {RECOVERY_MAX:?} after the leader was killed; last error: {last:?}");
+        if killed.elapsed() > RECOVERY_TIMEOUT {
+            bail!("no write succeeds {RECOVERY_TIMEOUT:?} after the leader was killed; last error: {last:?}");
         }
         tokio::select! {
             _ = ticks.tick() => for (at, caller) in callers.iter().enumerate() {

@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::steady::Load;
+use super::retrying_writers::RetryingWriters;
 use super::{election_timeout, millis, spread};
+use crate::bench::Bench;
 use crate::node::Stop;
-use crate::workload::{Bench, Sample};
 
 /// Names of the figures that have targets.
-pub const GAP_MEDIAN: &str = "longest gap, median, ms";
+pub const LONGEST_REQUEST: &str = "longest request, worst, ms";
 pub const FAILED: &str = "failed requests, all repetitions";
 
-/// How long effects are still counted after the process has ended, in election timeouts.
+/// How long effects are still counted after the process has exited, in election timeouts.
 const AFTERMATH: u32 = 3;
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let timeout = election_timeout(bench.args);
-    let load = Load::start(bench).await?;
+    let timeout = election_timeout(bench.options);
+    let load = RetryingWriters::start(bench).await?;
     let (mut gaps, mut slowest, mut exits) = (Vec::new(), Duration::ZERO, Vec::new());
     let (began, mut terms) = (Instant::now(), 0);
-    for _ in 0..bench.args.scale.repeats {
+    for _ in 0..bench.options.sizes.repeats {
         load.wait_for_success().await?;
         tokio::time::sleep(timeout).await;
         let before = bench.cluster.leadership().await?;
@@ -30,10 +30,10 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         exits.push(bench.cluster.node_mut(before.leader).stop(Stop::Terminate).await?);
         tokio::time::sleep(timeout * AFTERMATH).await;
         load.wait_for_success().await?;
-        let felt = load.impact_since(stopped);
-        gaps.push(felt.gap);
-        slowest = slowest.max(felt.slowest);
-        let back = bench.cluster.bring_back(before.leader).await;
+        let impact = load.impact_since(stopped);
+        gaps.push(impact.gap);
+        slowest = slowest.max(impact.slowest);
+        let back = bench.cluster.restart_member(before.leader).await;
         back.context("bring back the stopped leader")?;
         terms += bench.cluster.leadership().await?.term - before.term;
     }
@@ -42,22 +42,18 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
     let [median, p90, longest] = spread(gaps);
     let [exit, ..] = spread(exits);
-    let repeats = bench.args.scale.repeats as f64;
+    let repeats = bench.options.sizes.repeats as f64;
     let metrics = vec![
-        (GAP_MEDIAN, millis(median)),
+        ("longest gap, median, ms", millis(median)),
         ("longest gap, p90, ms", millis(p90)),
         ("longest gap, worst, ms", millis(longest)),
-        ("longest request, worst, ms", millis(slowest)),
+        (LONGEST_REQUEST, millis(slowest)),
         (FAILED, failed as f64),
         ("terms per repetition", terms as f64 / repeats),
         ("SIGTERM to exit, median, ms", millis(exit)),
         ("puts/s of the clients", rate),
         ("repetitions", repeats),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }

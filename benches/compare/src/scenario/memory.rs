@@ -1,5 +1,5 @@
-//! Loads many keys. Measures the memory and disk space that they need, and how soon a restarted server answers: after a
-//! clean stop, and after a kill during writes.
+//! Loads many keys. Measures the memory and disk space that they need, and how soon a restarted server responds: after
+//! a clean stop, and after a kill during writes.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use quorate_load::closed_loop::{Limit, Step, Worker, drive};
+use quorate_load::data::{self, Random, Values};
+use quorate_load::grpc::{Caller, Rpc};
+use quorate_load::procfs;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use crate::args::Limit;
-use crate::data::{self, Random, Values};
-use crate::grpc::{Caller, Rpc};
-use crate::load::{Step, Worker, drive};
-use crate::meter::{Sampler, mib, quiet};
+use super::millis;
+use crate::bench::{Bench, Revisions};
+use crate::meter::{Sampler, mib, wait_until_idle};
 use crate::node::Stop;
-use crate::procfs;
-use crate::workload::{Bench, Revisions, Sample};
 
 /// Names of the figures that have targets.
 pub const PEAK_LOADING: &str = "peak MiB while loading";
@@ -34,14 +34,14 @@ const WRITERS: usize = 100;
 const KILLED_AFTER: Duration = Duration::from_millis(2_500);
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let keys = bench.args.scale.memory_keys;
+    let keys = bench.options.sizes.memory_keys;
     let last_key = data::memory_key(data::scattered(keys - 1, keys)); // the newest write, which would be lost first
 
     let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
     let sampler = Sampler::start(bench.cluster.pids());
     bench.fill(keys, VALUE_BYTES, data::memory_key).await?;
     let elapsed = began.elapsed();
-    quiet(&bench.cluster.pids()).await?;
+    wait_until_idle(&bench.cluster.pids()).await?;
     let cpu = bench.cluster.cpu_time()? - cpu;
     let peaks = sampler.finish().await?;
     let loaded = largest(bench)?;
@@ -54,7 +54,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         .restart_all(&last_key)
         .await
         .context("restart after SIGTERM")?;
-    quiet(&bench.cluster.pids()).await?;
+    wait_until_idle(&bench.cluster.pids()).await?;
     let restarted = largest(bench)?;
     count(bench, keys).await?;
 
@@ -83,11 +83,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("MiB at rest after restart", mib(restarted.resident())),
         (RESTART_KILL, millis(after_kill)),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 
@@ -134,17 +130,17 @@ async fn kill_under_load(bench: &mut Bench<'_>) -> anyhow::Result<Revisions> {
 /// Fails unless each writer's key holds its last acknowledged write, or the one that was in flight.
 async fn check_acknowledged(bench: &Bench<'_>, acknowledged: &Revisions) -> anyhow::Result<()> {
     let mut caller = Caller::connect(&bench.cluster.any()).await?;
-    for (writer, told) in acknowledged.iter().enumerate() {
+    for (writer, expected) in acknowledged.iter().enumerate() {
         let request = RangeRequest {
             key: under_load_key(writer),
             ..Default::default()
         };
         let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
         let found = response.kvs.first().map_or(0, |kv| kv.mod_revision);
-        let told = told.load(Ordering::Relaxed);
+        let expected = expected.load(Ordering::Relaxed);
         ensure!(
-            found >= told,
-            "writer {writer}: revision {told} was acknowledged, but {found} is stored after the kill"
+            found >= expected,
+            "writer {writer}: revision {expected} was acknowledged, but {found} is stored after the kill"
         );
     }
     Ok(())
@@ -161,7 +157,7 @@ struct UnderLoad {
 impl Worker for UnderLoad {
     async fn step(&mut self) -> anyhow::Result<Step> {
         let value = self.values.cut(&mut self.random, VALUE_BYTES);
-        let revision = crate::workload::put(&mut self.caller, under_load_key(self.writer), value).await?;
+        let revision = crate::bench::put(&mut self.caller, under_load_key(self.writer), value).await?;
         self.acknowledged[self.writer].store(revision, Ordering::Relaxed);
         Ok(Step::Done)
     }
@@ -188,26 +184,22 @@ async fn count(bench: &Bench<'_>, keys: u64) -> anyhow::Result<()> {
 
 /// Disk space of all members together.
 fn disk_bytes(bench: &Bench<'_>) -> anyhow::Result<u64> {
-    let folders = bench.cluster.nodes().iter();
-    folders.map(|node| folder_bytes(&node.data_dir())).sum()
+    let dirs = bench.cluster.nodes().iter();
+    dirs.map(|node| dir_bytes(&node.data_dir())).sum()
 }
 
 /// Counts allocated blocks instead of file lengths, because servers allocate files ahead of use.
-fn folder_bytes(folder: &Path) -> anyhow::Result<u64> {
+fn dir_bytes(dir: &Path) -> anyhow::Result<u64> {
     let mut bytes = 0;
-    for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
+    for entry in fs::read_dir(dir).with_context(|| format!("read {}", dir.display()))? {
         let entry = entry.context("read a data directory")?;
-        // A file may be removed while we read the folder. It then needs no space.
+        // A file may be removed while we read the directory. It then needs no space.
         let Ok(meta) = entry.metadata() else { continue };
         bytes += if meta.is_dir() {
-            folder_bytes(&entry.path())?
+            dir_bytes(&entry.path())?
         } else {
             meta.blocks() * 512
         };
     }
     Ok(bytes)
-}
-
-fn millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
 }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::steady::Load;
-use super::terms::Terms;
+use super::retrying_writers::RetryingWriters;
+use super::term_monitor::TermMonitor;
 use super::{election_timeout, millis};
+use crate::bench::Bench;
 use crate::cluster::Via;
 use crate::node::Stop;
-use crate::workload::{Bench, Sample};
 
 /// Names of the figures that have targets.
 pub const LEADERS: &str = "leader changes per restart, most";
@@ -20,9 +20,9 @@ pub const FAILED: &str = "failed requests";
 const SETTLE: u32 = 2;
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let timeout = election_timeout(bench.args);
-    let terms = Terms::watch(bench.cluster.endpoints(Via::All).await?);
-    let load = Load::start(bench).await?;
+    let timeout = election_timeout(bench.options);
+    let terms = TermMonitor::watch(bench.cluster.endpoints(Via::All).await?);
+    let load = RetryingWriters::start(bench).await?;
     load.wait_for_success().await?;
     tokio::time::sleep(timeout * SETTLE).await;
 
@@ -38,12 +38,12 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let stopped = Instant::now();
         bench.cluster.node_mut(at).stop(Stop::Terminate).await?;
         let down = Instant::now();
-        bench.cluster.bring_back(at).await.context("bring back a member")?;
+        bench.cluster.restart_member(at).await.context("bring back a member")?;
         back = back.max(down.elapsed());
         load.wait_for_success().await?;
         tokio::time::sleep(timeout * SETTLE).await;
-        let felt = load.impact_since(stopped);
-        (gap, slowest) = (gap.max(felt.gap), slowest.max(felt.slowest));
+        let impact = load.impact_since(stopped);
+        (gap, slowest) = (gap.max(impact.gap), slowest.max(impact.slowest));
         let new_leaders = terms.leaders() - leaders;
         changes += new_leaders;
         most_changes = most_changes.max(new_leaders);
@@ -63,10 +63,6 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("puts/s of the clients", rate),
         ("restarts", members as f64),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }

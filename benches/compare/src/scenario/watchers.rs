@@ -5,27 +5,27 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_load::grpc::{Caller, Rpc};
+use quorate_load::procfs;
 use quorate_types::proto::etcdserverpb::WatchResponse;
 
-use crate::grpc::{Caller, Rpc};
-use crate::meter::{mib, quiet};
-use crate::procfs;
+use crate::bench::{Bench, put};
+use crate::meter::{mib, wait_until_idle};
 use crate::workload::watch::open_watchers;
-use crate::workload::{Bench, Sample, put};
 
 /// Name of the figure that has a target.
 pub const OVER_IDLE: &str = "MiB over idle";
 
 const WATCHERS_PER_STREAM: u64 = 100;
 const VALUE_BYTES: usize = 256;
-const DELIVERY_MAX: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn prefix(stream: u64, watcher: u64) -> String {
     format!("/watched/namespace-{stream:05}/resource-{watcher:05}/")
 }
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let streams = bench.args.scale.watchers.div_ceil(WATCHERS_PER_STREAM);
+    let streams = bench.options.sizes.watchers.div_ceil(WATCHERS_PER_STREAM);
     let watchers = streams * WATCHERS_PER_STREAM;
     let pids = bench.cluster.pids();
     // Send some requests first, because memory that a server allocates for its first calls is not a cost of watchers.
@@ -38,30 +38,30 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         )
         .await?;
     }
-    quiet(&pids).await?;
+    wait_until_idle(&pids).await?;
     let (idle, cpu) = (resident(&pids)?, bench.cluster.cpu_time()?);
 
     let pool = bench.pool(streams as usize).await?;
     let mut open = Vec::new();
     for stream in 0..streams {
-        let (mut questions, mut answers) = pool.caller(stream as usize).stream(Rpc::Watch).await?;
+        let (mut requests, mut responses) = pool.caller(stream as usize).stream(Rpc::Watch).await?;
         let prefixes = (0..WATCHERS_PER_STREAM).map(|watcher| prefix(stream, watcher));
-        open_watchers(&mut questions, &mut answers, prefixes)
+        open_watchers(&mut requests, &mut responses, prefixes)
             .await
             .context("open watchers")?;
-        open.push((questions, answers));
+        open.push((requests, responses));
     }
-    quiet(&pids).await?;
+    wait_until_idle(&pids).await?;
     let (watching, cpu) = (resident(&pids)?, bench.cluster.cpu_time()? - cpu);
 
     // Trigger one event on each stream, for a different watcher each time. This shows that the watchers work and get
     // only their own events.
-    for (stream, (_, answers)) in open.iter_mut().enumerate() {
+    for (stream, (_, responses)) in open.iter_mut().enumerate() {
         let stream = stream as u64;
         let key = Bytes::from(format!("{}object", prefix(stream, stream % WATCHERS_PER_STREAM)));
         put(&mut caller, key.clone(), vec![b'v'; VALUE_BYTES].into()).await?;
-        let answer = tokio::time::timeout(DELIVERY_MAX, answers.next()).await;
-        let Some(message) = answer.context("an event was not delivered")?? else {
+        let response = tokio::time::timeout(DELIVERY_TIMEOUT, responses.next()).await;
+        let Some(message) = response.context("an event was not delivered")?? else {
             bail!("a watch stream ended")
         };
         let events = WatchResponse::decode(message)?.events;
@@ -71,7 +71,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
             .collect();
         ensure!(keys == [&key], "stream {stream} got events for {keys:?}");
     }
-    quiet(&pids).await?;
+    wait_until_idle(&pids).await?;
     let after = resident(&pids)?;
 
     let over_idle = |resident: u64| mib(resident) - mib(idle);
@@ -83,11 +83,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("peak MiB", mib(peak(&pids)?)),
         ("CPU µs per watcher", cpu.as_secs_f64() * 1e6 / watchers as f64),
     ];
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 

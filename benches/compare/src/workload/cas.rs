@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use quorate_load::closed_loop::{Step, Worker};
+use quorate_load::data::{self, Random, Values};
+use quorate_load::grpc::{Caller, Rpc};
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 
-use super::{Bench, Revisions};
-use crate::data::{self, Random, Values};
-use crate::grpc::{Caller, Rpc};
-use crate::load::{Step, Worker};
+use crate::bench::{Bench, Revisions};
 
 const VALUE_BYTES: usize = 256;
 
@@ -70,7 +70,7 @@ pub async fn change(caller: &mut Caller, key: Bytes, known: i64, value: Option<B
 
 pub async fn create(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let next = Arc::new(AtomicU64::new(0));
-    for &clients in &bench.args.clients {
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let before = bench.revision().await?;
         let workers = (0..clients)
@@ -104,8 +104,8 @@ impl Worker for Create {
 }
 
 pub async fn update(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let revisions = bench.load(bench.args.scale.get_keys, VALUE_BYTES, data::key).await?;
-    for &clients in &bench.args.clients {
+    let revisions = bench.load(bench.options.sizes.get_keys, VALUE_BYTES, data::key).await?;
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let before = bench.revision().await?;
         let workers = (0..clients)

@@ -2,7 +2,7 @@
 //! pages of 500 whose later pages are pinned to the revision of the first one, and one watch with `prev_kv` per
 //! resource.
 //!
-//! Each object has one writer, so only one answer to each read is correct.
+//! Each object has one writer, so only one response to each read is correct.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_load::closed_loop::{Step, Worker};
+use quorate_load::data::{self, Values};
+use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
@@ -18,17 +21,14 @@ use quorate_types::proto::etcdserverpb::{
 use quorate_types::proto::mvccpb::event::EventType;
 use tokio::task::JoinSet;
 
-use super::Bench;
 use super::cas::{Owned, change};
-use crate::data::{self, Values};
-use crate::grpc::{Answers, Caller, Questions, Rpc, frame};
-use crate::load::{Step, Worker};
-use crate::wire;
+use crate::bench::Bench;
+use crate::response_scan;
 
 const VALUE_BYTES: usize = 1024;
 const RESOURCES: u64 = 10;
 const PAGE: i64 = 500;
-const DELIVERY_MAX: Duration = Duration::from_secs(20);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn prefix(resource: u64) -> String {
     format!("/registry/resource-{resource}/")
@@ -41,11 +41,11 @@ fn object_key(number: u64) -> Bytes {
 
 pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let revisions = bench
-        .load(bench.args.scale.kube_objects, VALUE_BYTES, object_key)
+        .load(bench.options.sizes.kube_objects, VALUE_BYTES, object_key)
         .await?;
     let mut watches = Watches::open(bench, bench.revision().await? + 1).await?;
     let writes = Arc::new(AtomicU64::new(0));
-    for &clients in &bench.args.clients {
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let (before, written) = (bench.revision().await?, writes.load(Ordering::Relaxed));
         let workers = (0..clients)
@@ -126,8 +126,8 @@ impl ApiServer {
         };
         let mut expected = None;
         loop {
-            let answer = self.caller.unary_raw(Rpc::Range, frame(&request)).await?;
-            let page = wire::range_summary(&answer).map_err(|_| anyhow!("a page is malformed"))?;
+            let response = self.caller.unary_raw(Rpc::Range, frame(&request)).await?;
+            let page = response_scan::range_summary(&response).map_err(|_| anyhow!("a page is malformed"))?;
             ensure!(
                 page.count == expected.unwrap_or(page.count),
                 "a pinned page counts {page:?}, not {expected:?}"
@@ -178,14 +178,14 @@ impl Watches {
             let request = WatchRequest {
                 request_union: Some(RequestUnion::CreateRequest(create)),
             };
-            let (mut questions, mut answers) = pool.caller(0).stream(Rpc::Watch).await?;
-            questions.send(frame(&request))?;
-            let created = answers.next().await?.map(WatchResponse::decode).transpose()?;
+            let (mut requests, mut responses) = pool.caller(0).stream(Rpc::Watch).await?;
+            requests.send(frame(&request))?;
+            let created = responses.next().await?.map(WatchResponse::decode).transpose()?;
             ensure!(
                 created.is_some_and(|response| response.created),
                 "a watch was not created"
             );
-            readers.spawn(read_events(questions, answers, Arc::clone(&delivered)));
+            readers.spawn(read_events(requests, responses, Arc::clone(&delivered)));
         }
         Ok(Self { delivered, readers })
     }
@@ -204,17 +204,21 @@ impl Watches {
                 return Ok(());
             }
             ensure!(
-                began.elapsed() < DELIVERY_MAX,
-                "{delivered} events for {events} writes after {DELIVERY_MAX:?}"
+                began.elapsed() < DELIVERY_TIMEOUT,
+                "{delivered} events for {events} writes after {DELIVERY_TIMEOUT:?}"
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 }
 
-async fn read_events(_open: Questions, mut answers: Answers, delivered: Arc<AtomicU64>) -> anyhow::Result<()> {
+async fn read_events(
+    _open: RequestStream,
+    mut responses: ResponseStream,
+    delivered: Arc<AtomicU64>,
+) -> anyhow::Result<()> {
     let mut newest = 0;
-    while let Some(message) = answers.next().await? {
+    while let Some(message) = responses.next().await? {
         let response = WatchResponse::decode(message)?;
         ensure!(!response.canceled, "a watch was cancelled: {}", response.cancel_reason);
         for event in &response.events {

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use bytes::Bytes;
+use quorate_load::closed_loop::{Step, Worker};
+use quorate_load::data::{self, Random, Values};
+use quorate_load::grpc::{Caller, Rpc};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::Bench;
+use crate::bench::Bench;
 use crate::cluster::Via;
-use crate::data::{self, Random, Values};
-use crate::grpc::{Caller, Rpc};
-use crate::load::{Step, Worker};
 
 const GET_VALUE_BYTES: usize = 256;
 
 pub async fn put(bench: &mut Bench<'_>, value_bytes: usize) -> anyhow::Result<()> {
-    let keys: Arc<[Bytes]> = (0..bench.args.scale.put_keys).map(data::key).collect();
-    for &clients in &bench.args.clients {
+    let keys: Arc<[Bytes]> = (0..bench.options.sizes.put_keys).map(data::key).collect();
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let before = bench.revision().await?;
         let workers = (0..clients)
@@ -48,7 +48,7 @@ impl Worker for Put {
     async fn step(&mut self) -> anyhow::Result<Step> {
         let key = self.keys[self.random.below(self.keys.len() as u64) as usize].clone();
         let value = self.values.cut(&mut self.random, self.value_bytes);
-        let revision = super::put(&mut self.caller, key, value).await?;
+        let revision = crate::bench::put(&mut self.caller, key, value).await?;
         ensure!(revision > self.newest, "revision {revision} after {}", self.newest);
         self.newest = revision;
         Ok(Step::Done)
@@ -57,10 +57,10 @@ impl Worker for Put {
 
 pub async fn get(bench: &mut Bench<'_>, via: Via, serializable: bool) -> anyhow::Result<()> {
     bench
-        .load(bench.args.scale.get_keys, GET_VALUE_BYTES, data::key)
+        .load(bench.options.sizes.get_keys, GET_VALUE_BYTES, data::key)
         .await?;
-    let keys: Arc<[Bytes]> = (0..bench.args.scale.get_keys).map(data::key).collect();
-    for &clients in &bench.args.clients {
+    let keys: Arc<[Bytes]> = (0..bench.options.sizes.get_keys).map(data::key).collect();
+    for &clients in &bench.options.clients {
         let pool = bench.pool_via(via, clients).await?;
         let workers = (0..clients)
             .map(|client| Get {

@@ -6,32 +6,31 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_load::closed_loop::{Limit, Step, Worker, drive};
+use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
 use quorate_types::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
     LeaseRevokeResponse,
 };
 
-use super::{Bench, LOADERS};
-use crate::args::Limit;
-use crate::grpc::{Answers, Caller, Questions, Rpc, frame};
-use crate::load::{Step, Worker, drive};
+use crate::bench::{Bench, LOADERS};
 
 /// Longer than any run, so that no lease expires within a window.
 const TTL_SECS: i64 = 36_000;
 
 pub async fn keep_alive(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    for &clients in &bench.args.clients {
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let mut workers = Vec::with_capacity(clients);
         for client in 0..clients {
             let mut caller = pool.caller(client);
             let id = grant_one(&mut caller).await?;
-            let (questions, answers) = caller.stream(Rpc::LeaseKeepAlive).await?;
+            let (requests, responses) = caller.stream(Rpc::LeaseKeepAlive).await?;
             workers.push(KeepAlive {
-                questions,
-                answers,
+                requests,
+                responses,
                 id,
-                question: frame(&LeaseKeepAliveRequest { id }),
+                request: frame(&LeaseKeepAliveRequest { id }),
             });
         }
         bench.measure(workers).await?;
@@ -40,22 +39,22 @@ pub async fn keep_alive(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 struct KeepAlive {
-    questions: Questions,
-    answers: Answers,
+    requests: RequestStream,
+    responses: ResponseStream,
     id: i64,
-    question: Bytes,
+    request: Bytes,
 }
 
 impl Worker for KeepAlive {
     async fn step(&mut self) -> anyhow::Result<Step> {
-        self.questions.send(self.question.clone())?;
-        let Some(answer) = self.answers.next().await? else {
+        self.requests.send(self.request.clone())?;
+        let Some(response) = self.responses.next().await? else {
             bail!("the server closed a keep-alive stream")
         };
-        let answer = LeaseKeepAliveResponse::decode(answer).context("decode a keep-alive's answer")?;
+        let response = LeaseKeepAliveResponse::decode(response).context("decode a keep-alive's answer")?;
         ensure!(
-            answer.id == self.id && answer.ttl == TTL_SECS,
-            "lease {:x} answered {answer:?}",
+            response.id == self.id && response.ttl == TTL_SECS,
+            "lease {:x} answered {response:?}",
             self.id
         );
         Ok(Step::Done)
@@ -63,7 +62,7 @@ impl Worker for KeepAlive {
 }
 
 pub async fn grant(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    for &clients in &bench.args.clients {
+    for &clients in &bench.options.clients {
         let pool = bench.pool(clients).await?;
         let workers = (0..clients)
             .map(|client| Grant {
@@ -100,8 +99,8 @@ async fn grant_one(caller: &mut Caller) -> anyhow::Result<i64> {
 
 /// Revokes leases that are granted before each window. The warm-up uses a tenth of them.
 pub async fn revoke(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let leases = bench.args.scale.revoke_leases;
-    for &clients in &bench.args.clients {
+    let leases = bench.options.sizes.revoke_leases;
+    for &clients in &bench.options.clients {
         let pool = bench.pool(LOADERS).await?;
         let granters = (0..LOADERS)
             .map(|client| Grant {
@@ -127,7 +126,7 @@ pub async fn revoke(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let warm = drive(workers, Limit::Ops(u64::MAX)).await.context("warm-up")?;
         next.store((leases / 10) as usize, Ordering::Relaxed); // clients that found no lease left have also raised it
         limit.store(leases, Ordering::Relaxed);
-        bench.window(warm.workers, bench.args.limit).await?;
+        bench.window(warm.workers, bench.options.limit).await?;
     }
     Ok(())
 }

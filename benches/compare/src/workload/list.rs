@@ -1,18 +1,18 @@
-//! Lists of 500 pairs with 1 KB values: cached or after a restart, as one answer or as a stream.
+//! Lists of 500 pairs with 1 KB values: cached or after a restart, as one response or as a stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{anyhow, ensure};
+use quorate_load::closed_loop::{Limit, Step, Worker};
+use quorate_load::data::{self, LIST_KEYS, Random};
+use quorate_load::grpc::{Caller, Rpc, frame};
 use quorate_types::proto::etcdserverpb::RangeRequest;
 
-use super::{Bench, LIST_CLIENTS_MAX};
-use crate::args::Limit;
-use crate::data::{self, LIST_KEYS, Random};
-use crate::grpc::{Caller, Rpc, frame};
-use crate::load::{Step, Worker};
+use crate::bench::Bench;
+use crate::catalogue::LIST_CLIENTS_MAX;
 use crate::node::{Node, Stop};
-use crate::wire;
+use crate::response_scan;
 
 const VALUE_BYTES: usize = 1024;
 
@@ -25,7 +25,7 @@ pub async fn stream(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 async fn seen_before(bench: &mut Bench<'_>, streamed: bool) -> anyhow::Result<()> {
-    let lists = bench.args.scale.list_prefixes;
+    let lists = bench.options.sizes.list_prefixes;
     bench.load(lists * LIST_KEYS, VALUE_BYTES, data::list_key).await?;
     for clients in client_counts(bench) {
         let pool = bench.pool(clients).await?;
@@ -46,7 +46,7 @@ async fn seen_before(bench: &mut Bench<'_>, streamed: bool) -> anyhow::Result<()
 
 /// Reads each list once without a warm-up, so that no cached list helps.
 pub async fn cold(bench: &mut Bench<'_>, evict: bool) -> anyhow::Result<()> {
-    let lists = bench.args.scale.cold_prefixes;
+    let lists = bench.options.sizes.cold_prefixes;
     bench.load(lists * LIST_KEYS, VALUE_BYTES, data::list_key).await?;
     for clients in client_counts(bench) {
         bench.cluster.stop_all(Stop::Terminate).await?;
@@ -73,7 +73,7 @@ pub async fn cold(bench: &mut Bench<'_>, evict: bool) -> anyhow::Result<()> {
 
 fn client_counts(bench: &Bench<'_>) -> Vec<usize> {
     let mut counts: Vec<usize> = bench
-        .args
+        .options
         .clients
         .iter()
         .map(|clients| (*clients).min(LIST_CLIENTS_MAX))
@@ -122,8 +122,8 @@ impl Worker for Lister {
             self.read_stream(&request).await?;
             return Ok(Step::Done);
         }
-        let answer = self.caller.unary_raw(Rpc::Range, frame(&request)).await?;
-        let summary = wire::range_summary(&answer).map_err(|_| malformed())?;
+        let response = self.caller.unary_raw(Rpc::Range, frame(&request)).await?;
+        let summary = response_scan::range_summary(&response).map_err(|_| malformed())?;
         let whole = summary.kvs == LIST_KEYS && summary.count == LIST_KEYS && !summary.more;
         ensure!(
             whole && summary.smallest > VALUE_BYTES,
@@ -136,14 +136,14 @@ impl Worker for Lister {
 impl Lister {
     /// Reads a streamed list and checks that its parts are complete together. Only one part carries the count.
     async fn read_stream(&mut self, request: &RangeRequest) -> anyhow::Result<()> {
-        let mut answers = self.caller.server_stream(Rpc::RangeStream, frame(request)).await?;
+        let mut responses = self.caller.server_stream(Rpc::RangeStream, frame(request)).await?;
         let (mut kvs, mut count, mut smallest) = (0, 0, usize::MAX);
-        while let Some(answer) = answers.next().await? {
-            for field in wire::Fields::of(&answer) {
-                let (1, wire::Field::Bytes(part)) = field.map_err(|_| malformed())? else {
+        while let Some(response) = responses.next().await? {
+            for field in response_scan::Fields::of(&response) {
+                let (1, response_scan::Field::Bytes(part)) = field.map_err(|_| malformed())? else {
                     continue;
                 };
-                let part = wire::range_summary(part).map_err(|_| malformed())?;
+                let part = response_scan::range_summary(part).map_err(|_| malformed())?;
                 kvs += part.kvs;
                 count = count.max(part.count);
                 smallest = smallest.min(part.smallest);

@@ -3,37 +3,36 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use quorate_load::closed_loop::{Latencies, Limit, Step, Worker};
+use quorate_load::data::Random;
+use quorate_load::v2::{Connection, Response};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::{Bench, Sample};
-use crate::args::Limit;
-use crate::data::Random;
-use crate::load::{Latencies, Step, Worker};
+use crate::bench::Bench;
 use crate::meter::Meter;
-use crate::v2::{Answer, Connection};
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 const LOADERS: u64 = 50;
 /// How long an event may take to all waiters.
-const DELIVERY_MAX: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn path(number: u64) -> String {
     format!("/v2/keys/bench/{:03}/{number:06}", number % 100)
 }
 
 pub async fn put(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    run(bench, Ask::Put).await
+    run(bench, Operation::Put).await
 }
 
 pub async fn get(bench: &mut Bench<'_>, quorum: bool) -> anyhow::Result<()> {
     load(bench).await?;
-    run(bench, Ask::Get { quorum }).await
+    run(bench, Operation::Get { quorum }).await
 }
 
 #[derive(Clone, Copy)]
-enum Ask {
+enum Operation {
     Put,
     Get { quorum: bool },
 }
@@ -55,14 +54,14 @@ async fn load(bench: &Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn run(bench: &mut Bench<'_>, ask: Ask) -> anyhow::Result<()> {
-    for &clients in &bench.args.clients {
+async fn run(bench: &mut Bench<'_>, operation: Operation) -> anyhow::Result<()> {
+    for &clients in &bench.options.clients {
         let mut workers = Vec::new();
         for client in 0..clients {
             workers.push(Client {
                 connection: Connection::open(&bench.cluster.any()).await?,
                 random: Random::new(client as u64),
-                ask,
+                operation,
             });
         }
         bench.measure(workers).await?;
@@ -73,19 +72,19 @@ async fn run(bench: &mut Bench<'_>, ask: Ask) -> anyhow::Result<()> {
 struct Client {
     connection: Connection,
     random: Random,
-    ask: Ask,
+    operation: Operation,
 }
 
 impl Worker for Client {
     async fn step(&mut self) -> anyhow::Result<Step> {
         let number = self.random.below(KEYS);
-        match self.ask {
-            Ask::Put => put_one(&mut self.connection, number).await?,
-            Ask::Get { quorum } => {
+        match self.operation {
+            Operation::Put => put_one(&mut self.connection, number).await?,
+            Operation::Get { quorum } => {
                 let query = if quorum { "?quorum=true" } else { "" };
                 let target = path(number) + query;
-                let answer = self.connection.ask("GET", &target, "").await?;
-                check(&answer, 200, &value(number))?;
+                let response = self.connection.send("GET", &target, "").await?;
+                check(&response, 200, &value(number))?;
             }
         }
         Ok(Step::Done)
@@ -98,42 +97,42 @@ fn value(number: u64) -> String {
 
 async fn put_one(connection: &mut Connection, number: u64) -> anyhow::Result<()> {
     let value = value(number);
-    let answer = connection.ask("PUT", &path(number), &format!("value={value}")).await?;
-    let expected = if answer.status == 201 { 201 } else { 200 };
-    check(&answer, expected, &value)
+    let response = connection.send("PUT", &path(number), &format!("value={value}")).await?;
+    let expected = if response.status == 201 { 201 } else { 200 };
+    check(&response, expected, &value)
 }
 
-/// The answer must have this status and show this value.
-fn check(answer: &Answer, status: u16, value: &str) -> anyhow::Result<()> {
-    let body = String::from_utf8_lossy(&answer.body);
+/// The response must have this status and show this value.
+fn check(response: &Response, status: u16, value: &str) -> anyhow::Result<()> {
+    let body = String::from_utf8_lossy(&response.body);
     ensure!(
-        answer.status == status && body.contains(&format!("\"value\":\"{value}\"")),
+        response.status == status && body.contains(&format!("\"value\":\"{value}\"")),
         "status {}: {body}",
-        answer.status
+        response.status
     );
     Ok(())
 }
 
-/// Long polls on one directory. Each of them is answered by the next event, and the waiter asks for the one after it.
+/// Long polls on one directory. Each of them returns the next event, and the waiter requests the one after it.
 /// An operation is a delivered event.
 pub async fn wait(bench: &mut Bench<'_>, waiters: usize) -> anyhow::Result<()> {
     let mut writer = Connection::open(&bench.cluster.any()).await?;
     let first = put_index(&mut writer).await?;
-    let (tell, delivered) = mpsc::unbounded_channel();
+    let (deliveries, delivered) = mpsc::unbounded_channel();
     let (sent, sent_at) = watch::channel(Instant::now());
     let mut waiting = JoinSet::new();
     for _ in 0..waiters {
         let mut connection = Connection::open(&bench.cluster.any()).await?;
-        let (tell, sent_at) = (tell.clone(), sent_at.clone());
+        let (deliveries, sent_at) = (deliveries.clone(), sent_at.clone());
         waiting.spawn(async move {
             let mut index = first;
             loop {
                 index += 1;
                 let target = format!("/v2/keys/waited?wait=true&recursive=true&waitIndex={index}");
-                let answer = connection.ask("GET", &target, "").await?;
-                ensure!(index_of(&answer)? == index, "a waiter missed event {index}");
+                let response = connection.send("GET", &target, "").await?;
+                ensure!(index_of(&response)? == index, "a waiter missed event {index}");
                 let latency = sent_at.borrow().elapsed();
-                if tell.send(latency).is_err() {
+                if deliveries.send(latency).is_err() {
                     return anyhow::Ok(());
                 }
             }
@@ -146,15 +145,15 @@ pub async fn wait(bench: &mut Bench<'_>, waiters: usize) -> anyhow::Result<()> {
         delivered,
         waiting,
     };
-    // The first events also wait until all waiters have asked.
+    // The first events also wait until all waiters have sent their requests.
     for _ in 0..3 {
         round.run(&mut Latencies::default()).await?;
     }
-    let events = match bench.args.limit {
+    let events = match bench.options.limit {
         Limit::Ops(events) => events.div_ceil(waiters as u64),
         Limit::Time(_) => u64::MAX,
     };
-    let deadline = match bench.args.limit {
+    let deadline = match bench.options.limit {
         Limit::Time(length) => Some(length),
         Limit::Ops(_) => None,
     };
@@ -168,11 +167,7 @@ pub async fn wait(bench: &mut Bench<'_>, waiters: usize) -> anyhow::Result<()> {
         }
     }
     let metrics = meter.close(latencies, began.elapsed()).await?;
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 
@@ -198,19 +193,19 @@ impl Round {
             }
             anyhow::Ok(())
         };
-        let in_time = tokio::time::timeout(DELIVERY_MAX, all).await;
-        in_time.with_context(|| format!("an event did not reach all waiters within {DELIVERY_MAX:?}"))?
+        let in_time = tokio::time::timeout(DELIVERY_TIMEOUT, all).await;
+        in_time.with_context(|| format!("an event did not reach all waiters within {DELIVERY_TIMEOUT:?}"))?
     }
 }
 
 async fn put_index(writer: &mut Connection) -> anyhow::Result<u64> {
-    let answer = writer.ask("PUT", "/v2/keys/waited/key", "value=event").await?;
-    index_of(&answer)
+    let response = writer.send("PUT", "/v2/keys/waited/key", "value=event").await?;
+    index_of(&response)
 }
 
-/// The index of the change that the answer shows.
-fn index_of(answer: &Answer) -> anyhow::Result<u64> {
-    let body: serde_json::Value = serde_json::from_slice(&answer.body)?;
+/// The index of the change that the response shows.
+fn index_of(response: &Response) -> anyhow::Result<u64> {
+    let body: serde_json::Value = serde_json::from_slice(&response.body)?;
     let index = body["node"]["modifiedIndex"].as_u64();
-    index.with_context(|| format!("status {}: {body}", answer.status))
+    index.with_context(|| format!("status {}: {body}", response.status))
 }

@@ -8,16 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_load::closed_loop::{Latencies, Limit, Step, Worker, drive};
+use quorate_load::data::{self, Random, Values};
+use quorate_load::grpc::{Caller, Pool, RequestStream, ResponseStream, Rpc, frame};
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::{Bench, Sample};
-use crate::args::Limit;
-use crate::data::{self, Random, Values};
-use crate::grpc::{Answers, Caller, Pool, Questions, Rpc, frame};
-use crate::load::{Latencies, Step, Worker, drive};
+use crate::bench::Bench;
 use crate::meter::Meter;
 
 const PREFIX: &str = "/watched/";
@@ -26,7 +25,7 @@ const STREAMS: usize = 10;
 const WRITERS: usize = 16;
 /// Limit of puts whose events are not all delivered. Without it, the latency of a growing backlog would be measured.
 const UNDELIVERED_MAX: usize = 32;
-const DELIVERY_MAX: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn fan_out(bench: &mut Bench<'_>, watchers: usize) -> anyhow::Result<()> {
     let pool = bench.pool(watchers).await?;
@@ -34,7 +33,7 @@ pub async fn fan_out(bench: &mut Bench<'_>, watchers: usize) -> anyhow::Result<(
         epoch: Instant::now(),
         watchers: watchers as u64,
         delivered: AtomicU64::new(0),
-        room: Semaphore::new(UNDELIVERED_MAX),
+        permits: Semaphore::new(UNDELIVERED_MAX),
         latencies: Mutex::new(Latencies::default()),
     });
     let mut readers = watch(&pool, watchers, &shared).await?;
@@ -49,11 +48,11 @@ pub async fn fan_out(bench: &mut Bench<'_>, watchers: usize) -> anyhow::Result<(
         .collect();
 
     // An operation is an event here, so convert a limit of operations into puts.
-    let limit = match bench.args.limit {
+    let limit = match bench.options.limit {
         Limit::Ops(events) => Limit::Ops(events.div_ceil(watchers as u64)),
         time => time,
     };
-    let warm = drive(writers, Limit::Time(bench.args.scale.warm_up))
+    let warm = drive(writers, Limit::Time(bench.options.sizes.warm_up))
         .await
         .context("warm-up")?;
     let mut events = warm.ops() * watchers as u64;
@@ -68,11 +67,7 @@ pub async fn fan_out(bench: &mut Bench<'_>, watchers: usize) -> anyhow::Result<(
     let metrics = meter.close(shared.take_latencies(), began.elapsed()).await?;
     // The meter has waited until the server is idle, so a duplicate event would have arrived by now.
     all_delivered(&shared, &mut readers, events).await?;
-    bench.samples.push(Sample {
-        workload: bench.workload,
-        clients: None,
-        metrics,
-    });
+    bench.record(metrics);
     Ok(())
 }
 
@@ -81,7 +76,7 @@ struct Shared {
     watchers: u64,
     delivered: AtomicU64,
     /// One permit for each put that may start.
-    room: Semaphore,
+    permits: Semaphore,
     latencies: Mutex<Latencies>,
 }
 
@@ -99,7 +94,7 @@ impl Shared {
         let now = self.now();
         let mut latencies = self.latencies.lock().unwrap_or_else(PoisonError::into_inner);
         let mut foreign = 0;
-        let events = crate::wire::for_each_event(message, |value| match value.first_chunk() {
+        let events = crate::response_scan::for_each_event(message, |value| match value.first_chunk() {
             Some(sent) if value.len() == VALUE_BYTES => {
                 latencies.record(Duration::from_nanos(now.saturating_sub(u64::from_le_bytes(*sent))));
             }
@@ -110,7 +105,7 @@ impl Shared {
         ensure!(foreign == 0, "{foreign} events carry a value that was never put");
         let before = self.delivered.fetch_add(events, Ordering::Relaxed);
         let puts_done = (before + events) / self.watchers - before / self.watchers;
-        self.room.add_permits(puts_done as usize);
+        self.permits.add_permits(puts_done as usize);
         Ok(())
     }
 }
@@ -124,14 +119,15 @@ struct Writer {
 
 impl Worker for Writer {
     async fn step(&mut self) -> anyhow::Result<Step> {
-        let room = tokio::time::timeout(DELIVERY_MAX, self.shared.room.acquire()).await;
-        room.map_err(|_| anyhow!("no event was delivered for {DELIVERY_MAX:?}"))?
+        let permits = tokio::time::timeout(DELIVERY_TIMEOUT, self.shared.permits.acquire()).await;
+        permits
+            .map_err(|_| anyhow!("no event was delivered for {DELIVERY_TIMEOUT:?}"))?
             .context("wait for room")?
             .forget();
         let mut value = self.values.cut(&mut self.random, VALUE_BYTES).to_vec();
         value[..8].copy_from_slice(&self.shared.now().to_le_bytes());
         let key = Bytes::from(format!("{PREFIX}{:06}", self.random.below(1000)));
-        super::put(&mut self.caller, key, value.into()).await?;
+        crate::bench::put(&mut self.caller, key, value.into()).await?;
         Ok(Step::Done)
     }
 }
@@ -141,12 +137,12 @@ async fn watch(pool: &Pool, watchers: usize, shared: &Arc<Shared>) -> anyhow::Re
     let mut readers = JoinSet::new();
     for stream in 0..STREAMS {
         let share = (watchers + stream) / STREAMS;
-        let (mut questions, mut answers) = pool.caller(stream).stream(Rpc::Watch).await?;
-        open_watchers(&mut questions, &mut answers, (0..share).map(|_| PREFIX.to_owned())).await?;
+        let (mut requests, mut responses) = pool.caller(stream).stream(Rpc::Watch).await?;
+        open_watchers(&mut requests, &mut responses, (0..share).map(|_| PREFIX.to_owned())).await?;
         let shared = Arc::clone(shared);
         readers.spawn(async move {
-            let _open = questions;
-            while let Some(message) = answers.next().await? {
+            let _open = requests;
+            while let Some(message) = responses.next().await? {
                 shared.delivered(&message)?;
             }
             Ok(())
@@ -157,11 +153,11 @@ async fn watch(pool: &Pool, watchers: usize, shared: &Arc<Shared>) -> anyhow::Re
 
 /// Creates one watcher per prefix on an open stream and waits until all are confirmed.
 pub async fn open_watchers(
-    questions: &mut Questions,
-    answers: &mut Answers,
+    requests: &mut RequestStream,
+    responses: &mut ResponseStream,
     prefixes: impl Iterator<Item = String>,
 ) -> anyhow::Result<()> {
-    let mut asked = 0;
+    let mut requested = 0;
     for prefix in prefixes {
         let range_end = data::prefix_end(&prefix);
         let create = WatchCreateRequest {
@@ -169,13 +165,13 @@ pub async fn open_watchers(
             range_end,
             ..Default::default()
         };
-        questions.send(frame(&WatchRequest {
+        requests.send(frame(&WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         }))?;
-        asked += 1;
+        requested += 1;
     }
-    for _ in 0..asked {
-        let Some(message) = answers.next().await? else {
+    for _ in 0..requested {
+        let Some(message) = responses.next().await? else {
             bail!("the server closed a watch stream")
         };
         let response = WatchResponse::decode(message)?;
@@ -202,8 +198,8 @@ async fn all_delivered(shared: &Shared, readers: &mut JoinSet<anyhow::Result<()>
             return Ok(());
         }
         ensure!(
-            began.elapsed() < DELIVERY_MAX,
-            "{delivered} of {events} events after {DELIVERY_MAX:?}"
+            began.elapsed() < DELIVERY_TIMEOUT,
+            "{delivered} of {events} events after {DELIVERY_TIMEOUT:?}"
         );
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

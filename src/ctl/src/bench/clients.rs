@@ -4,9 +4,9 @@ use std::sync::{Arc, LazyLock};
 
 use anyhow::{Result, ensure};
 use bytes::{Bytes, BytesMut};
+use quorate_load::closed_loop::{Step, Worker};
 use quorate_load::data::{Random, Values};
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_load::load::{Step, Worker};
 use quorate_load::v2::Connection;
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::request_op::Request;
@@ -208,7 +208,7 @@ impl Worker for V2Client {
         let number = self.random.below(self.keys.count);
         let path = format!("{}/{:03}/{number}", self.keys.v2_folder(), number % 100);
         if self.keys.is_read(&mut self.random) {
-            let answer = self.connection.ask("GET", &path, "").await?;
+            let answer = self.connection.send("GET", &path, "").await?;
             ensure!(
                 matches!(answer.status, 200 | 404),
                 "the server answers a read with {}",
@@ -216,7 +216,7 @@ impl Worker for V2Client {
             );
         } else {
             let form = format!("value={number:0width$}", width = self.keys.value_bytes);
-            let answer = self.connection.ask("PUT", &path, &form).await?;
+            let answer = self.connection.send("PUT", &path, &form).await?;
             ensure!(
                 matches!(answer.status, 200 | 201),
                 "the server answers a write with {}",

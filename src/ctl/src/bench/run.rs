@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use http::HeaderValue;
 use quorate_client::{Credentials, endpoint};
+use quorate_load::closed_loop::Limit;
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
-use quorate_load::load::Limit;
 use quorate_load::paced::{self, Samples};
 use quorate_load::procfs;
 use quorate_load::v2::Connection;
@@ -156,7 +156,7 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
     let folder = keys.v2_folder();
     let found = Connection::open(&target.endpoints[0])
         .await?
-        .ask("GET", &folder, "")
+        .send("GET", &folder, "")
         .await?;
     match found.status {
         404 => {}
@@ -175,7 +175,7 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
     let deleted = async {
         let mut last = Connection::open(&target.endpoints[0]).await?;
         match last
-            .ask("DELETE", &format!("{folder}?recursive=true"), "")
+            .send("DELETE", &format!("{folder}?recursive=true"), "")
             .await?
             .status
         {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_load::grpc::{Answers, Caller, Questions, Rpc, frame};
-use quorate_load::load::{Limit, Step, Worker};
+use quorate_load::closed_loop::{Limit, Step, Worker};
+use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
 use quorate_load::paced::{self, Sample, Samples};
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -44,7 +44,7 @@ impl Worker for Writer {
     }
 }
 
-async fn open(caller: &mut Caller, keys: &Keys) -> Result<(Questions, Answers)> {
+async fn open(caller: &mut Caller, keys: &Keys) -> Result<(RequestStream, ResponseStream)> {
     let (mut questions, mut answers) = caller.stream(Rpc::Watch).await?;
     let create = WatchCreateRequest {
         key: keys.prefix.clone().into_bytes().into(),

@@ -1,4 +1,4 @@
-//! Closed-loop clients: each sends its next request when the last one is answered.
+//! Closed-loop clients: each sends its next request when the last one has completed.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use tokio::task::JoinSet;
 
-/// How long clients may wait for their last answers after the window's end.
+/// How long clients may wait for their last responses after the window's end.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// When a measured window ends.
@@ -19,10 +19,10 @@ pub enum Limit {
     Ops(u64),
 }
 
-/// What a step did.
+/// The outcome of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// One operation, answered and checked.
+    /// One operation, completed and checked.
     Done,
     /// No work is left, so the client ends.
     Exhausted,
@@ -30,7 +30,7 @@ pub enum Step {
 
 /// One logical client.
 pub trait Worker: Send + 'static {
-    /// Does one operation and checks its answer.
+    /// Does one operation and checks its response.
     fn step(&mut self) -> impl Future<Output = anyhow::Result<Step>> + Send;
 }
 
@@ -72,7 +72,7 @@ pub struct Outcome<W> {
     /// The clients, so that another window can continue with them.
     pub workers: Vec<W>,
     pub latencies: Latencies,
-    /// The time from the first request to the last answer.
+    /// The time from the first request to the last response.
     pub elapsed: Duration,
 }
 
@@ -92,16 +92,16 @@ pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit) -> anyhow::Result<O
         clients.spawn(async move {
             let mut latencies = Latencies::default();
             while gate.admits() {
-                let asked = Instant::now();
+                let sent = Instant::now();
                 match worker.step().await? {
-                    Step::Done => latencies.record(asked.elapsed()),
+                    Step::Done => latencies.record(sent.elapsed()),
                     Step::Exhausted => break,
                 }
             }
             anyhow::Ok((worker, latencies))
         });
     }
-    let patience = match limit {
+    let timeout = match limit {
         Limit::Time(length) => length + GRACE,
         Limit::Ops(_) => Duration::from_secs(1800),
     };
@@ -118,9 +118,9 @@ pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit) -> anyhow::Result<O
         }
         anyhow::Ok(())
     };
-    match tokio::time::timeout(patience, gather).await {
+    match tokio::time::timeout(timeout, gather).await {
         Ok(result) => result?,
-        Err(_) => bail!("clients still wait for answers after {patience:?}"),
+        Err(_) => bail!("clients still wait for answers after {timeout:?}"),
     }
     outcome.elapsed = began.elapsed();
     Ok(outcome)
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_wrong_answer_fails_the_window() {
+    async fn one_wrong_response_fails_the_window() {
         let mut workers = counters(3, u64::MAX);
         workers.push(Counter { left: 10, fails: true });
         let error = drive(workers, Limit::Time(Duration::from_secs(600)))

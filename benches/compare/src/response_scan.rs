@@ -1,5 +1,5 @@
-//! Reads large answers without decoding them. Decoding 500 pairs would need a good part of the CPU time that the server
-//! needs for them, and both share the cores. Counting pairs and bytes is cheap.
+//! Reads large responses without decoding them. Decoding 500 pairs would need a good part of the CPU time that the
+//! server needs for them, and both share the cores. Counting pairs and bytes is cheap.
 
 /// A protobuf field, as a reference into the buffer.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -118,20 +118,20 @@ pub fn for_each_event(message: &[u8], mut each: impl FnMut(&[u8])) -> Result<u64
     Ok(events)
 }
 
-fn number(message: &[u8], wanted: u64) -> Result<u64, Malformed> {
+fn number(message: &[u8], field_number: u64) -> Result<u64, Malformed> {
     for field in Fields::of(message) {
         match field? {
-            (at, Field::Varint(value)) if at == wanted => return Ok(value),
+            (at, Field::Varint(value)) if at == field_number => return Ok(value),
             _ => {}
         }
     }
     Ok(0)
 }
 
-fn bytes(message: &[u8], wanted: u64) -> Result<&[u8], Malformed> {
+fn bytes(message: &[u8], field_number: u64) -> Result<&[u8], Malformed> {
     for field in Fields::of(message) {
         match field? {
-            (at, Field::Bytes(value)) if at == wanted => return Ok(value),
+            (at, Field::Bytes(value)) if at == field_number => return Ok(value),
             _ => {}
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The amounts of data that the workloads use.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Scale {
+pub struct DataSizes {
     /// Keys that puts are spread over.
     pub put_keys: u64,
     /// Keys loaded for single-key reads.
@@ -18,7 +18,7 @@ pub struct Scale {
     pub revoke_leases: u64,
     pub memory_keys: u64,
     pub watchers: u64,
-    /// How often the leader is killed or stopped.
+    /// How often the leader is killed, stopped or moved.
     pub repeats: usize,
     /// Size of the data in `join` and `defrag`, in bytes of keys and values.
     pub join_bytes: u64,
@@ -26,11 +26,13 @@ pub struct Scale {
     pub join_value_bytes: u64,
     /// Puts per second during `join` and `defrag`.
     pub join_rate: u64,
+    /// Wrong passwords per second in `login-flood`.
+    pub login_rate: u32,
     /// Length of the warm-up before each window.
     pub warm_up: Duration,
 }
 
-pub const FULL: Scale = Scale {
+pub const FULL: DataSizes = DataSizes {
     put_keys: 100_000,
     get_keys: 10_000,
     list_prefixes: 20,
@@ -43,10 +45,11 @@ pub const FULL: Scale = Scale {
     join_bytes: 1 << 30,
     join_value_bytes: 1024,
     join_rate: 100,
+    login_rate: 1_000,
     warm_up: Duration::from_secs(1),
 };
 
-pub const QUICK: Scale = Scale {
+pub const QUICK: DataSizes = DataSizes {
     put_keys: 10_000,
     get_keys: 1_000,
     list_prefixes: 4,
@@ -59,5 +62,6 @@ pub const QUICK: Scale = Scale {
     join_bytes: 4 << 20,
     join_value_bytes: 1024,
     join_rate: 100,
+    login_rate: 20,
     warm_up: Duration::from_millis(100),
 };

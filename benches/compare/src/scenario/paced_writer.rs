@@ -1,5 +1,5 @@
-//! Sends puts at a fixed rate, whether answers arrive or not, to measure how another operation affects the clients of a
-//! moderately used service. Latency counts from the time when a put was due, so a stalled server does not get fewer
+//! Sends puts at a fixed rate, whether responses arrive or not, to measure how another operation affects the clients of
+//! a moderately used service. Latency counts from the time when a put was due, so a stalled server does not get fewer
 //! requests.
 
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_load::closed_loop::Latencies;
+use quorate_load::data::Random;
+use quorate_load::grpc::Pool;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::data::Random;
-use crate::grpc::Pool;
-use crate::load::Latencies;
-use crate::workload::{Bench, put};
+use crate::bench::{Bench, put};
 
 const VALUE_BYTES: usize = 256;
-const CONNECTIONS_OF: usize = 10;
+const CLIENTS: usize = 10;
 const IDLE: Duration = Duration::from_secs(10);
 const IDLE_QUICK: Duration = Duration::from_secs(1);
 const KEYS: u64 = 1_000;
 
-pub struct Pace {
+pub struct PacedWriter {
     cut: mpsc::Sender<oneshot::Sender<Latencies>>,
     task: JoinHandle<anyhow::Result<()>>,
     sent: Arc<AtomicU64>,
@@ -33,9 +33,9 @@ pub struct Pace {
 /// The longest latency since it was last taken, and when that put was due.
 type Slowest = Arc<Mutex<Option<(Duration, Instant)>>>;
 
-impl Pace {
+impl PacedWriter {
     async fn start(bench: &Bench<'_>, per_second: u64) -> anyhow::Result<Self> {
-        let pool = bench.pool(CONNECTIONS_OF).await?;
+        let pool = bench.pool(CLIENTS).await?;
         let values = bench.values.clone();
         let mut random = Random::new(0xace);
         let values = move |number: u64| {
@@ -63,19 +63,19 @@ impl Pace {
 
     /// Starts the puts, and returns their latencies over a time in which nothing else happens.
     pub async fn idle(bench: &Bench<'_>) -> anyhow::Result<(Self, Latencies)> {
-        let mut pace = Self::start(bench, bench.args.scale.join_rate).await?;
-        let idle = if bench.args.quick { IDLE_QUICK } else { IDLE };
+        let mut writer = Self::start(bench, bench.options.sizes.join_rate).await?;
+        let idle = if bench.options.quick { IDLE_QUICK } else { IDLE };
         tokio::time::sleep(idle / 5).await;
-        pace.cut().await?; // drop the first latencies, which include one-time work
+        writer.take_latencies().await?; // drop the first latencies, which include one-time work
         tokio::time::sleep(idle).await;
-        let idle = pace.cut().await?;
-        Ok((pace, idle))
+        let idle = writer.take_latencies().await?;
+        Ok((writer, idle))
     }
 
-    /// Returns the latencies of the puts that were answered since the last call.
-    pub async fn cut(&mut self) -> anyhow::Result<Latencies> {
-        let (give, take) = oneshot::channel();
-        if self.cut.send(give).await.is_ok()
+    /// Returns the latencies of the puts that completed since the last call. Waits until there is one.
+    pub async fn take_latencies(&mut self) -> anyhow::Result<Latencies> {
+        let (reply, take) = oneshot::channel();
+        if self.cut.send(reply).await.is_ok()
             && let Ok(latencies) = take.await
         {
             return Ok(latencies);
@@ -96,7 +96,7 @@ impl Pace {
     }
 }
 
-impl Drop for Pace {
+impl Drop for PacedWriter {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -111,7 +111,7 @@ async fn run(
     slowest: Slowest,
 ) -> anyhow::Result<()> {
     let mut ticks = tokio::time::interval(every); // after a delay it catches up, so the rate holds
-    let mut flying = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let mut latencies = Latencies::default();
     loop {
         tokio::select! {
@@ -119,20 +119,20 @@ async fn run(
                 let number = sent.fetch_add(1, Ordering::Relaxed);
                 let (key, value) = pair(number);
                 let mut caller = pool.caller(number as usize);
-                flying.spawn(async move {
+                in_flight.spawn(async move {
                     put(&mut caller, key, value).await?;
                     anyhow::Ok((Instant::from(due).elapsed(), Instant::from(due)))
                 });
             }
-            Some(done) = flying.join_next() => {
+            Some(done) = in_flight.join_next() => {
                 let done = done.context("a put died")??;
                 latencies.record(done.0);
                 let mut slowest = slowest.lock();
                 *slowest = (*slowest).max(Some(done));
             }
-            cut = cuts.recv() => match cut {
-                Some(give) => {
-                    let _ = give.send(std::mem::take(&mut latencies)); // the receiver may have been dropped
+            cut = cuts.recv(), if !latencies.is_empty() => match cut {
+                Some(reply) => {
+                    let _ = reply.send(std::mem::take(&mut latencies)); // the receiver may have been dropped
                 }
                 None => return Ok(()),
             },

@@ -20,7 +20,7 @@ use crate::ports;
 
 const READ_BYTES: usize = 64 << 10;
 
-static LINES: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+static RUNTIME: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder
         .worker_threads(1)
@@ -32,7 +32,7 @@ static LINES: LazyLock<Option<Runtime>> = LazyLock::new(|| {
 
 /// A delaying proxy in front of one member. Dropping it closes its connections.
 pub struct DelayProxy {
-    pub near_end: SocketAddr,
+    pub listen_addr: SocketAddr,
     proxy: JoinHandle<()>,
 }
 
@@ -45,11 +45,11 @@ impl Drop for DelayProxy {
 impl DelayProxy {
     /// Starts a proxy to `member` that adds `round_trip`.
     pub fn to(member: SocketAddr, round_trip: Duration) -> anyhow::Result<Self> {
-        let near_end = ports::free()?;
-        let listener = std::net::TcpListener::bind(near_end).context("listen before a member")?;
+        let listen_addr = ports::free()?;
+        let listener = std::net::TcpListener::bind(listen_addr).context("listen before a member")?;
         listener.set_nonblocking(true).context("listen before a member")?;
-        let lines = LINES.as_ref().context("start a thread for the members' links")?;
-        let proxy = lines.spawn(async move {
+        let runtime = RUNTIME.as_ref().context("start a thread for the members' links")?;
+        let proxy = runtime.spawn(async move {
             let Ok(listener) = TcpListener::from_std(listener) else {
                 return;
             };
@@ -59,7 +59,7 @@ impl DelayProxy {
                 while connections.try_join_next().is_some() {}
             }
         });
-        Ok(Self { near_end, proxy })
+        Ok(Self { listen_addr, proxy })
     }
 }
 
@@ -73,12 +73,12 @@ async fn connect(dialler: TcpStream, member: SocketAddr, one_way: Duration) {
     let (from_dialler, to_dialler) = dialler.into_split();
     let (from_member, to_member) = member.into_split();
     tokio::join!(
-        carry(from_dialler, to_member, one_way),
-        carry(from_member, to_dialler, one_way)
+        forward(from_dialler, to_member, one_way),
+        forward(from_member, to_dialler, one_way)
     );
 }
 
-async fn carry(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin, one_way: Duration) {
+async fn forward(mut from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unpin, one_way: Duration) {
     let (sent, mut arriving) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
     let read = async move {
         let mut buffer = vec![0; READ_BYTES];
@@ -106,14 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_takes_a_round_trip() {
+    fn a_response_takes_a_round_trip() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .unwrap();
         runtime.block_on(async {
             let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let line = DelayProxy::to(member.local_addr().unwrap(), Duration::from_millis(80)).unwrap();
+            let proxy = DelayProxy::to(member.local_addr().unwrap(), Duration::from_millis(80)).unwrap();
             tokio::spawn(async move {
                 let (mut stream, _) = member.accept().await.unwrap();
                 let mut byte = [0];
@@ -121,7 +121,7 @@ mod tests {
                     stream.write_all(&byte).await.unwrap();
                 }
             });
-            let mut stream = TcpStream::connect(line.near_end).await.unwrap();
+            let mut stream = TcpStream::connect(proxy.listen_addr).await.unwrap();
             let mut byte = [0];
             for sent in [1, 2] {
                 let began = Instant::now();

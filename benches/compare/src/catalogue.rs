@@ -6,6 +6,8 @@ use Workload as W;
 
 /// The smallest cluster that keeps working when a member fails.
 pub const CLUSTER_MIN: usize = 3;
+/// A list returns half a MiB. With a thousand lists in flight we would measure the client's memory.
+pub const LIST_CLIENTS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
@@ -32,8 +34,10 @@ pub enum Workload {
     GetFollower,
     Memory,
     Watchers,
+    LoginFlood,
     LeaderKill,
     LeaderStop,
+    LeaderMove,
     Rolling,
     Join,
     Defrag,
@@ -41,7 +45,7 @@ pub enum Workload {
 }
 
 /// All workloads, with name and description.
-const ALL: [(Workload, &str, &str); 29] = [
+const ALL: [(Workload, &str, &str); 31] = [
     (W::Put256, "put-256", "put, 256 B values, over 100,000 keys of 16-64 B"),
     (W::Put1k, "put-1k", "put, 1 KB values, over the same keys"),
     (
@@ -118,6 +122,11 @@ const ALL: [(Workload, &str, &str); 29] = [
         "scenario: 10,000 watchers on 100 streams; memory over idle",
     ),
     (
+        W::LoginFlood,
+        "login-flood",
+        "scenario: 1000 wrong passwords a second; puts and valid logins meanwhile",
+    ),
+    (
         W::LeaderKill,
         "leader-kill",
         "scenario: SIGKILL of the leader; time until a write succeeds again on any member",
@@ -126,6 +135,11 @@ const ALL: [(Workload, &str, &str); 29] = [
         W::LeaderStop,
         "leader-stop",
         "scenario: SIGTERM of the leader under retrying clients; gap and failed requests",
+    ),
+    (
+        W::LeaderMove,
+        "leader-move",
+        "scenario: leadership transfers under writers and readers; their longest requests",
     ),
     (
         W::Rolling,
@@ -157,15 +171,17 @@ impl Workload {
     }
 
     pub fn is_scenario(self) -> bool {
-        matches!(self, W::Memory | W::Watchers | W::Defrag | W::CompactDefrag)
-            || self.needs_cluster() && self != W::GetFollower
+        matches!(
+            self,
+            W::Memory | W::Watchers | W::LoginFlood | W::Defrag | W::CompactDefrag
+        ) || self.needs_cluster() && self != W::GetFollower
     }
 
     /// Whether the workload needs several members.
     pub fn needs_cluster(self) -> bool {
         matches!(
             self,
-            W::GetFollower | W::LeaderKill | W::LeaderStop | W::Rolling | W::Join
+            W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join
         )
     }
 
@@ -200,9 +216,17 @@ pub fn default_set(quick: bool, members: usize) -> Vec<Workload> {
         .collect()
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum SelectError {
+    #[error("--workloads: no workload or group is called {0:?}; --list shows them")]
+    Unknown(String),
+    #[error("--workloads {0}: needs --members {CLUSTER_MIN} or more")]
+    NeedsCluster(String),
+}
+
 /// Parses a comma-separated list of names, groups (see [`listing`]), `default` and `all`. Groups leave out workloads
 /// that need more members.
-pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, String> {
+pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, SelectError> {
     let mut chosen = Vec::new();
     for name in names.split(',').map(str::trim) {
         let group = format!("{name}-");
@@ -217,12 +241,10 @@ pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, String> {
             .map(|(workload, ..)| *workload)
             .collect();
         if matching.is_empty() {
-            return Err(format!(
-                "--workloads: no workload or group is called {name:?}; --list shows them"
-            ));
+            return Err(SelectError::Unknown(name.to_owned()));
         }
         if !matching.iter().any(|workload| workload.fits(members)) {
-            return Err(format!("--workloads {name}: needs --members {CLUSTER_MIN} or more"));
+            return Err(SelectError::NeedsCluster(name.to_owned()));
         }
         for workload in matching {
             if workload.fits(members) && !chosen.contains(&workload) {
@@ -259,13 +281,13 @@ mod tests {
     }
 
     #[test]
-    fn one_member_is_not_asked_for_what_only_a_cluster_does() {
-        assert_eq!(select("cluster", 3).unwrap().len(), 5);
+    fn cluster_workloads_need_several_members() {
+        assert_eq!(select("cluster", 3).unwrap().len(), 6);
         assert!(select("get", 3).unwrap().contains(&W::GetFollower));
         assert!(!default_set(true, 1).contains(&W::Rolling));
         assert!(default_set(true, 3).contains(&W::Rolling));
         assert_eq!(
-            select("put,join", 1).unwrap_err(),
+            select("put,join", 1).unwrap_err().to_string(),
             "--workloads join: needs --members 3 or more"
         );
     }

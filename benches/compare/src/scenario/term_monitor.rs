@@ -7,44 +7,43 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_load::grpc::{Caller, Endpoint, Rpc};
 use quorate_types::proto::etcdserverpb::{StatusRequest, StatusResponse};
 use tokio::task::JoinSet;
 
-use crate::grpc::{Caller, Endpoint, Rpc};
-
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Polls each member in a task of its own. The tasks end when this is dropped.
-pub struct Terms {
-    seen: Arc<Mutex<Seen>>,
-    _lookers: JoinSet<()>,
+pub struct TermMonitor {
+    seen: Arc<Mutex<SeenTerms>>,
+    _pollers: JoinSet<()>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct SeenTerms {
     /// Terms that had a leader. A term has at most one.
     led: BTreeSet<u64>,
     highest: u64,
 }
 
-impl Terms {
+impl TermMonitor {
     pub fn watch(endpoints: Vec<Endpoint>) -> Self {
-        let seen = Arc::new(Mutex::new(Seen::default()));
-        let mut lookers = JoinSet::new();
+        let seen = Arc::new(Mutex::new(SeenTerms::default()));
+        let mut pollers = JoinSet::new();
         for endpoint in endpoints {
             let seen = Arc::clone(&seen);
-            lookers.spawn(async move {
+            pollers.spawn(async move {
                 loop {
                     // An error means that the member is down. Connect again after a pause.
-                    let _ = look(&endpoint, &seen).await;
+                    let _ = poll(&endpoint, &seen).await;
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
         }
         Self {
             seen,
-            _lookers: lookers,
+            _pollers: pollers,
         }
     }
 
@@ -60,22 +59,22 @@ impl Terms {
 }
 
 /// Polls a member until its connection fails.
-async fn look(endpoint: &Endpoint, seen: &Mutex<Seen>) -> anyhow::Result<()> {
+async fn poll(endpoint: &Endpoint, seen: &Mutex<SeenTerms>) -> anyhow::Result<()> {
     let mut caller = Caller::connect(endpoint).await?;
     let mut last = None;
     loop {
         let request = StatusRequest::default();
-        let ask = caller.unary::<StatusResponse>(Rpc::Status, &request);
-        let status = tokio::time::timeout(ANSWER_MAX, ask).await??;
+        let call = caller.unary::<StatusResponse>(Rpc::Status, &request);
+        let status = tokio::time::timeout(STATUS_TIMEOUT, call).await??;
         let now = (status.raft_term, status.leader);
-        lock(seen).look(now, last.replace(now));
+        lock(seen).record(now, last.replace(now));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-impl Seen {
+impl SeenTerms {
     /// Processes two consecutive reports of one member, each with its term and leader (0: none).
-    fn look(&mut self, now: (u64, u64), before: Option<(u64, u64)>) {
+    fn record(&mut self, now: (u64, u64), before: Option<(u64, u64)>) {
         let (term, leader) = now;
         self.highest = self.highest.max(term);
         if leader != 0 && before == Some(now) {
@@ -84,7 +83,7 @@ impl Seen {
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<SeenTerms>) -> MutexGuard<'_, SeenTerms> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -93,11 +92,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_term_counts_once_somebody_said_twice_who_leads_it() {
-        let mut seen = Seen::default();
+    fn a_term_counts_once_a_member_reports_its_leader_twice() {
+        let mut seen = SeenTerms::default();
         let mut before = None;
         for now in [(2, 7), (2, 7), (2, 7), (3, 7), (3, 0), (3, 0), (4, 7), (4, 7)] {
-            seen.look(now, before.replace(now));
+            seen.record(now, before.replace(now));
         }
         assert_eq!(Vec::from_iter(seen.led), [2, 4]);
         assert_eq!(seen.highest, 4);

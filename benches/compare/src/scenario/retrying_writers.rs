@@ -1,5 +1,5 @@
 //! Writers that continue while members stop and start. Each one puts to its own key, one request after the other,
-//! through one shared client. A book records when requests succeeded.
+//! through one shared client. A log records when requests succeeded.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use quorate_client::Client;
+use quorate_load::data::{Random, Values};
+use quorate_load::grpc::{Caller, Rpc};
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::data::{Random, Values};
-use crate::grpc::{Caller, Rpc};
-use crate::workload::Bench;
+use crate::bench::Bench;
 
 const WRITERS: usize = 16;
 const VALUE_BYTES: usize = 256;
 /// The pause after a failed request. Without it, an outage would count one failure per microsecond.
 const FAILED_PAUSE: Duration = Duration::from_millis(50);
 
-pub struct Load {
-    book: Arc<Mutex<Book>>,
+pub struct RetryingWriters {
+    log: Arc<Mutex<RequestLog>>,
     stop: watch::Sender<bool>,
     /// Each task returns the number in its last acknowledged put.
     writers: JoinSet<u64>,
@@ -30,7 +30,7 @@ pub struct Load {
 
 /// The results of all requests.
 #[derive(Default)]
-pub struct Book {
+pub struct RequestLog {
     /// Start and end of each successful request, ordered by end.
     done: Vec<(Instant, Instant)>,
     failed: Vec<String>,
@@ -45,32 +45,32 @@ pub struct Impact {
     pub slowest: Duration,
 }
 
-impl Load {
+impl RetryingWriters {
     /// Connects to all members and starts the writers.
     pub async fn start(bench: &Bench<'_>) -> anyhow::Result<Self> {
         let client = bench.cluster.client()?;
-        let book = Arc::new(Mutex::new(Book::default()));
+        let log = Arc::new(Mutex::new(RequestLog::default()));
         let (stop, stopped) = watch::channel(false);
         let mut writers = JoinSet::new();
         for number in 0..WRITERS {
             let writer = Writer {
                 client: client.clone(),
                 values: bench.values.clone(),
-                book: Arc::clone(&book),
+                log: Arc::clone(&log),
                 number,
             };
             writers.spawn(writer.run(stopped.clone()));
         }
-        Ok(Self { book, stop, writers })
+        Ok(Self { log, stop, writers })
     }
 
     /// The effects on the clients from `from` until now.
     pub fn impact_since(&self, from: Instant) -> Impact {
-        lock(&self.book).felt(from, Instant::now())
+        lock(&self.log).impact(from, Instant::now())
     }
 
     pub fn succeeded(&self) -> usize {
-        lock(&self.book).done.len()
+        lock(&self.log).done.len()
     }
 
     /// Waits until another write succeeds.
@@ -90,7 +90,7 @@ impl Load {
     /// The error texts of failed requests, each with its count.
     fn error_counts(&self) -> BTreeMap<String, usize> {
         let mut texts = BTreeMap::new();
-        for text in &lock(&self.book).failed {
+        for text in &lock(&self.log).failed {
             *texts.entry(text.clone()).or_insert(0) += 1;
         }
         texts
@@ -100,11 +100,15 @@ impl Load {
     /// errors to standard error. Fails unless each writer's key holds its last acknowledged put or a later one.
     pub async fn finish(mut self, bench: &Bench<'_>) -> anyhow::Result<usize> {
         let _ = self.stop.send(true);
-        let mut told = Vec::new();
+        let mut acknowledged = Vec::new();
         while let Some(writer) = self.writers.join_next().await {
-            told.push(writer.context("a writer died")?);
+            acknowledged.push(writer.context("a writer died")?);
         }
-        ensure!(told.len() == WRITERS, "{} of {WRITERS} writers came back", told.len());
+        ensure!(
+            acknowledged.len() == WRITERS,
+            "{} of {WRITERS} writers came back",
+            acknowledged.len()
+        );
         let error_counts = self.error_counts();
         for (text, times) in &error_counts {
             eprint!("\n  {times} x {text} ");
@@ -122,12 +126,15 @@ impl Load {
         }
         // The writers end in any order. The number of a put also identifies its writer: it is the remainder by
         // `WRITERS`.
-        for told in told {
-            let writer = (told % WRITERS as u64) as usize;
-            ensure!(told >= WRITERS as u64, "writer {writer} never had a put acknowledged");
+        for acknowledged in acknowledged {
+            let writer = (acknowledged % WRITERS as u64) as usize;
             ensure!(
-                found[writer] >= told,
-                "writer {writer}: put {told} was acknowledged, but {} is stored",
+                acknowledged >= WRITERS as u64,
+                "writer {writer} never had a put acknowledged"
+            );
+            ensure!(
+                found[writer] >= acknowledged,
+                "writer {writer}: put {acknowledged} was acknowledged, but {} is stored",
                 found[writer]
             );
         }
@@ -135,8 +142,8 @@ impl Load {
     }
 }
 
-impl Book {
-    fn felt(&self, from: Instant, until: Instant) -> Impact {
+impl RequestLog {
+    fn impact(&self, from: Instant, until: Instant) -> Impact {
         let before = self.done.iter().rev().map(|(_, end)| *end).find(|end| *end <= from);
         let mut last = before.unwrap_or(from);
         let (mut gap, mut slowest) = (Duration::ZERO, Duration::ZERO);
@@ -153,8 +160,8 @@ impl Book {
     }
 }
 
-fn lock(book: &Mutex<Book>) -> std::sync::MutexGuard<'_, Book> {
-    book.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(log: &Mutex<RequestLog>) -> std::sync::MutexGuard<'_, RequestLog> {
+    log.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn key(writer: usize) -> Bytes {
@@ -164,14 +171,14 @@ fn key(writer: usize) -> Bytes {
 struct Writer {
     client: Client,
     values: Values,
-    book: Arc<Mutex<Book>>,
+    log: Arc<Mutex<RequestLog>>,
     number: usize,
 }
 
 impl Writer {
     async fn run(self, stopped: watch::Receiver<bool>) -> u64 {
         let mut random = Random::new(self.number as u64);
-        let (mut next, mut told) = (self.number as u64, self.number as u64);
+        let (mut next, mut acknowledged) = (self.number as u64, self.number as u64);
         while !*stopped.borrow() {
             next += WRITERS as u64;
             let mut value = self.values.cut(&mut random, VALUE_BYTES).to_vec();
@@ -182,20 +189,20 @@ impl Writer {
                 ..Default::default()
             };
             let began = Instant::now();
-            let answer = self.client.send(request).await;
+            let result = self.client.send(request).await;
             let ended = Instant::now();
-            match answer {
+            match result {
                 Ok(_) => {
-                    lock(&self.book).done.push((began, ended));
-                    told = next;
+                    lock(&self.log).done.push((began, ended));
+                    acknowledged = next;
                 }
                 Err(error) => {
-                    lock(&self.book).failed.push(error.to_string());
+                    lock(&self.log).failed.push(error.to_string());
                     tokio::time::sleep(FAILED_PAUSE).await;
                 }
             }
         }
-        told
+        acknowledged
     }
 }
 
@@ -207,14 +214,14 @@ mod tests {
     fn the_gap_runs_from_the_last_success_before_to_the_first_after() {
         let zero = Instant::now();
         let at = |ms| zero + Duration::from_millis(ms);
-        let book = Book {
+        let log = RequestLog {
             done: vec![(at(0), at(10)), (at(10), at(20)), (at(15), at(320)), (at(320), at(330))],
             failed: Vec::new(),
         };
-        let felt = book.felt(at(25), at(335));
-        assert_eq!(felt.gap, Duration::from_millis(300));
-        assert_eq!(felt.slowest, Duration::from_millis(305));
+        let impact = log.impact(at(25), at(335));
+        assert_eq!(impact.gap, Duration::from_millis(300));
+        assert_eq!(impact.slowest, Duration::from_millis(305));
         // An outage that has not ended counts up to now.
-        assert_eq!(book.felt(at(325), at(2000)).gap, Duration::from_millis(1670));
+        assert_eq!(log.impact(at(325), at(2000)).gap, Duration::from_millis(1670));
     }
 }

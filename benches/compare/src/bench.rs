@@ -1,0 +1,191 @@
+//! The steps that all workloads share: connecting, loading keys, warm-up and the measured window.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use quorate_load::closed_loop::{Limit, Step, Worker, drive};
+use quorate_load::data::{Random, Values, scattered};
+use quorate_load::grpc::{Caller, Pool, Rpc};
+use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
+
+use crate::catalogue::Workload;
+use crate::cluster::{Cluster, Via};
+use crate::meter::{ELECTIONS, Meter, Metrics};
+use crate::options::Options;
+
+pub const LOADERS: usize = 100;
+const TRICKLE_PUTS: usize = 4;
+/// Longer than etcd's commit interval of 100 ms.
+const TRICKLE_PAUSE: Duration = Duration::from_millis(150);
+
+/// One row of measurements, before medians.
+#[derive(Clone, Debug)]
+pub struct Sample {
+    pub workload: Workload,
+    /// `None` if the workload itself sets the number of clients.
+    pub clients: Option<usize>,
+    pub metrics: Metrics,
+}
+
+/// One server and the workload that runs on it.
+pub struct Bench<'a> {
+    pub options: &'a Options,
+    pub values: Values,
+    pub cluster: Cluster,
+    pub workload: Workload,
+    pub samples: Vec<Sample>,
+}
+
+impl Bench<'_> {
+    /// Records the figures of a workload that sets the number of clients itself.
+    pub fn record(&mut self, metrics: Metrics) {
+        self.samples.push(Sample {
+            workload: self.workload,
+            clients: None,
+            metrics,
+        });
+    }
+
+    pub async fn pool(&self, clients: usize) -> anyhow::Result<Pool> {
+        self.pool_via(self.options.via, clients).await
+    }
+
+    pub async fn pool_via(&self, via: Via, clients: usize) -> anyhow::Result<Pool> {
+        let endpoints = self.cluster.endpoints(via).await?;
+        // One connection per 100 clients, but at least one per endpoint if there are enough clients.
+        let conns = (self.options.conns).unwrap_or_else(|| clients.div_ceil(100).max(endpoints.len().min(clients)));
+        Pool::connect(&endpoints, conns).await
+    }
+
+    /// Runs the warm-up and the measured window. Returns the clients and the number of operations in both.
+    pub async fn measure<T: Worker>(&mut self, workers: Vec<T>) -> anyhow::Result<(Vec<T>, u64)> {
+        let warm = drive(workers, Limit::Time(self.options.sizes.warm_up))
+            .await
+            .context("warm-up")?;
+        let warm_ops = warm.ops();
+        let (workers, ops) = self.window(warm.workers, self.options.limit).await?;
+        Ok((workers, warm_ops + ops))
+    }
+
+    /// Runs the measured window without a warm-up.
+    pub async fn window<T: Worker>(&mut self, workers: Vec<T>, limit: Limit) -> anyhow::Result<(Vec<T>, u64)> {
+        let clients = workers.len();
+        let before = self.cluster.leadership().await?;
+        let meter = Meter::open(self.cluster.pids()).await?;
+        let outcome = drive(workers, limit).await?;
+        let ops = outcome.ops();
+        let mut metrics = meter.close(outcome.latencies, outcome.elapsed).await?;
+        let after = self.cluster.leadership().await?;
+        metrics.push((ELECTIONS, (after.term - before.term) as f64));
+        self.samples.push(Sample {
+            workload: self.workload,
+            clients: Some(clients),
+            metrics,
+        });
+        Ok((outcome.workers, ops))
+    }
+
+    /// Loads keys with [`Self::fill`], then does a few writes with pauses. A store may keep buffers sized for the load
+    /// until later commits, and etcd 3.4 copies such a buffer on every read. In normal operation that state ends soon,
+    /// so we end it here.
+    pub async fn load(&self, keys: u64, value_bytes: usize, key: fn(u64) -> Bytes) -> anyhow::Result<Revisions> {
+        let revisions = self.fill(keys, value_bytes, key).await?;
+        let mut caller = Caller::connect(&self.cluster.any()).await?;
+        for _ in 0..TRICKLE_PUTS {
+            tokio::time::sleep(TRICKLE_PAUSE).await;
+            put(&mut caller, "/trickle".into(), "after the load".into()).await?;
+        }
+        Ok(revisions)
+    }
+
+    /// Puts `keys` keys, one per request and in scattered order. Returns each key's revision.
+    pub async fn fill(&self, keys: u64, value_bytes: usize, key: fn(u64) -> Bytes) -> anyhow::Result<Revisions> {
+        let pool = self.pool(LOADERS).await?;
+        let shared = Arc::new(Loading {
+            next: AtomicU64::new(0),
+            revisions: (0..keys).map(|_| AtomicI64::new(0)).collect::<Vec<_>>().into(),
+        });
+        let loaders = (0..LOADERS)
+            .map(|client| Loader {
+                caller: pool.caller(client),
+                values: self.values.clone(),
+                random: Random::new(client as u64),
+                value_bytes,
+                key,
+                shared: Arc::clone(&shared),
+            })
+            .collect();
+        let outcome = drive(loaders, Limit::Ops(u64::MAX)).await.context("load keys")?;
+        ensure!(outcome.ops() == keys, "loaded {} of {keys} keys", outcome.ops());
+        Ok(Arc::clone(&shared.revisions))
+    }
+
+    /// The store's revision now.
+    pub async fn revision(&self) -> anyhow::Result<i64> {
+        let request = RangeRequest {
+            key: "none".into(),
+            ..Default::default()
+        };
+        let mut caller = Caller::connect(&self.cluster.any()).await?;
+        let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
+        Ok(response.header.context("an answer without a header")?.revision)
+    }
+
+    /// Fails unless the revision rose by exactly `writes` since `before`. So no write was lost or applied twice.
+    pub async fn check_writes(&self, before: i64, writes: u64) -> anyhow::Result<()> {
+        let came = self.revision().await? - before;
+        ensure!(
+            came == writes as i64,
+            "{writes} writes were acknowledged, but the revision rose by {came}"
+        );
+        Ok(())
+    }
+}
+
+/// The latest revision of each object, or 0 if it does not exist. Each object has one client that writes it.
+pub type Revisions = Arc<[AtomicI64]>;
+
+struct Loading {
+    next: AtomicU64,
+    revisions: Revisions,
+}
+
+struct Loader {
+    caller: Caller,
+    values: Values,
+    random: Random,
+    value_bytes: usize,
+    key: fn(u64) -> Bytes,
+    shared: Arc<Loading>,
+}
+
+impl Worker for Loader {
+    async fn step(&mut self) -> anyhow::Result<Step> {
+        let (at, end) = (
+            self.shared.next.fetch_add(1, Ordering::Relaxed),
+            self.shared.revisions.len() as u64,
+        );
+        if at >= end {
+            return Ok(Step::Exhausted);
+        }
+        let number = scattered(at, end);
+        let value = self.values.cut(&mut self.random, self.value_bytes);
+        let revision = put(&mut self.caller, (self.key)(number), value).await?;
+        self.shared.revisions[number as usize].store(revision, Ordering::Relaxed);
+        Ok(Step::Done)
+    }
+}
+
+/// One put; returns its revision.
+pub async fn put(caller: &mut Caller, key: Bytes, value: Bytes) -> anyhow::Result<i64> {
+    let request = PutRequest {
+        key,
+        value,
+        ..Default::default()
+    };
+    let response: PutResponse = caller.unary(Rpc::Put, &request).await?;
+    Ok(response.header.context("a put's answer without a header")?.revision)
+}

@@ -1,0 +1,44 @@
+//! Maps each entry of the catalogue to the code that runs it.
+
+use crate::bench::Bench;
+use crate::catalogue::Workload as W;
+use crate::cluster::Via;
+use crate::scenario;
+use crate::workload::{cas, kube, kv, lease, list, v2, watch};
+
+/// Runs the workload with each number of clients.
+pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    match bench.workload {
+        W::Put256 => kv::put(bench, 256).await,
+        W::Put1k => kv::put(bench, 1024).await,
+        W::GetLinearizable => kv::get(bench, bench.options.via, false).await,
+        W::GetSerializable => kv::get(bench, bench.options.via, true).await,
+        W::GetFollower => kv::get(bench, Via::Follower, false).await,
+        W::ListResident => list::resident(bench).await,
+        W::ListCold => list::cold(bench, false).await,
+        W::ListColdDisk => list::cold(bench, true).await,
+        W::ListStream => list::stream(bench).await,
+        W::CasCreate => cas::create(bench).await,
+        W::CasUpdate => cas::update(bench).await,
+        W::Kube => kube::mix(bench).await,
+        W::Watch100 => watch::fan_out(bench, 100).await,
+        W::Watch1000 => watch::fan_out(bench, 1000).await,
+        W::LeaseKeepAlive => lease::keep_alive(bench).await,
+        W::LeaseGrant => lease::grant(bench).await,
+        W::LeaseRevoke => lease::revoke(bench).await,
+        W::V2Put => v2::put(bench).await,
+        W::V2Get => v2::get(bench, false).await,
+        W::V2GetQuorum => v2::get(bench, true).await,
+        W::V2Wait => v2::wait(bench, 1000).await,
+        W::Memory => scenario::memory::run(bench).await,
+        W::Watchers => scenario::watchers::run(bench).await,
+        W::LeaderKill => scenario::leader_kill::run(bench).await,
+        W::LeaderStop => scenario::leader_stop::run(bench).await,
+        W::LeaderMove => scenario::leader_move::run(bench).await,
+        W::LoginFlood => scenario::login_flood::run(bench).await,
+        W::Rolling => scenario::rolling::run(bench).await,
+        W::Join => scenario::join::run(bench).await,
+        W::Defrag => scenario::defrag::run(bench, false).await,
+        W::CompactDefrag => scenario::defrag::run(bench, true).await,
+    }
+}

@@ -1,0 +1,107 @@
+//! Describes the machine and the settings at the top of the report.
+
+use std::fs;
+
+use quorate_load::closed_loop::Limit;
+
+use crate::options::Options;
+
+const TMPFS_MAGIC: i64 = 0x0102_1994;
+/// If the load average per core is above this before a run, other programs use the machine.
+const BUSY: f64 = 0.3;
+
+/// The machine and the settings of a run, as lines of the report.
+pub struct Environment {
+    pub lines: Vec<String>,
+    pub threads: usize,
+    pub clients_max: usize,
+    pub members: usize,
+}
+
+impl Environment {
+    pub fn detect(options: &Options) -> Self {
+        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        let model = cpuinfo
+            .lines()
+            .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+        let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
+        let mut lines = vec![format!(
+            "{cores} cores ({}), Linux {}, load average at the start {}",
+            model.map_or("unknown", |(_, model)| model.trim()),
+            kernel.trim(),
+            load.split(' ').next().unwrap_or("unknown"),
+        )];
+        let window = match options.limit {
+            Limit::Time(length) => format!("windows of {} s", length.as_secs_f64()),
+            Limit::Ops(ops) => format!("windows of {ops} operations"),
+        };
+        let conns = options
+            .conns
+            .map_or("one connection per 100 clients".to_owned(), |conns| {
+                format!("{conns} connections")
+            });
+        lines.push(format!(
+            "medians of {} round(s), order reversed every other round; {window}; closed-loop clients on {conns}, {} client thread(s); TLS {}",
+            options.rounds,
+            options.threads,
+            if options.tls { "on, with client certificates" } else { "off" },
+        ));
+        lines.push(
+            "excluded: start, loading, a warm-up before each window (none for list-cold*). included: CPU until the \
+             server rests again, peak resident memory (anonymous + file) within the window"
+                .to_owned(),
+        );
+        lines.push(
+            "same for all: fresh data directory per workload, quota 8 GiB, default snapshot-count, fsync on, loopback, \
+             static bootstrap"
+                .to_owned(),
+        );
+        lines.push(format!(
+            "{} member(s); clients connected to {}; election timeout {}; TLS between members {}; round trip between them \
+             {}. CPU is of all members \
+             together, peak MiB of the largest",
+            options.members,
+            if options.members == 1 { "it" } else { options.via.words() },
+            options.election.map_or("the default".to_owned(), |timeout| format!(
+                "{} ms",
+                timeout.as_millis()
+            )),
+            if options.peer_tls { "on, mutual" } else { "off" },
+            options.round_trip.map_or("the loopback's".to_owned(), |round_trip| format!(
+                "{} ms",
+                round_trip.as_millis()
+            )),
+        ));
+        let on_tmpfs =
+            rustix::fs::statfs(&options.dir).is_ok_and(|fs| i128::from(fs.f_type) == i128::from(TMPFS_MAGIC));
+        if on_tmpfs {
+            lines.push(format!(
+                "WARNING: {} is a tmpfs, where a sync costs nothing",
+                options.dir.display()
+            ));
+        }
+        if load
+            .split(' ')
+            .next()
+            .and_then(|load| load.parse::<f64>().ok())
+            .is_some_and(|load| load > BUSY * cores as f64)
+        {
+            lines.push(
+                "WARNING: the machine was already busy; other load raises even the CPU time per operation".to_owned(),
+            );
+        }
+        if options.quick {
+            lines.push(
+                "QUICK: small data and short windows; a check that everything runs, not a measurement".to_owned(),
+            );
+        }
+        Self {
+            lines,
+            threads: options.threads,
+            clients_max: options.clients.iter().copied().max().unwrap_or(0),
+            members: options.members,
+        }
+    }
+}
