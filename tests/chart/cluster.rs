@@ -1,4 +1,4 @@
-//! What the chart `quorate` makes of its values, and whether the node and `quoratectl` understand it.
+//! Tests what the chart `quorate` renders from its values, and whether the node and `quoratectl` understand it.
 
 use std::process::Command;
 
@@ -31,8 +31,8 @@ fn the_node_understands_the_command_line_of_the_chart() {
             .env_remove("KUBERNETES_SERVICE_HOST")
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&done.stderr);
-        assert!(said.contains("this command runs in a pod"), "{args:?}: {said}");
+        let message = String::from_utf8_lossy(&done.stderr);
+        assert!(message.contains("this command runs in a pod"), "{args:?}: {message}");
     }
 }
 
@@ -167,10 +167,10 @@ fn wrong_values_are_refused_with_their_names() {
         ),
         (r#"extraArgs=["data"]"#, "extraArgs"),
     ] {
-        let Some(said) = QUORATE.refusal(&[value]) else {
+        let Some(message) = QUORATE.refusal(&[value]) else {
             return;
         };
-        assert!(said.contains(text), "{value}: {said}");
+        assert!(message.contains(text), "{value}: {message}");
     }
 }
 

@@ -24,13 +24,13 @@ impl Chart {
         std::fs::read_to_string(self.path().join(file)).unwrap()
     }
 
-    /// Everything that the chart makes with these values for the release `kv` in the namespace `prod`. `None` without
+    /// Everything that the chart creates with these values for the release `kv` in the namespace `prod`. `None` without
     /// Helm.
     pub fn rendered(self, values: &[&str]) -> Option<Vec<Object>> {
         rendered(&self.path(), values)
     }
 
-    /// What Helm says to values that the chart must refuse. `None` without Helm.
+    /// Helm's error for values that the chart must refuse. `None` without Helm.
     pub fn refusal(self, values: &[&str]) -> Option<String> {
         let output = template(&self.path(), values)?;
         assert!(!output.status.success(), "{values:?} was accepted");
@@ -38,11 +38,15 @@ impl Chart {
     }
 }
 
-/// Like [`Chart::rendered`], for a folder or an archive.
+/// Like [`Chart::rendered`], for a directory or an archive.
 pub fn rendered(chart: &Path, values: &[&str]) -> Option<Vec<Object>> {
     let output = template(chart, values)?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{} with {values:?}: {said}", chart.display());
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success(),
+        "{} with {values:?}: {message}",
+        chart.display()
+    );
     Some(objects(&String::from_utf8(output.stdout).unwrap()))
 }
 
@@ -139,7 +143,7 @@ pub fn unchecked(chart: Chart) -> Vec<String> {
     unnamed(&values, &schema, &schema)
 }
 
-/// What lies in a map of the user's choice is checked by Kubernetes.
+/// Free-form maps are left out, because Kubernetes checks them.
 fn unnamed(values: &Value, schema: &Value, root: &Value) -> Vec<String> {
     let schema = match schema["$ref"].as_str() {
         Some(reference) => root.pointer(reference.trim_start_matches('#')).unwrap(),

@@ -1,12 +1,12 @@
-//! A new release that takes over the keys of another cluster. The Job runs outside Kubernetes here, with the arguments and
-//! variables that the chart gives it.
+//! A new release that takes over the keys of another cluster. The Job runs outside Kubernetes here, with the arguments
+//! and variables that the chart gives it.
 
 use std::process::Command;
 
 use quorate_kit::{Binary, Config, Node};
 
+use crate::apiserver::Server;
 use crate::helm::{QUORATE, kinds, only};
-use crate::server::Server;
 
 /// The old cluster is laid out as Bitnami's chart does it: root has a password, and clients need no certificate.
 #[test]
@@ -54,9 +54,13 @@ fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
         .env(password["name"].as_str().unwrap(), "secret")
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
-    assert!(said.contains("20 keys are equal in both clusters"), "{said}");
+    let message = String::from_utf8_lossy(&done.stdout);
+    assert!(
+        done.status.success(),
+        "{message}{}",
+        String::from_utf8_lossy(&done.stderr)
+    );
+    assert!(message.contains("20 keys are equal in both clusters"), "{message}");
     assert!(
         ctl.fails(&["--user=root:secret", "put", "a", "1"])
             .contains("space exceeded")
@@ -78,7 +82,7 @@ fn without_import_there_is_no_job() {
     );
 }
 
-/// Helm makes the service for clients as a hook, and the next upgrade takes it into the release.
+/// Helm creates the service for clients as a hook, and the next upgrade takes it into the release.
 pub fn an_upgrade_takes_the_service_over(server: &Server) {
     let values = [r#"importFrom="http://old:2379""#];
     server.helm("install", "kv", &QUORATE.path(), &values).unwrap();

@@ -15,8 +15,8 @@ fn metrics(expression: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The text of all sources of the programs.
-fn sources(folder: &Path) -> String {
-    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn sources(directory: &Path) -> String {
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let texts = entries.map(|path| match path.extension() {
         _ if path.is_dir() => sources(&path),
         Some(end) if end == "rs" => std::fs::read_to_string(&path).unwrap(),

@@ -1,4 +1,4 @@
-//! What the chart `quorate-operator` makes of its values, and whether the controller understands it.
+//! Tests what the chart `quorate-operator` renders from its values, and whether the controller understands it.
 
 use std::process::Command;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_kit::wait;
 use serde_json::json;
 
+use crate::apiserver::{Server, namespaced};
 use crate::helm::{self, OPERATOR, Object, kinds, only};
-use crate::server::{Server, namespaced};
-use crate::types;
+use crate::schema;
 
 pub const CLUSTERS: &str = "quorate.io/v1alpha1/quorateclusters";
 
@@ -38,7 +38,7 @@ const TWO_NAMESPACES: &str = r#"watchNamespaces=["prod","shop"]"#;
 #[test]
 fn kubernetes_knows_every_field_of_the_chart() {
     for more in [&[][..], EVERYTHING, &[TWO_NAMESPACES, "crds.enabled=false"]] {
-        if !types::check_all(OPERATOR, more) {
+        if !schema::check_all(OPERATOR, more) {
             return;
         }
     }
@@ -52,7 +52,7 @@ fn kubernetes_knows_every_field_of_the_chart() {
 /// done
 /// ```
 #[test]
-fn definition_and_rights_are_those_of_the_controller() {
+fn definition_and_permissions_are_those_of_the_controller() {
     for file in ["crds", "rbac"] {
         let printed = controller().arg(file).output().unwrap();
         assert!(printed.status.success(), "{printed:?}");
@@ -107,7 +107,7 @@ fn the_definition_can_be_left_out() {
 }
 
 #[test]
-fn with_a_list_of_namespaces_the_controller_has_no_rights_elsewhere() {
+fn with_a_list_of_namespaces_the_controller_has_no_permissions_elsewhere() {
     let Some(all) = OPERATOR.rendered(&[TWO_NAMESPACES]) else {
         return;
     };
@@ -144,10 +144,10 @@ fn wrong_values_are_refused_with_their_names() {
         (r#"logLevel="all""#, "logLevel"),
         (r#"fullnameOverride="a.b""#, "fullnameOverride"),
     ] {
-        let Some(said) = OPERATOR.refusal(&[value]) else {
+        let Some(message) = OPERATOR.refusal(&[value]) else {
             return;
         };
-        assert!(said.contains(text), "{value}: {said}");
+        assert!(message.contains(text), "{value}: {message}");
     }
 }
 

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use crate::apiserver::Server;
 use crate::helm::{self, Object, QUORATE, only};
-use crate::server::Server;
 
-/// What Kubernetes lets users change in a StatefulSet.
+/// The fields that Kubernetes lets users change in a StatefulSet.
 const MUTABLE: [&str; 7] = [
     "minReadySeconds",
     "ordinals",
@@ -32,8 +32,8 @@ const INSTALLATIONS: [&[&str]; 3] = [
 
 /// The charts of earlier releases, by name.
 fn releases(name: &str) -> Vec<PathBuf> {
-    let folder = Path::new(helm::ROOT).join("tests/chart/releases");
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let directory = Path::new(helm::ROOT).join("tests/chart/releases");
+    let files = std::fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let is_version = |rest: &str| rest.starts_with(|first: char| first.is_ascii_digit());
     let of_chart = files.filter(|path| {
         let file = path.file_name().unwrap().to_str().unwrap();
@@ -152,8 +152,8 @@ fn refuses_to_change_what_is_fixed(server: &Server) {
         (r#"storage.className="fast""#, "storage.className is fixed"),
         ("founders=5", "3 members have founded this cluster"),
     ] {
-        let said = server.helm("upgrade", "kv", &QUORATE.path(), &[value]).unwrap_err();
-        assert!(said.contains(text), "{value}: {said}");
+        let message = server.helm("upgrade", "kv", &QUORATE.path(), &[value]).unwrap_err();
+        assert!(message.contains(text), "{value}: {message}");
     }
     // The same size in other words.
     server

@@ -8,7 +8,7 @@
 //! NAME-client    tls.crt, tls.key, ca.crt, endpoints   of NAME-ca, for the user root
 //! ```
 //!
-//! The chart's Job makes one CA for everything, and no NAME-peer-ca. The controller renews its certificates, too.
+//! The chart's Job creates one CA for everything, and no NAME-peer-ca. The controller renews its certificates, too.
 //!
 //! This module decides, and has no I/O. Members read their files again by themselves, so a renewal restarts nothing. It
 //! keeps the key: certificate and key match at every moment, whichever of them the kubelet has brought up to date.
@@ -37,26 +37,27 @@ pub const ENDPOINTS: &str = "endpoints";
 pub type Entries = BTreeMap<String, String>;
 
 /// A Secret that exists.
-pub struct Found {
+pub struct ExistingSecret {
     pub entries: Entries,
-    /// It was made for this cluster: by the controller for a `QuorateCluster`, or by the Job for a release of the chart.
+    /// It was created for this cluster: by the controller for a `QuorateCluster`, or by the Job for a release of the
+    /// chart.
     pub is_own: bool,
     /// cert-manager keeps it up to date.
     pub is_managed: bool,
 }
 
 /// The Secrets of a cluster that exist, by name.
-pub type Secrets = BTreeMap<String, Found>;
+pub type Secrets = BTreeMap<String, ExistingSecret>;
 
 /// A Secret that must be created or changed. Entries that are not named here stay.
-pub struct Change {
+pub struct SecretUpdate {
     pub secret: String,
     pub entries: Entries,
 }
 
 /// Why the certificates of a cluster can't be used or renewed. The text says what the user can do.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum CertificateError {
     #[error("the Secret {0} is missing: create it with the entries tls.crt, tls.key and ca.crt")]
     Missing(String),
     #[error(
@@ -67,7 +68,7 @@ pub enum Fault {
     #[error("the Secret {0} exists, and the controller has not made it: delete it, or give the cluster another name")]
     Foreign(String),
     #[error(transparent)]
-    NameTaken(crate::ownership::Taken),
+    NameTaken(crate::ownership::NameConflict),
     #[error("the Secret {secret} has no entry {entry}: add it")]
     NoEntry { secret: String, entry: &'static str },
     #[error("the entry {entry} of the Secret {secret} can't be used: {source}")]
@@ -99,7 +100,7 @@ struct Leaf {
 
 /// Where the members of a cluster are.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct ClusterName<'a> {
     pub cluster: &'a str,
     pub namespace: &'a str,
     pub domain: &'a str,
@@ -111,21 +112,21 @@ const ROLES: [(Role, &str, &str); 3] = [
     (Role::Client, "client", "ca"),
 ];
 
-/// What must change so that a cluster has certificates from its own CAs, which are made if there are none.
+/// The updates that give a cluster certificates from its own CAs, which are created if there are none.
 pub fn own(
-    place: Place<'_>,
+    cluster_name: ClusterName<'_>,
     lifetime: Lifetime,
     endpoints: &str,
     secrets: &Secrets,
     now: OffsetDateTime,
-) -> Result<Vec<Change>, Fault> {
-    let name = |suffix: &str| format!("{}-{suffix}", place.cluster);
+) -> Result<Vec<SecretUpdate>, CertificateError> {
+    let name = |suffix: &str| format!("{}-{suffix}", cluster_name.cluster);
     let all = ["ca", "peer-ca", "server", "peer", "client"].map(name);
     if let Some(foreign) = all
         .iter()
         .find(|name| secrets.get(*name).is_some_and(|found| !found.is_own))
     {
-        return Err(Fault::Foreign(foreign.clone()));
+        return Err(CertificateError::Foreign(foreign.clone()));
     }
     let mut changes = Vec::new();
     for (role, suffix, ca) in ROLES {
@@ -133,34 +134,39 @@ pub fn own(
             role,
             secret: name(suffix),
             ca: name(ca),
-            hosts: Some(hosts::of(role, place.cluster, place.namespace, place.domain)),
+            hosts: Some(hosts::of(
+                role,
+                cluster_name.cluster,
+                cluster_name.namespace,
+                cluster_name.domain,
+            )),
             lifetime: Some(lifetime.0),
         };
-        let new_ca = changes.iter().find(|change: &&Change| change.secret == leaf.ca);
+        let new_ca = changes.iter().find(|change: &&SecretUpdate| change.secret == leaf.ca);
         let ca = match (new_ca, secrets.get(&leaf.ca)) {
             (Some(new), _) => new.entries.clone(),
             (None, Some(found)) => found.entries.clone(),
             // Others may still trust the lost one, so a new CA would separate them from the members.
-            (None, None) if secrets.contains_key(&leaf.secret) => return Err(Fault::CaMissing(leaf.ca)),
+            (None, None) if secrets.contains_key(&leaf.secret) => return Err(CertificateError::CaMissing(leaf.ca)),
             (None, None) => {
-                let entries = new_ca_entries().map_err(|source| Fault::Renewal {
+                let entries = new_ca_entries().map_err(|source| CertificateError::Renewal {
                     secret: leaf.ca.clone(),
                     source,
                 })?;
-                changes.push(Change {
+                changes.push(SecretUpdate {
                     secret: leaf.ca.clone(),
                     entries: entries.clone(),
                 });
                 entries
             }
         };
-        let mut entries = leaf.issued(place.cluster, &ca, secrets.get(&leaf.secret), now)?;
-        let is_told = |found: &Found| found.entries.get(ENDPOINTS).is_some_and(|old| old == endpoints);
-        if role == Role::Client && !secrets.get(&leaf.secret).is_some_and(is_told) {
+        let mut entries = leaf.issued(cluster_name.cluster, &ca, secrets.get(&leaf.secret), now)?;
+        let has_endpoints = |found: &ExistingSecret| found.entries.get(ENDPOINTS).is_some_and(|old| old == endpoints);
+        if role == Role::Client && !secrets.get(&leaf.secret).is_some_and(has_endpoints) {
             entries.insert(ENDPOINTS.to_owned(), endpoints.to_owned());
         }
         if !entries.is_empty() {
-            changes.push(Change {
+            changes.push(SecretUpdate {
                 secret: leaf.secret,
                 entries,
             });
@@ -169,10 +175,14 @@ pub fn own(
     Ok(changes)
 }
 
-/// Renews the certificates that the chart's Job has made. It makes none that are missing, and leaves those of
+/// Renews the certificates that the chart's Job has created. It creates none that are missing, and leaves those of
 /// another CA alone.
-pub fn renewed(place: Place<'_>, secrets: &Secrets, now: OffsetDateTime) -> Result<Vec<Change>, Fault> {
-    let name = |suffix: &str| format!("{}-{suffix}", place.cluster);
+pub fn renewed(
+    cluster_name: ClusterName<'_>,
+    secrets: &Secrets,
+    now: OffsetDateTime,
+) -> Result<Vec<SecretUpdate>, CertificateError> {
+    let name = |suffix: &str| format!("{}-{suffix}", cluster_name.cluster);
     let Some(ca) = secrets.get(&name("ca")).filter(|ca| !ca.is_managed) else {
         return Ok(Vec::new());
     };
@@ -196,14 +206,14 @@ pub fn renewed(place: Place<'_>, secrets: &Secrets, now: OffsetDateTime) -> Resu
         if !trusted.iter().any(|ca| old.is_issued_by(ca)) {
             continue;
         }
-        let mut entries = leaf.issued(place.cluster, &ca.entries, Some(found), now)?;
+        let mut entries = leaf.issued(cluster_name.cluster, &ca.entries, Some(found), now)?;
         // A further CA in the bundle is part of a rotation by hand.
         let bundle = certificates(&leaf.secret, &found.entries, CA).unwrap_or_default();
         if !bundle.iter().all(|old| trusted.iter().any(|ca| ca.der == old.der)) {
             entries.remove(CA);
         }
         if !entries.is_empty() {
-            changes.push(Change {
+            changes.push(SecretUpdate {
                 secret: leaf.secret,
                 entries,
             });
@@ -215,9 +225,9 @@ pub fn renewed(place: Place<'_>, secrets: &Secrets, now: OffsetDateTime) -> Resu
 fn new_ca_entries() -> Result<Entries, quorate_pki::Error> {
     let key = new_key()?;
     let text = key.serialize_pem();
-    let made = Authority::create(key, CA_LIFETIME)?;
+    let authority = Authority::create(key, CA_LIFETIME)?;
     Ok([
-        (CERTIFICATE.to_owned(), bundle::pem([&made.certificate])),
+        (CERTIFICATE.to_owned(), bundle::pem([&authority.certificate])),
         (KEY.to_owned(), text),
     ]
     .into())
@@ -229,9 +239,9 @@ impl Leaf {
         &self,
         cluster: &str,
         ca: &Entries,
-        found: Option<&Found>,
+        found: Option<&ExistingSecret>,
         now: OffsetDateTime,
-    ) -> Result<Entries, Fault> {
+    ) -> Result<Entries, CertificateError> {
         let trusted = certificates(&self.ca, ca, CERTIFICATE)?;
         let bundle = entry(&self.ca, ca, CERTIFICATE)?;
         let old = match found.map(|found| Pair::read(&self.secret, &found.entries)) {
@@ -246,14 +256,14 @@ impl Leaf {
         if old.as_ref().is_some_and(|old| self.is_good(old, &trusted, now)) {
             return Ok(entries);
         }
-        let failed = |source| Fault::Renewal {
+        let failed = |source| CertificateError::Renewal {
             secret: self.secret.clone(),
             source,
         };
         let old_hosts = || old.as_ref().map(|old| old.certificate.hosts.clone());
         let hosts = self.hosts.clone().or_else(old_hosts).unwrap_or_default();
         let authority = read_key(entry(&self.ca, ca, KEY)?).and_then(|key| Authority::new(&trusted, key));
-        let authority = authority.map_err(|source| Fault::Unusable {
+        let authority = authority.map_err(|source| CertificateError::Unusable {
             secret: self.ca.clone(),
             entry: KEY,
             source,
@@ -276,7 +286,7 @@ impl Leaf {
             }
         };
         if self.hosts.is_none() && old.is_some_and(|old| !issued.certificate.replaces(&old.certificate)) {
-            return Err(Fault::OtherProgram(self.secret.clone()));
+            return Err(CertificateError::OtherProgram(self.secret.clone()));
         }
         entries.insert(CERTIFICATE.to_owned(), issued.pem);
         Ok(entries)
@@ -287,8 +297,10 @@ impl Leaf {
         let has_hosts = |hosts: &Vec<Host>| set(hosts) == set(&old.certificate.hosts);
         let issuer = trusted.iter().find(|ca| old.certificate.is_issued_by(ca));
         // A new certificate would end with the CA, too.
-        let ends_with_ca = issuer.is_some_and(|ca| ca.not_after <= old.certificate.not_after);
-        issuer.is_some() && (ends_with_ca || !old.certificate.is_due(now)) && self.hosts.as_ref().is_none_or(has_hosts)
+        let expires_with_ca = issuer.is_some_and(|ca| ca.not_after <= old.certificate.not_after);
+        issuer.is_some()
+            && (expires_with_ca || !old.certificate.is_due(now))
+            && self.hosts.as_ref().is_none_or(has_hosts)
     }
 }
 
@@ -299,9 +311,9 @@ struct Pair {
 }
 
 impl Pair {
-    fn read(secret: &str, entries: &Entries) -> Result<Self, Fault> {
+    fn read(secret: &str, entries: &Entries) -> Result<Self, CertificateError> {
         let mut chain = certificates(secret, entries, CERTIFICATE)?;
-        let key = read_key(entry(secret, entries, KEY)?).map_err(|source| Fault::Unusable {
+        let key = read_key(entry(secret, entries, KEY)?).map_err(|source| CertificateError::Unusable {
             secret: secret.to_owned(),
             entry: KEY,
             source,
@@ -309,33 +321,37 @@ impl Pair {
         chain.truncate(1); // those that follow are of intermediate CAs
         match (certificate_of(&key, &chain).is_some(), chain.pop()) {
             (true, Some(certificate)) => Ok(Self { certificate, key }),
-            _ => Err(Fault::OtherKey(secret.to_owned())),
+            _ => Err(CertificateError::OtherKey(secret.to_owned())),
         }
     }
 }
 
-fn entry<'a>(secret: &str, entries: &'a Entries, entry: &'static str) -> Result<&'a String, Fault> {
-    entries.get(entry).ok_or_else(|| Fault::NoEntry {
+fn entry<'a>(secret: &str, entries: &'a Entries, entry: &'static str) -> Result<&'a String, CertificateError> {
+    entries.get(entry).ok_or_else(|| CertificateError::NoEntry {
         secret: secret.to_owned(),
         entry,
     })
 }
 
-fn certificates(secret: &str, entries: &Entries, name: &'static str) -> Result<Vec<Certificate>, Fault> {
-    certificate::read(entry(secret, entries, name)?).map_err(|source| Fault::Unusable {
+fn certificates(secret: &str, entries: &Entries, name: &'static str) -> Result<Vec<Certificate>, CertificateError> {
+    certificate::read(entry(secret, entries, name)?).map_err(|source| CertificateError::Unusable {
         secret: secret.to_owned(),
         entry: name,
         source,
     })
 }
 
-/// Checks a Secret that members mount, also one that the user made. Returns when its certificate expires.
-pub fn check(secret: &str, found: Option<&Found>, now: OffsetDateTime) -> Result<OffsetDateTime, Fault> {
-    let found = found.ok_or_else(|| Fault::Missing(secret.to_owned()))?;
+/// Checks a Secret that members mount, also one that the user created. Returns when its certificate expires.
+pub fn check(
+    secret: &str,
+    found: Option<&ExistingSecret>,
+    now: OffsetDateTime,
+) -> Result<OffsetDateTime, CertificateError> {
+    let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
     certificates(secret, &found.entries, CA)?;
     let pair = Pair::read(secret, &found.entries)?;
     match pair.certificate.is_expired(now) {
-        true => Err(Fault::Expired {
+        true => Err(CertificateError::Expired {
             secret: secret.to_owned(),
             on: pair.certificate.not_after.date(),
         }),

@@ -1,4 +1,4 @@
-//! `QuorateCluster`: what a user asks for, and what became of it.
+//! The custom resource `QuorateCluster`: its specification and its status.
 //!
 //! Kubernetes checks an object by its schema and by the rules in it before it stores the object, so the controller never
 //! sees most mistakes. A rule that compares with the old object does not run when an optional field is added or removed.

@@ -21,26 +21,26 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many objects one response to a list may have.
 const PAGE_SIZE: u32 = 200;
 
-/// What went wrong, as far as the caller does something else then.
+/// The classes of errors that callers handle differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Another client has changed, made or deleted the object since it was read. The next round decides again.
+pub enum ErrorKind {
+    /// Another client has changed, created or deleted the object since it was read. The next round decides again.
     Conflict,
     /// There is no such object, or no such kind.
-    Missing,
-    /// The controller lacks a right, or a quota is used up.
-    Denied,
+    NotFound,
+    /// The controller lacks a permission, or a quota is used up.
+    Forbidden,
     /// The object is wrong. It will still be wrong at the next attempt.
     Invalid,
-    /// No answer, or none that says anything. A write may have happened.
-    Away,
+    /// No response, or an inconclusive one. A write may have happened.
+    Unavailable,
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{call}: {message}")]
 pub struct Error {
-    pub kind: Kind,
-    /// What the controller did, such as `list pods`.
+    pub kind: ErrorKind,
+    /// The request, such as `list pods`.
     pub call: String,
     pub message: String,
 }
@@ -50,16 +50,16 @@ impl Error {
         let (kind, message) = match error {
             kube::Error::Api(status) => {
                 let kind = match status.code {
-                    409 => Kind::Conflict,
-                    404 => Kind::Missing,
-                    401 | 403 => Kind::Denied,
-                    400 | 405 | 413 | 415 | 422 => Kind::Invalid,
-                    _ => Kind::Away,
+                    409 => ErrorKind::Conflict,
+                    404 => ErrorKind::NotFound,
+                    401 | 403 => ErrorKind::Forbidden,
+                    400 | 405 | 413 | 415 | 422 => ErrorKind::Invalid,
+                    _ => ErrorKind::Unavailable,
                 };
                 (kind, status.message.clone())
             }
-            kube::Error::SerdeError(error) => (Kind::Invalid, format!("the answer can't be read: {error}")),
-            error => (Kind::Away, with_causes(error)),
+            kube::Error::SerdeError(error) => (ErrorKind::Invalid, format!("the answer can't be read: {error}")),
+            error => (ErrorKind::Unavailable, with_causes(error)),
         };
         Self {
             kind,
@@ -116,7 +116,7 @@ impl Namespace {
     /// `None` if there is no such object.
     pub async fn get<K: Object>(&self, name: &str) -> Result<Option<K>, Error> {
         let call = format!("read {} {name}", kind::<K>());
-        within(&call, self.api::<K>().get_opt(name)).await
+        with_timeout(&call, self.api::<K>().get_opt(name)).await
     }
 
     /// `labels` is a selector, such as `a=b,c=d`. Reads page by page, so that only the objects to `keep` cost memory.
@@ -125,7 +125,7 @@ impl Namespace {
         let mut params = ListParams::default().labels(labels).limit(PAGE_SIZE);
         let mut kept = Vec::new();
         loop {
-            let page = within(&call, self.api::<K>().list(&params)).await?;
+            let page = with_timeout(&call, self.api::<K>().list(&params)).await?;
             kept.extend(page.items.into_iter().filter(&keep));
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
@@ -142,7 +142,7 @@ impl Namespace {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
         };
-        within(&call, self.api::<K>().create(&params, object)).await
+        with_timeout(&call, self.api::<K>().create(&params, object)).await
     }
 
     /// Replaces the object, unless it has changed since it was read.
@@ -152,15 +152,15 @@ impl Namespace {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
         };
-        within(&call, self.api::<K>().replace(name, &params, object)).await
+        with_timeout(&call, self.api::<K>().replace(name, &params, object)).await
     }
 
-    /// Makes the object as it is given here, or changes those of its fields that differ. Fields that others set stay.
+    /// Creates the object as it is given here, or changes those of its fields that differ. Fields that others set stay.
     pub async fn apply<K: Object>(&self, object: &K) -> Result<K, Error> {
         let name = object.meta().name.as_deref().unwrap_or_default();
         let call = format!("apply {} {name}", kind::<K>());
         let params = PatchParams::apply(MANAGER).force();
-        within(&call, self.api::<K>().patch(name, &params, &Patch::Apply(object))).await
+        with_timeout(&call, self.api::<K>().patch(name, &params, &Patch::Apply(object))).await
     }
 
     /// The API for the kind of `object`, and the name of that kind.
@@ -178,7 +178,7 @@ impl Namespace {
     pub async fn get_dynamic(&self, object: &DynamicObject) -> Result<Option<DynamicObject>, Error> {
         let (api, kind) = self.dynamic_api(object);
         let name = object.metadata.name.as_deref().unwrap_or_default();
-        within(&format!("read {kind} {name}"), api.get_opt(name)).await
+        with_timeout(&format!("read {kind} {name}"), api.get_opt(name)).await
     }
 
     /// Like [`Self::apply`], for a kind that this package has no type for.
@@ -187,27 +187,27 @@ impl Namespace {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let call = format!("apply {kind} {name}");
         let params = PatchParams::apply(MANAGER).force();
-        within(&call, api.patch(name, &params, &Patch::Apply(object)))
+        with_timeout(&call, api.patch(name, &params, &Patch::Apply(object)))
             .await
             .map(drop)
     }
 
-    /// Changes some fields. With `metadata.resourceVersion` in the patch, it fails if the object has changed since it was
-    /// read.
+    /// Changes some fields. With `metadata.resourceVersion` in the patch, it fails if the object has changed since it
+    /// was read.
     pub async fn merge<K: Object>(&self, name: &str, patch: &serde_json::Value) -> Result<K, Error> {
         let call = format!("change {} {name}", kind::<K>());
         let params = PatchParams {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        within(&call, self.api::<K>().patch(name, &params, &Patch::Merge(patch))).await
+        with_timeout(&call, self.api::<K>().patch(name, &params, &Patch::Merge(patch))).await
     }
 
     /// Makes the status as it is given here. `status` is a whole object without its specification.
     pub async fn apply_status<K: Object>(&self, name: &str, status: &serde_json::Value) -> Result<K, Error> {
         let call = format!("change the status of {} {name}", kind::<K>());
         let params = PatchParams::apply(MANAGER).force();
-        within(
+        with_timeout(
             &call,
             self.api::<K>().patch_status(name, &params, &Patch::Apply(status)),
         )
@@ -225,7 +225,9 @@ impl Namespace {
             }),
             ..DeleteParams::default()
         };
-        within(&call, self.api::<K>().delete(name, &params)).await.map(drop)
+        with_timeout(&call, self.api::<K>().delete(name, &params))
+            .await
+            .map(drop)
     }
 }
 
@@ -234,11 +236,11 @@ fn kind<K: Object>() -> std::borrow::Cow<'static, str> {
 }
 
 /// Runs one call with the deadline.
-pub async fn within<T>(call: &str, future: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+pub async fn with_timeout<T>(call: &str, future: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
     match tokio::time::timeout(TIMEOUT, future).await {
-        Ok(answer) => answer.map_err(|error| Error::new(call, &error)),
+        Ok(result) => result.map_err(|error| Error::new(call, &error)),
         Err(_) => Err(Error {
-            kind: Kind::Away,
+            kind: ErrorKind::Unavailable,
             call: call.to_owned(),
             message: format!("no answer from Kubernetes within {TIMEOUT:?}"),
         }),

@@ -1,5 +1,5 @@
-//! What a StatefulSet says of its members: their names, their addresses and the Secrets that they use. It is read from the
-//! pod template, so it holds for every release of the chart.
+//! The layout of a StatefulSet's members: their names, their addresses and the Secrets that they use. It is read from
+//! the pod template, so it holds for every release of the chart.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Talks with the members of a cluster, over narrow traits, so that tests can do without a network.
 //!
-//! Each pod is asked by itself, at the address that Kubernetes knows. DNS would know a new pod seconds later, and the
+//! Each pod is queried by itself, at the address that Kubernetes knows. DNS would know a new pod seconds later, and the
 //! connection of one dead member can't delay the others.
 
 mod connection;
@@ -12,13 +12,13 @@ use futures_util::future::BoxFuture;
 use quorate_types::{ClusterId, MemberId};
 use serde::Deserialize;
 
-pub use self::connection::OverTls;
-use crate::world::{Alarm, Listed};
+pub use self::connection::TlsNetwork;
+use crate::world::{Alarm, ListedMember};
 
-/// How long a member may take to report. One that takes longer counts as silent in this round.
+/// How long a member may take to report. One that takes longer counts as unresponsive in this round.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a call of the v3 API may take. A member that is added or removed needs a quorum's answer.
+/// How long a call of the v3 API may take. A member that is added or removed needs a quorum's response.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The certificate of the user root, as PEM texts.
@@ -31,45 +31,59 @@ pub struct Credentials {
     pub trusted_ca: String,
 }
 
-/// Makes connections to members.
-pub trait Network: Send + Sync {
-    /// `host` is the pod's name in DNS, which its certificate must have. Fails only if the credentials can't be used.
-    fn member(&self, credentials: &Credentials, host: &str, address: IpAddr) -> Result<Box<dyn Member>, String>;
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The credentials or the host name can't be used, so a retry does not help.
+    #[error("{0}")]
+    Config(String),
+    /// The member rejected the request or did not respond. A write may have happened.
+    #[error("{0}")]
+    Request(String),
+    #[error("the metrics port answers {0}")]
+    HttpStatus(http::StatusCode),
+    #[error(transparent)]
+    MalformedReport(#[from] serde_json::Error),
 }
 
-/// What a member answers, or why there is no answer.
-pub type Answer<'a, T> = BoxFuture<'a, Result<T, String>>;
+/// Opens connections to members.
+pub trait Network: Send + Sync {
+    /// `host` is the pod's name in DNS, which its certificate must have. Fails only if the credentials can't be used.
+    fn member(&self, credentials: &Credentials, host: &str, address: IpAddr) -> Result<Box<dyn Member>, Error>;
+}
+
+/// The pending response of a member.
+pub type ResponseFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// One member. An error of a write says nothing about whether it has happened.
 pub trait Member: Send + Sync {
-    /// What the member says of itself. It needs no quorum.
-    fn report(&self) -> Answer<'_, Report>;
+    /// The member's own status. It needs no quorum.
+    fn report(&self) -> ResponseFuture<'_, Report>;
 
     /// The members table. If `is_confirmed`, a quorum has confirmed it.
-    fn members(&self, is_confirmed: bool) -> Answer<'_, Listing>;
+    fn members(&self, is_confirmed: bool) -> ResponseFuture<'_, MemberList>;
 
-    fn alarms(&self) -> Answer<'_, Vec<Alarm>>;
+    fn alarms(&self) -> ResponseFuture<'_, Vec<Alarm>>;
 
-    fn add_learner(&self, peer_url: String) -> Answer<'_, ()>;
+    fn add_learner(&self, peer_url: String) -> ResponseFuture<'_, ()>;
 
-    fn promote(&self, member: MemberId) -> Answer<'_, ()>;
+    fn promote(&self, member: MemberId) -> ResponseFuture<'_, ()>;
 
-    fn remove(&self, member: MemberId) -> Answer<'_, ()>;
+    fn remove(&self, member: MemberId) -> ResponseFuture<'_, ()>;
 
     /// Only the leader can do this.
-    fn move_leader(&self, to: MemberId) -> Answer<'_, ()>;
+    fn move_leader(&self, to: MemberId) -> ResponseFuture<'_, ()>;
 
     /// Disarms the alarm CORRUPT of a member.
-    fn disarm(&self, member: MemberId) -> Answer<'_, ()>;
+    fn disarm(&self, member: MemberId) -> ResponseFuture<'_, ()>;
 }
 
 #[derive(Clone, Debug)]
-pub struct Listing {
+pub struct MemberList {
     pub cluster: ClusterId,
-    pub members: Vec<Listed>,
+    pub members: Vec<ListedMember>,
 }
 
-/// The answer of `/quorate/member`. Ids are hexadecimal.
+/// The response of `/quorate/member`. Ids are hexadecimal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Report {
@@ -89,4 +103,10 @@ pub struct Report {
     pub differs: bool,
     pub alarms: Vec<String>,
     pub version: Option<String>,
+}
+
+impl Report {
+    pub fn is_serving(&self) -> bool {
+        self.state == "serves"
+    }
 }

@@ -3,8 +3,8 @@
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Result};
 use quorate_runtime::metrics::Registry;
 
-use crate::report::Said;
-use crate::world::{Word, World};
+use crate::conditions::ClusterCondition;
+use crate::world::{MemberState, World};
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
@@ -13,9 +13,9 @@ pub struct Metrics {
     rounds: IntCounterVec,
     actions: IntCounterVec,
     conditions: IntGaugeVec,
-    wanted: IntGaugeVec,
+    desired: IntGaugeVec,
     serving: IntGaugeVec,
-    certificate_end: IntGaugeVec,
+    certificate_expiry: IntGaugeVec,
 }
 
 /// Identifies a cluster in the labels.
@@ -41,7 +41,7 @@ impl Metrics {
                 "1 if the condition of the cluster is true, 0 if not, -1 if the controller can't tell.",
                 &["namespace", "name", "condition"],
             )?,
-            wanted: of_cluster(
+            desired: of_cluster(
                 "quorate_controller_cluster_members_wanted",
                 "Members that the user wants.",
             )?,
@@ -49,7 +49,7 @@ impl Metrics {
                 "quorate_controller_cluster_members_serving",
                 "Members that serve clients.",
             )?,
-            certificate_end: of_cluster(
+            certificate_expiry: of_cluster(
                 "quorate_controller_cluster_certificate_not_after_seconds",
                 "When the first certificate of the cluster expires, in seconds since 1970.",
             )?,
@@ -64,42 +64,45 @@ impl Metrics {
         self.actions.with_label_values(&[action, outcome]).inc();
     }
 
-    pub fn said(&self, cluster: [&str; 2], said: &[Said]) {
-        for said in said {
-            let value = said.is_true.map_or(-1, i64::from);
+    pub fn set_conditions(&self, cluster: [&str; 2], conditions: &[ClusterCondition]) {
+        for condition in conditions {
+            let value = condition.is_true.map_or(-1, i64::from);
             let [namespace, name] = cluster;
             self.conditions
-                .with_label_values(&[namespace, name, said.kind])
+                .with_label_values(&[namespace, name, condition.kind])
                 .set(value);
         }
     }
 
     pub fn world(&self, cluster: [&str; 2], world: &World) {
-        let serving = world.slots.values().filter(|slot| matches!(slot.word, Word::Serves(_)));
+        let serving = world
+            .slots
+            .values()
+            .filter(|slot| matches!(slot.member_state, MemberState::Serving(_)));
         self.serving.with_label_values(&cluster).set(count(serving.count()));
-        self.wanted.with_label_values(&cluster).set(world.wanted().into());
+        self.desired.with_label_values(&cluster).set(world.desired().into());
     }
 
-    pub fn certificate_ends(&self, cluster: [&str; 2], at_unix_secs: i64) {
-        self.certificate_end.with_label_values(&cluster).set(at_unix_secs);
+    pub fn set_certificate_expiry(&self, cluster: [&str; 2], at_unix_secs: i64) {
+        self.certificate_expiry.with_label_values(&cluster).set(at_unix_secs);
     }
 
     /// Removes the series of all clusters, because another replica reports them now.
     pub fn reset(&self) {
-        for gauge in [&self.conditions, &self.wanted, &self.serving, &self.certificate_end] {
+        for gauge in [&self.conditions, &self.desired, &self.serving, &self.certificate_expiry] {
             gauge.reset();
         }
     }
 
     /// Removes the series of a cluster that no longer exists.
-    pub fn forget(&self, cluster: [&str; 2], said: &[Said]) {
+    pub fn forget(&self, cluster: [&str; 2], conditions: &[ClusterCondition]) {
         let [namespace, name] = cluster;
-        for gauge in [&self.wanted, &self.serving, &self.certificate_end] {
+        for gauge in [&self.desired, &self.serving, &self.certificate_expiry] {
             // It is missing if the cluster never came that far.
             let _ = gauge.remove_label_values(&cluster);
         }
-        for said in said {
-            let _ = self.conditions.remove_label_values(&[namespace, name, said.kind]);
+        for condition in conditions {
+            let _ = self.conditions.remove_label_values(&[namespace, name, condition.kind]);
         }
     }
 }

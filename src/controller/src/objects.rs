@@ -1,22 +1,23 @@
-//! The Kubernetes objects of a `QuorateCluster`. They have the shape that the chart `quorate` gives its own, so everything
-//! else in this package treats both alike. A test compares them.
+//! The Kubernetes objects of a `QuorateCluster`. They have the shape that the chart `quorate` gives its own, so
+//! everything else in this package treats both alike. A test compares them.
 //!
-//! * [`names`] — what objects, labels and annotations are called;
-//! * [`members`] — the StatefulSet; [`flags`] — the command line in it; [`spread`] — where its pods go;
-//! * [`variables`] — the ConfigMaps from which members without data learn whom to ask;
-//! * [`services`], [`budget`] — the services and the disruption budget;
-//! * [`issuers`] — what cert-manager needs.
+//! * [`names`] — the names of objects, labels and annotations;
+//! * [`statefulset`] — the StatefulSet; [`flags`] — the command line in it; [`affinity`] — where its pods go;
+//! * [`config_maps`] — the ConfigMaps from which members without data learn their peers;
+//! * [`services`], [`disruption_budget`] — the services and the disruption budget;
+//! * [`cert_manager`] — Issuers and Certificates; [`probes`] — liveness and readiness.
 //!
 //! All are plain functions. `apply` sends what they return.
 
-pub mod budget;
+mod affinity;
+pub mod cert_manager;
+pub mod config_maps;
+pub mod disruption_budget;
 pub mod flags;
-pub mod issuers;
-pub mod members;
 pub mod names;
+mod probes;
 pub mod services;
-mod spread;
-pub mod variables;
+pub mod statefulset;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Resource as _, ResourceExt as _};
@@ -24,7 +25,7 @@ use kube::{Resource as _, ResourceExt as _};
 pub use self::flags::OWN_FLAGS;
 use crate::crd::QuorateCluster;
 
-/// What the objects of one cluster have in common.
+/// The settings that the objects of one cluster share.
 #[derive(Clone, Debug)]
 pub struct Cluster<'a> {
     pub spec: &'a crate::crd::Spec,

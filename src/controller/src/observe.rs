@@ -1,19 +1,19 @@
 //! Reads the facts about one cluster.
 //!
 //! ```text
-//! Kubernetes ─► Scene ─┐
-//! members ───► Voices ─┴─► facts::world ─► World
+//! Kubernetes ─► Resources ──────┐
+//! members ────► MemberStatuses ─┴─► facts::world ─► World
 //! ```
 //!
-//! * [`scene`] — the objects in Kubernetes;
-//! * [`voices`] — what the members say, all asked at the same time;
-//! * [`volumes`] — which volumes are lost with their Nodes;
-//! * [`facts`] — makes a [`World`](crate::world::World) of both, without I/O.
+//! * [`resources`] — the objects in Kubernetes;
+//! * [`member_status`] — the reports of the members, which are polled concurrently;
+//! * [`lost_volumes`] — which volumes are lost with their Nodes;
+//! * [`facts`] — builds a [`World`](crate::world::World) from both, without I/O.
 
 pub mod facts;
-pub mod scene;
-pub mod voices;
-pub mod volumes;
+pub mod lost_volumes;
+pub mod member_status;
+pub mod resources;
 
-pub use self::scene::Scene;
-pub use self::voices::{Crew, Voices};
+pub use self::member_status::{MemberClients, MemberStatuses};
+pub use self::resources::Resources;

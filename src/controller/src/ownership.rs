@@ -1,4 +1,5 @@
-//! Which objects the controller may write. A matching name is not enough, because another application may have taken it.
+//! Which objects the controller may write. A matching name is not enough, because another application may have taken
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use kube::{Resource, ResourceExt as _};
 
 use crate::crd::TlsMode;
 use crate::kubernetes::{Error, Namespace, Object};
-use crate::objects::{Cluster, issuers, names, variables};
+use crate::objects::{Cluster, cert_manager, config_maps, names};
 
 /// An object that has a name which a cluster needs, and that belongs to something else.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,12 +17,12 @@ use crate::objects::{Cluster, issuers, names, variables};
     "there is a {kind} {name} that does not belong to this cluster, and the controller leaves it alone: give the cluster \
      another name, or delete the {kind} if nothing needs it"
 )]
-pub struct Taken {
+pub struct NameConflict {
     pub kind: String,
     pub name: String,
 }
 
-impl Taken {
+impl NameConflict {
     pub fn by<K: Object>(object: &K) -> Self {
         Self {
             kind: K::kind(&()).into_owned(),
@@ -30,12 +31,12 @@ impl Taken {
     }
 }
 
-/// Whether the controller has made the object for a cluster of this name.
+/// Whether the controller has created the object for a cluster of this name.
 pub fn is_managed(object: &impl Resource, cluster: &str) -> bool {
     has_labels(object, &names::labels(cluster))
 }
 
-/// Whether the chart, its Job or the controller has made the object for a cluster of this name.
+/// Whether the chart, its Job or the controller has created the object for a cluster of this name.
 pub fn is_part_of(object: &impl Resource, cluster: &str) -> bool {
     has_labels(object, &names::selector(cluster))
 }
@@ -57,34 +58,37 @@ pub async fn check<K: Object>(
     namespace: &Namespace,
     cluster: &Cluster<'_>,
     name: &str,
-) -> Result<Option<Taken>, Error> {
+) -> Result<Option<NameConflict>, Error> {
     let found = namespace.get::<K>(name).await?;
-    Ok(found.filter(|found| !is_own(found, cluster)).as_ref().map(Taken::by))
+    Ok(found
+        .filter(|found| !is_own(found, cluster))
+        .as_ref()
+        .map(NameConflict::by))
 }
 
 /// Checks the names of a new `QuorateCluster`, before the controller writes anything for it.
-pub async fn check_all(namespace: &Namespace, cluster: &Cluster<'_>) -> Result<Option<Taken>, Error> {
+pub async fn check_all(namespace: &Namespace, cluster: &Cluster<'_>) -> Result<Option<NameConflict>, Error> {
     let name = &cluster.name;
     let binding = namespace.get::<ConfigMap>(&names::binding_map(name)).await?;
-    // Users without the controller make the binding by hand.
-    let binding = binding.filter(|map| !is_own(map, cluster) && variables::bound_to(map).is_none());
+    // Users without the controller create the binding by hand.
+    let binding = binding.filter(|map| !is_own(map, cluster) && config_maps::bound_to(map).is_none());
     let taken = [
         check::<Service>(namespace, cluster, name).await?,
         check::<Service>(namespace, cluster, &format!("{name}-client")).await?,
         check::<ConfigMap>(namespace, cluster, &names::founders_map(name)).await?,
         check::<PodDisruptionBudget>(namespace, cluster, name).await?,
-        binding.as_ref().map(Taken::by),
+        binding.as_ref().map(NameConflict::by),
         check_issuers(namespace, cluster).await?,
     ];
     Ok(taken.into_iter().flatten().next())
 }
 
 /// Checks the objects for cert-manager, and the Secrets that cert-manager would overwrite for a new Certificate.
-pub async fn check_issuers(namespace: &Namespace, cluster: &Cluster<'_>) -> Result<Option<Taken>, Error> {
+pub async fn check_issuers(namespace: &Namespace, cluster: &Cluster<'_>) -> Result<Option<NameConflict>, Error> {
     if cluster.spec.tls.mode != TlsMode::CertManager {
         return Ok(None);
     }
-    for object in issuers::issuers(cluster) {
+    for object in cert_manager::issuers(cluster) {
         let name = object.name_any();
         match (
             namespace.get_dynamic(&object).await?,
@@ -92,13 +96,13 @@ pub async fn check_issuers(namespace: &Namespace, cluster: &Cluster<'_>) -> Resu
         ) {
             (Some(found), _) if !is_own(&found, cluster) => {
                 let kind = object.types.unwrap_or_default().kind;
-                return Ok(Some(Taken { kind, name }));
+                return Ok(Some(NameConflict { kind, name }));
             }
             (None, Some(secret)) => {
                 // The Secrets of cert-manager outlive their Certificates, so an earlier cluster may have left them.
                 let is_foreign = |secret: &Secret| secret.annotations().get(names::CERT_MANAGER) != Some(&name);
                 if let Some(secret) = namespace.get::<Secret>(secret).await?.filter(is_foreign) {
-                    return Ok(Some(Taken::by(&secret)));
+                    return Ok(Some(NameConflict::by(&secret)));
                 }
             }
             _ => {}

@@ -9,30 +9,31 @@
 //! The first step in this order that has something to do decides. A step that has to wait for a pod or a member does
 //! nothing, so it never holds up those after it.
 //!
-//! Invariants, which the search in `tests/worlds` checks:
+//! Invariants, which the search in `tests/model_check` checks:
 //! * no action costs the cluster its quorum;
-//! * a member is removed only if the user wants fewer members, or if its data are certainly lost or damaged;
+//! * a member is removed only if the user wants fewer members, or if its data are certainly lost or corrupt;
 //! * a volume is deleted only while a quorum serves, and only if it is lost or the controller has removed its member;
-//! * no state is kept between rounds. A crash after any action, old facts and lost answers cost only time.
+//! * no state is kept between rounds. A crash after any action, old facts and lost responses cost only time.
 //!
-//! * [`cluster`] — who serves, who leads, and what the quorum survives;
-//! * [`quorum`] — without a quorum; [`repair`], [`scale`], [`rollout`], [`budget`], [`claims`] — with one;
-//! * [`conditions`], [`trouble`], [`outage`] — what the user reads.
+//! * [`cluster`] — the serving members, the leader, and the losses that the quorum survives;
+//! * [`quorum`] — without a quorum; [`repair`], [`scale`], [`rollout`], [`disruption_budget`], [`pvc_deletion`] — with
+//!   one;
+//! * [`conditions`], [`problems`], [`outage`] — the texts of the status.
 
 mod action;
-mod budget;
-mod claims;
 mod cluster;
 mod conditions;
+mod disruption_budget;
 mod outage;
+mod problems;
+mod pvc_deletion;
 mod quorum;
 mod repair;
 mod rollout;
 mod scale;
-mod trouble;
 
 pub use self::action::Action;
-pub use self::conditions::{Condition, Kind, conditions};
+pub use self::conditions::{Condition, ConditionType, conditions};
 
 use self::cluster::{Cluster, State};
 use crate::world::World;
@@ -43,8 +44,8 @@ type Step = fn(&Cluster<'_>) -> Option<Action>;
 const STEPS: [Step; 12] = [
     bind,
     // Before the number of members changes.
-    budget::tighten,
-    claims::unmark,
+    disruption_budget::tighten,
+    pvc_deletion::unmark,
     repair::finish,
     repair::begin,
     scale::down,
@@ -52,8 +53,8 @@ const STEPS: [Step; 12] = [
     rollout::next,
     scale::up,
     scale::add,
-    budget::loosen,
-    claims::delete,
+    disruption_budget::loosen,
+    pvc_deletion::delete,
 ];
 
 /// The next action. `None`: all is as wanted, or the controller has to wait; [`conditions`] says for what.
@@ -62,16 +63,16 @@ pub fn decide(world: &World) -> Option<Action> {
         return None;
     }
     match State::of(world) {
-        State::Hibernates => scale::to(world, 0),
+        State::ScaledToZero => scale::to(world, 0),
         State::NoQuorum => quorum::regain(world),
         State::OtherCluster { .. } | State::Split(_) => None,
-        State::Runs(cluster) => STEPS.iter().find_map(|step| step(&cluster)),
+        State::Running(cluster) => STEPS.iter().find_map(|step| step(&cluster)),
     }
 }
 
-/// The first confirmed answer tells which cluster the pods have founded. From then on they may found no other.
+/// The first confirmed response tells which cluster the pods have founded. From then on they may found no other.
 fn bind(cluster: &Cluster<'_>) -> Option<Action> {
-    let is_bound = cluster.world.notes.cluster.is_some();
+    let is_bound = cluster.world.records.cluster.is_some();
     (!is_bound).then_some(Action::Bind(cluster.id))
 }
 

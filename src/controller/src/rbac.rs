@@ -1,9 +1,9 @@
-//! The rights that the controller needs in Kubernetes, and why. The charts copy them into their Roles, and a test compares
-//! them with the requests that the controller sends.
+//! The permissions that the controller needs in Kubernetes, and why. The charts copy them into their Roles, and a test
+//! compares them with the requests that the controller sends.
 
 use std::fmt::Write as _;
 
-/// Where a right is needed.
+/// Where a permission is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// In each namespace with clusters. A Role is enough.
@@ -40,7 +40,8 @@ const fn rule(
     }
 }
 
-/// All rights. `create` stands beside `patch` because a server-side apply needs it for an object that does not exist yet.
+/// All permissions. `create` stands beside `patch` because a server-side apply needs it for an object that does not
+/// exist yet.
 pub const RULES: &[Rule] = &[
     rule(
         Scope::Clusters,
@@ -149,7 +150,7 @@ pub const RULES: &[Rule] = &[
     ),
 ];
 
-/// The rights as YAML: for each scope, rules as a Role or ClusterRole has them.
+/// The permissions as YAML: for each scope, rules as a Role or ClusterRole has them.
 pub fn yaml() -> String {
     let mut text = String::new();
     for (scope, heading) in [

@@ -15,16 +15,16 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
+use crate::apply::Defaults;
 use crate::health::{self, Health};
-use crate::lease::Election;
-use crate::members::OverTls;
+use crate::leader_election::LeaderElection;
+use crate::members::TlsNetwork;
 use crate::metrics::Metrics;
 use crate::objects::names::MANAGER;
-use crate::provide::Defaults;
 use crate::reconcile::Context;
 use crate::{crd, rbac, watch};
 
-/// kube may log a whole answer of the API that it can't read, and that could be a Secret.
+/// kube may log a whole response of the API that it can't read, and that could be a Secret.
 const UNSAFE_TO_LOG: &str = "kube_client";
 
 /// How long the controller may take to give back the lease when it stops.
@@ -146,17 +146,17 @@ async fn serve(arguments: &Arguments) -> Result<()> {
     // The pod's name, unless the controller runs elsewhere. Two replicas must not have the same.
     let identity = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME"));
     let identity = identity.unwrap_or_else(|_| format!("process-{}-{:08x}", std::process::id(), rand::random::<u32>()));
-    let mut election = Election::new(client.clone(), &namespace, &arguments.lease, &identity, health.clone());
+    let mut election = LeaderElection::new(client.clone(), &namespace, &arguments.lease, &identity, health.clone());
     let context = Arc::new(Context {
         identity,
-        network: Arc::new(OverTls),
+        network: Arc::new(TlsNetwork),
         defaults: Defaults {
             image: arguments.image.clone(),
             domain: arguments.cluster_domain.clone(),
         },
         metrics,
         until: election.until(),
-        sees_nodes: arguments.namespaces.is_empty(),
+        can_read_nodes: arguments.namespaces.is_empty(),
         client,
     });
     info!(version = QUORATE_VERSION, namespaces = ?arguments.namespaces, "the controller starts");
@@ -181,9 +181,9 @@ async fn serve(arguments: &Arguments) -> Result<()> {
 }
 
 /// Acts whenever this replica holds the lease.
-pub async fn lead(election: &mut Election, context: &Arc<Context>, namespaces: &[String]) {
+pub async fn lead(election: &mut LeaderElection, context: &Arc<Context>, namespaces: &[String]) {
     loop {
-        let since = election.win().await;
+        let since = election.acquire().await;
         context.metrics.is_leader.set(1);
         watch::run(context.clone(), namespaces, election.hold(since)).await;
         context.metrics.is_leader.set(0);

@@ -1,7 +1,7 @@
 //! Finds the clusters, and starts a task for each. Changes in Kubernetes wake the task of their cluster.
 //!
-//! The watches carry only metadata, and only say where to look. A task reads the objects itself, so a watch that has missed
-//! something costs time, and no more.
+//! The watches carry only metadata, and only say where to look. A task reads the objects itself, so a watch that has
+//! missed something costs time, and no more.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -30,7 +30,7 @@ type Key = (String, String);
 
 type Changes = std::pin::Pin<Box<dyn Stream<Item = Key> + Send>>;
 
-/// Looks after all clusters in these namespaces, or everywhere, until `stop` is done. Then all tasks end at once.
+/// Manages all clusters in these namespaces, or everywhere, until `stop` is done. Then all tasks end at once.
 pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future<Output = ()>) {
     let mut changes: SelectAll<Changes> = SelectAll::new();
     let scopes: Vec<Option<&str>> = match namespaces {
@@ -146,7 +146,7 @@ impl Tasks {
         self.clusters.insert(key, (task.id(), changes));
     }
 
-    /// A task ends when its cluster no longer exists. If it was made again since the task looked, a new task starts.
+    /// A task ends when its cluster no longer exists. If it was created again since the task looked, a new task starts.
     fn ended(&mut self, ended: Result<(Id, u64), tokio::task::JoinError>) {
         let (id, seen) = match ended {
             Ok((id, seen)) => (id, Some(seen)),

@@ -7,8 +7,8 @@
 //!   MemberList, linearizable     ┘
 //! ```
 //!
-//! A fact that the controller could not read is left at the value that proves nothing: [`Word::Silence`],
-//! [`Table::Unknown`], no claim that is lost. The facts may be old, and each action must be safe all the same.
+//! A fact that the controller could not read is left at the value that proves nothing: [`MemberState::Unresponsive`],
+//! [`Membership::Unknown`], no claim that is lost. The facts may be old, and each action must be safe all the same.
 
 mod naming;
 
@@ -18,10 +18,10 @@ use std::sync::Arc;
 
 use quorate_types::{ClusterId, MemberId};
 
-pub use self::naming::{Listed, Naming};
+pub use self::naming::{ListedMember, Naming};
 
-/// The most pods that the controller manages in one cluster. It is far more than raft can use, and limits the memory that
-/// one object can cost.
+/// The most pods that the controller manages in one cluster. It is far more than raft can use, and limits the memory
+/// that one object can cost.
 pub const REPLICAS_MAX: u32 = 64;
 
 /// The number at the end of a pod's name: `kv-3` has ordinal 3.
@@ -34,7 +34,7 @@ impl fmt::Display for Ordinal {
     }
 }
 
-/// `metadata.uid`. An object that is made again under the same name has another one.
+/// `metadata.uid`. An object that is created again under the same name has another one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uid(pub Arc<str>);
 
@@ -57,52 +57,52 @@ pub struct World {
     pub repairs_max: u32,
     /// A scale-down deletes the volumes of removed members below this ordinal. 0 if it keeps all volumes.
     pub deletes_below: u32,
-    pub notes: Notes,
+    pub records: Records,
     /// All ordinals that have a pod or a claim, and all below `replicas`.
     pub slots: BTreeMap<Ordinal, Slot>,
-    pub table: Table,
+    pub table: Membership,
     /// The history that the confirmed table belongs to.
     pub history: Option<History>,
     /// The alarms that members report. Each member knows all of them.
     pub alarms: BTreeSet<Alarm>,
 }
 
-/// Identifies one unbroken log under one StatefulSet. A founding, a restore and a forced start each begin another history,
-/// even if the cluster id stays the same.
+/// Identifies one unbroken log under one StatefulSet. A founding, a restore and a forced start each begin another
+/// history, even if the cluster id stays the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History(pub Arc<str>);
 
-/// Who sets `spec.replicas` of the StatefulSet.
+/// The owner of `spec.replicas` of the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The user, with `kubectl scale statefulset`.
     User {
-        /// What the user wanted when the controller raised `replicas` ([`Action::Scale`](crate::plan::Action::Scale)).
+        /// The desired number when the controller raised `replicas` ([`Action::Scale`](crate::plan::Action::Scale)).
         /// It is in the annotation `quorate.io/wanted-replicas`, and counts only while the controller is still the
         /// manager of the field `spec.replicas` in `metadata.managedFields`. If another client has changed the number
         /// since, that is what the user wants now.
         before_raise: Option<u32>,
     },
     /// The controller, because a `QuorateCluster` says how many members the user wants.
-    Controller { wanted: u32 },
+    Controller { desired: u32 },
 }
 
-/// What the controller has written down before it acted.
+/// The records that the controller has written to Kubernetes before it acted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Notes {
+pub struct Records {
     /// The cluster to which pods without data are bound ([`Action::Bind`](crate::plan::Action::Bind)).
     pub cluster: Option<ClusterId>,
     /// The members that the controller has begun to repair within the last hour
-    /// ([`Action::NoteRepair`](crate::plan::Action::NoteRepair)).
+    /// ([`Action::RecordRepair`](crate::plan::Action::RecordRepair)).
     pub repairs: BTreeSet<MemberId>,
 }
 
-/// What exists for one ordinal.
+/// The pod, the claim and the member of one ordinal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slot {
     pub pod: Option<Pod>,
     pub claim: Option<Claim>,
-    pub word: Word,
+    pub member_state: MemberState,
     /// The end of the member's log, if it reports one.
     pub last_entry: Option<LastEntry>,
 }
@@ -117,19 +117,19 @@ pub struct LastEntry {
 pub struct Pod {
     pub uid: Uid,
     pub phase: Phase,
-    /// It was made from the newest template: its label `controller-revision-hash` is `status.updateRevision`.
+    /// It was created from the newest template: its label `controller-revision-hash` is `status.updateRevision`.
     pub is_current: bool,
     /// The Node that it was assigned to.
     pub node: Option<Node>,
     /// Why it does not run, in the words of Kubernetes, such as `ImagePullBackOff: …`.
-    pub trouble: Option<Arc<str>>,
+    pub problem: Option<Arc<str>>,
     /// Its container has failed, or it has no address yet.
     pub is_stuck: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It has not started its container yet, or the container has ended.
+    /// It has not started its container yet, or the container has exited.
     Pending,
     Running,
     /// It has a `deletionTimestamp`. Its member may serve for a long time yet.
@@ -153,28 +153,29 @@ pub struct Claim {
     pub is_lost: bool,
     /// It is older than the StatefulSet, so an earlier installation may have left data in it.
     pub is_inherited: bool,
-    /// The history from which the controller removes its member ([`Action::MarkClaim`](crate::plan::Action::MarkClaim)).
+    /// The history from which the controller removes its member
+    /// ([`Action::MarkClaim`](crate::plan::Action::MarkClaim)).
     pub leaves: Option<History>,
 }
 
-/// What the member in a pod says of itself at `/quorate/member`.
+/// The state that the member in a pod reports at `/quorate/member`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Word {
-    /// It gives no answer, which proves nothing.
+pub enum MemberState {
+    /// It gives no response, which proves nothing.
     #[default]
-    Silence,
+    Unresponsive,
     /// It opens its data, or looks for a leader.
-    Starts,
+    Starting,
     /// It has no data, and waits until it may found a cluster or join one.
-    Waits {
+    Waiting {
         /// A quorum lists it as a member that has served with another data directory.
         lost_disk: bool,
     },
     /// It can't read its data. Once it is removed from the cluster, it moves them aside and waits.
-    Damaged,
+    Corrupt,
     /// Its data belong to another history than those of the quorum.
     OtherHistory,
-    Serves(Serving),
+    Serving(Serving),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -191,17 +192,17 @@ pub struct Serving {
 
 /// The members of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Table {
-    /// No member has answered.
+pub enum Membership {
+    /// No member has responded.
     #[default]
     Unknown,
-    /// No quorum has confirmed it. If several members answer, this is the table of the one that has applied most.
+    /// No quorum has confirmed it. If several members respond, this is the table of the one that has applied most.
     Unconfirmed(Vec<Member>),
     /// Several clusters have a quorum each. These are their pods.
     Split(Vec<Vec<Ordinal>>),
-    /// The answer to a linearizable `MemberList`.
+    /// The response to a linearizable `MemberList`.
     Confirmed {
-        /// From the header of the answer.
+        /// From the header of the response.
         cluster: ClusterId,
         members: Vec<Member>,
     },
@@ -229,7 +230,7 @@ pub enum Alarm {
 }
 
 impl Pod {
-    /// Whether certainly no process of it runs. What a Node said before it stopped being ready proves nothing.
+    /// Whether certainly no process of it runs. The last report of a Node that is not ready proves nothing.
     /// If the state of the Node is unknown, only a stuck pod counts.
     pub fn is_down(&self) -> bool {
         let is_credible = |node: &Node| node.is_ready.unwrap_or(self.is_stuck);
@@ -248,24 +249,24 @@ impl Pod {
 
 impl World {
     /// The number of members that the user wants.
-    pub fn wanted(&self) -> u32 {
+    pub fn desired(&self) -> u32 {
         match self.owner {
             Owner::User { before_raise } => before_raise.unwrap_or(self.replicas),
-            Owner::Controller { wanted } => wanted,
+            Owner::Controller { desired } => desired,
         }
     }
 
     /// The members that are known, confirmed or not.
     pub fn members(&self) -> &[Member] {
         match &self.table {
-            Table::Unknown | Table::Split(_) => &[],
-            Table::Unconfirmed(members) | Table::Confirmed { members, .. } => members,
+            Membership::Unknown | Membership::Split(_) => &[],
+            Membership::Unconfirmed(members) | Membership::Confirmed { members, .. } => members,
         }
     }
 
     /// The claims that no pod uses or is about to use.
     pub fn idle_claims(&self) -> impl DoubleEndedIterator<Item = (Ordinal, &Claim)> {
-        let slots = self.slots.range(Ordinal(self.replicas.max(self.wanted()))..);
+        let slots = self.slots.range(Ordinal(self.replicas.max(self.desired()))..);
         let idle = slots.filter(|(_, slot)| slot.pod.is_none());
         let claims = idle.filter_map(|(ordinal, slot)| Some((*ordinal, slot.claim.as_ref()?)));
         claims.filter(|(_, claim)| !claim.is_deleting)

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::kubectl::{attempt, get, helm, kubectl, wait_for};
 use crate::process;
-use crate::release::LIMIT;
+use crate::release::TIMEOUT;
 use crate::settings::Settings;
 
 pub const NAMESPACE: &str = "quorate-system";
@@ -79,7 +79,7 @@ fn uninstall() -> Result<String, String> {
     run("helm", &["uninstall", NAME])
 }
 
-/// Stops the controller in an orderly way.
+/// Stops the controller gracefully.
 pub fn stop() {
     set_replicas(0);
 }
@@ -97,7 +97,7 @@ fn set_replicas(count: u64) {
         &deployment,
         &format!("--replicas={count}"),
     ]);
-    wait_for(&format!("{count} replicas of the controller"), LIMIT, || {
+    wait_for(&format!("{count} replicas of the controller"), TIMEOUT, || {
         let list = get(&["--namespace", NAMESPACE, "pods"])?;
         let pods = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
         let ready = pods.iter().filter(|pod| crate::release::is_ready(pod)).count() as u64;
@@ -121,7 +121,7 @@ pub fn crash() {
             "",
         )
     };
-    let _ = delete(&["pods", "--all"]); // a pod may have gone by itself
+    let _ = delete(&["pods", "--all"]); // a pod may have been deleted already
     let _ = delete(&["leases", "--all"]);
 }
 
@@ -145,8 +145,8 @@ impl Actions {
     }
 
     /// Waits for the next action on a cluster in this namespace, and returns its name; `None` after `limit`.
-    pub fn next(&mut self, namespace: &str, limit: Duration) -> Option<String> {
-        let deadline = Instant::now() + limit;
+    pub fn next(&mut self, namespace: &str, timeout: Duration) -> Option<String> {
+        let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
             for line in self.new_lines() {
                 if let Some(action) = action(&line, namespace) {
@@ -192,8 +192,8 @@ impl Actions {
 fn action(line: &str, namespace: &str) -> Option<String> {
     // The container runtime puts time and stream before the record.
     let record: Value = serde_json::from_str(&line[line.find('{')?..]).ok()?;
-    let is_meant = record["msg"] == "changed a cluster" && record["namespace"] == namespace;
-    is_meant.then(|| record["action"].as_str().map(str::to_owned))?
+    let is_target = record["msg"] == "changed a cluster" && record["namespace"] == namespace;
+    is_target.then(|| record["action"].as_str().map(str::to_owned))?
 }
 
 #[cfg(test)]

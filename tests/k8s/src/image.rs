@@ -1,7 +1,8 @@
-//! Makes an image as the last stage of a Dockerfile does, without Docker and without a registry.
+//! Creates an image as the last stage of a Dockerfile does, without Docker and without a registry.
 //!
-//! The stages before the last one compile the binaries, which takes long. So the caller gives a folder in their place,
-//! as `docker build --build-context build=FOLDER` does. The result is an archive that `ctr images import` accepts.
+//! The stages before the last one compile the binaries, which takes long. So the caller gives a directory in their
+//! place, as `docker build --build-context build=FOLDER` does. The result is an archive that `ctr images import`
+//! accepts.
 
 use std::fs;
 use std::path::Path;
@@ -12,10 +13,10 @@ use serde_json::{Map, Value, json};
 
 const MEDIA: &str = "application/vnd.oci.image";
 
-/// What a stage says about its image.
+/// The settings that a stage gives its image.
 #[derive(Debug, Default, PartialEq)]
 struct Stage {
-    /// Folders of the build, and where their contents go.
+    /// Directories of the build, and where their contents go.
     copies: Vec<(String, String)>,
     /// The `config` object of the image.
     config: Map<String, Value>,

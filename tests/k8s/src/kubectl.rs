@@ -23,8 +23,8 @@ pub fn attempt(program: &str, args: &[&str], input: &str) -> Result<String, Stri
         written.unwrap();
         return Ok(String::from_utf8(output.stdout).unwrap());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{program} {}: {}", args.join(" "), said.trim()))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{program} {}: {}", args.join(" "), message.trim()))
 }
 
 /// # Panics
@@ -49,12 +49,12 @@ pub fn get(args: &[&str]) -> Result<Value, String> {
 ///
 /// # Panics
 /// When `limit` has passed. The message has the last error.
-pub fn wait_for<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Result<T, String>) -> (T, Duration) {
+pub fn wait_for<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> (T, Duration) {
     let began = Instant::now();
     loop {
         match check() {
             Ok(value) => return (value, began.elapsed()),
-            Err(error) if began.elapsed() > limit => panic!("waited {limit:?} for {what}: {error}"),
+            Err(error) if began.elapsed() > timeout => panic!("waited {timeout:?} for {what}: {error}"),
             Err(_) => std::thread::sleep(POLL),
         }
     }

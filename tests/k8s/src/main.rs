@@ -4,17 +4,17 @@
 //! - [`release`]: one installation of the chart
 //! - [`controller`]: the controller, installed with its chart
 //! - [`kubectl`]: the commands that users run
-//! - [`report`]: the logs that are shown when a step fails
+//! - [`diagnostics`]: the logs that are shown when a step fails
 //! - [`process`]: kills processes of pods
-//! - [`image`]: makes container images without Docker
+//! - [`image`]: creates container images without Docker
 #![allow(clippy::unwrap_used)] // a test program: a broken environment is a failed test
 
 mod controller;
+mod diagnostics;
 mod image;
 mod kubectl;
 mod process;
 mod release;
-mod report;
 mod settings;
 mod steps;
 

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Kills all processes whose command line satisfies `is_meant`, and returns their number. This program runs in the PID
 /// namespace of the test cluster, so it finds no others.
-pub fn kill(is_meant: impl Fn(&[&str]) -> bool) -> usize {
+pub fn kill(is_target: impl Fn(&[&str]) -> bool) -> usize {
     let mut killed = 0;
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Some(pid) = entry
@@ -17,9 +17,9 @@ pub fn kill(is_meant: impl Fn(&[&str]) -> bool) -> usize {
         else {
             continue;
         };
-        let line = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default(); // it may have ended meanwhile
+        let line = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default(); // it may have exited meanwhile
         let args: Vec<&str> = line.split_terminator('\0').collect();
-        if is_meant(&args) && kill_process(pid, Signal::KILL).is_ok() {
+        if is_target(&args) && kill_process(pid, Signal::KILL).is_ok() {
             killed += 1;
         }
     }

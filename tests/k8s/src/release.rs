@@ -1,5 +1,5 @@
-//! One cluster of members, as its users see it: `helm` or a `QuorateCluster`, `kubectl scale`, and the Secret with which
-//! they connect.
+//! One cluster of members, as its users see it: `helm` or a `QuorateCluster`, `kubectl scale`, and the Secret with
+//! which they connect.
 
 mod client;
 
@@ -9,18 +9,16 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::diagnostics;
 use crate::kubectl::{attempt, get, helm, kubectl, wait_for};
-use crate::report;
 use crate::settings::Settings;
 
 pub use client::finish;
 
 /// The name of the release, and so of its StatefulSet.
 pub const NAME: &str = "kv";
-/// How long a change of the number of members may take.
-pub const SCALE_LIMIT: Duration = Duration::from_secs(30);
-/// How long other steps may take, such as the start of all members.
-pub const LIMIT: Duration = Duration::from_secs(90);
+/// The deadline against hangs, for example in scaling or the start of all members.
+pub const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A release called [`NAME`] in a namespace of its own. The namespace is deleted when this is dropped.
 pub struct Release {
@@ -35,23 +33,23 @@ pub struct Release {
 impl Release {
     /// Creates the namespace, and installs the chart with `values` there.
     pub fn install(settings: &Settings, namespace: &str, values: &[&str]) -> Self {
-        let release = Self::nothing_yet(settings, namespace, "statefulset");
+        let release = Self::empty_namespace(settings, namespace, "statefulset");
         release.helm("install", values);
         release
     }
 
     /// Creates the namespace, and a `QuorateCluster` there.
     pub fn of_object(settings: &Settings, namespace: &str, spec: &Value) -> Self {
-        let release = Self::nothing_yet(settings, namespace, "quoratecluster");
+        let release = Self::empty_namespace(settings, namespace, "quoratecluster");
         release.apply(spec);
         release
     }
 
     /// Creates only the namespace.
-    pub fn nothing_yet(settings: &Settings, namespace: &str, kind: &'static str) -> Self {
-        // The one of an earlier run may not be gone yet.
+    pub fn empty_namespace(settings: &Settings, namespace: &str, kind: &'static str) -> Self {
+        // The one of an earlier run may not be deleted yet.
         let create = || attempt("kubectl", &["create", "namespace", namespace], "");
-        wait_for("the namespace", LIMIT, create);
+        wait_for("the namespace", TIMEOUT, create);
         let dir = settings.dir.join("clients").join(namespace);
         std::fs::create_dir_all(&dir).unwrap();
         Self {
@@ -101,19 +99,19 @@ impl Release {
 
     /// Changes the number of members as users do, and waits until the cluster has it.
     pub fn scale(&self, members: usize) -> Duration {
-        self.ask_for(members);
-        self.wait_members(members, SCALE_LIMIT)
+        self.set_replicas(members);
+        self.wait_members(members, TIMEOUT)
     }
 
-    pub fn ask_for(&self, members: usize) {
+    pub fn set_replicas(&self, members: usize) {
         self.kubectl(&["scale", self.kind, NAME, &format!("--replicas={members}")]);
     }
 
     /// Waits until the cluster has exactly the voters `kv-0`, `kv-1`, … and each has a ready pod. Returns how long that
     /// took.
-    pub fn wait_members(&self, count: usize, limit: Duration) -> Duration {
+    pub fn wait_members(&self, count: usize, timeout: Duration) -> Duration {
         let what = format!("a cluster of {count} members");
-        wait_for(&what, limit, || self.check_members(count)).1
+        wait_for(&what, timeout, || self.check_members(count)).1
     }
 
     /// Waits until each member runs the image with this tag, and all are ready. Returns how long that took.
@@ -129,7 +127,7 @@ impl Release {
                 old => Err(format!("{old:?} have another image")),
             }
         };
-        wait_for(&format!("all members to run {image}"), 2 * LIMIT, check).1
+        wait_for(&format!("all members to run {image}"), 2 * TIMEOUT, check).1
     }
 
     fn check_members(&self, count: usize) -> Result<(), String> {
@@ -154,7 +152,7 @@ impl Release {
 
     /// Waits until exactly `count` pods exist.
     pub fn wait_pods(&self, count: usize) {
-        wait_for(&format!("{count} pods"), 2 * LIMIT, || match self.pods()?.len() {
+        wait_for(&format!("{count} pods"), 2 * TIMEOUT, || match self.pods()?.len() {
             found if found == count => Ok(()),
             found => Err(format!("there are {found}")),
         });
@@ -170,7 +168,7 @@ impl Release {
             };
             if status.contains(text) { Ok(status) } else { Err(status) }
         };
-        wait_for(&format!("the status {text:?}"), LIMIT, check).0
+        wait_for(&format!("the status {text:?}"), TIMEOUT, check).0
     }
 
     /// The pods of the members.
@@ -188,7 +186,7 @@ impl Release {
             .to_owned()
     }
 
-    /// The folder of a pod's volume.
+    /// The directory of a pod's volume.
     pub fn volume(&self, pod: &str) -> PathBuf {
         let claim = self.get(&["persistentvolumeclaim", &format!("data-{pod}")]).unwrap();
         let volume = get(&["persistentvolume", claim["spec"]["volumeName"].as_str().unwrap()]).unwrap();
@@ -199,11 +197,12 @@ impl Release {
 impl Drop for Release {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            report::print(&self.settings, &self.namespace);
+            diagnostics::print(&self.settings, &self.namespace);
         }
         let delete = |args: &[&str]| attempt("kubectl", &[&["delete"], args].concat(), "");
         let (namespace, kind) = (self.namespace.as_str(), self.kind);
-        // Pods first, because Kubernetes would look only once a minute whether those in a deleted namespace have ended.
+        // Pods first, because Kubernetes would look only once a minute whether those in a deleted namespace have
+        // exited.
         let deleted = delete(&[
             kind,
             "--all",

@@ -5,14 +5,14 @@ use std::process::Command;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The folder of the test cluster, with its logs and the files of its nodes.
+    /// The directory of the test cluster, with its logs and the files of its nodes.
     pub dir: PathBuf,
-    /// The folder of the charts.
+    /// The directory of the charts.
     pub charts: PathBuf,
-    /// The folder of the charts of the previous release.
+    /// The directory of the charts of the previous release.
     pub previous_charts: PathBuf,
     pub quoratectl: PathBuf,
-    /// The folder of the scripts that control the test cluster.
+    /// The directory of the scripts that control the test cluster.
     pub scripts: PathBuf,
 }
 

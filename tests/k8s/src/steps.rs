@@ -1,16 +1,17 @@
-//! The steps of the test, in their order. Each installs what it needs in a namespace of its own, so each also runs alone.
+//! The steps of the test, in their order. Each installs what it needs in a namespace of its own, so each also runs
+//! alone.
 
-mod absence;
-mod alone;
 mod apiserver;
-mod life;
-mod loss;
+mod controller_outage;
+mod custom_resource;
+mod docs;
+mod leftover_volumes;
+mod lifecycle;
+mod member_loss;
 mod nodes;
-mod object;
-mod pages;
 mod recovery;
-mod remains;
-mod size;
+mod scaling;
+mod without_controller;
 
 use std::panic::catch_unwind;
 use std::process::ExitCode;
@@ -39,32 +40,32 @@ const fn step(name: &'static str, about: &'static str, short: bool, run: fn(&Set
 
 #[rustfmt::skip] // a table
 const STEPS: &[Step] = &[
-    step("install", "helm install, and a client that uses the chart's Secret", true, life::install),
-    step("reinstall", "uninstall, and install again on the old volumes", false, life::reinstall),
-    step("scale", "1 → 3 → 5 → 3 → 1 → 2 → 1 members", true, size::scale),
-    step("upgrade", "5 members get a new image, remain 5, and the leader changes at most once", true, life::upgrade),
-    step("hibernate", "0 replicas, and back", true, size::hibernate),
-    step("pod", "the leader's pod is deleted", false, loss::pod),
-    step("volume", "a pod is deleted with its volume", true, loss::volume),
-    step("damage", "the data of a member are damaged", true, loss::damage),
+    step("install", "helm install, and a client that uses the chart's Secret", true, lifecycle::install),
+    step("reinstall", "uninstall, and install again on the old volumes", false, lifecycle::reinstall),
+    step("scale", "1 → 3 → 5 → 3 → 1 → 2 → 1 members", true, scaling::scale),
+    step("upgrade", "5 members get a new image, remain 5, and the leader changes at most once", true, lifecycle::upgrade),
+    step("hibernate", "0 replicas, and back", true, scaling::hibernate),
+    step("pod", "the leader's pod is deleted", false, member_loss::pod),
+    step("volume", "a pod is deleted with its volume", true, member_loss::volume),
+    step("damage", "the data of a member are damaged", true, member_loss::corruption),
     step("drain", "each node is drained in turn", true, nodes::drain),
-    step("plug", "the leader's node has a power failure", false, nodes::plug),
+    step("plug", "the leader's node has a power failure", false, nodes::power_failure),
     step("lost", "the leader's node is lost for good", false, nodes::lost),
-    step("away", "a scale-down while the controller is away", true, absence::away),
-    step("crash", "the controller is killed after each of its actions", false, absence::crash),
-    step("object", "a QuorateCluster is created, changed and deleted", true, object::object),
-    step("alone", "members and images change without the controller", false, alone::alone),
+    step("away", "a scale-down while the controller is away", true, controller_outage::away),
+    step("crash", "the controller is killed after each of its actions", false, controller_outage::crash),
+    step("object", "a QuorateCluster is created, changed and deleted", true, custom_resource::object),
+    step("alone", "members and images change without the controller", false, without_controller::alone),
     step("apiserver", "a second kube-apiserver starts from the chart's Secret", true, apiserver::apiserver),
-    step("recreate", "a QuorateCluster is created again, smaller and without its first volume", true, remains::recreate),
-    step("refound", "a release is installed again without the volume of its only founder", false, remains::refound),
-    step("wake", "a QuorateCluster goes 3 → 0 → 1 → 3", false, object::wake),
+    step("recreate", "a QuorateCluster is created again, smaller and without its first volume", true, leftover_volumes::recreate),
+    step("refound", "a release is installed again without the volume of its only founder", false, leftover_volumes::refound),
+    step("wake", "a QuorateCluster goes 3 → 0 → 1 → 3", false, custom_resource::wake),
     step("spread", "members spread over unevenly loaded nodes without zones", false, nodes::spread),
     step("majority", "two of three volumes are lost, and the survivor is forced", false, recovery::majority),
     step("restore", "all volumes are lost, and a snapshot is restored", false, recovery::restore),
-    step("limited", "a controller that can't see nodes replaces a crashing pod", false, object::limited),
-    step("previous", "controller and chart of the previous release are upgraded in place", false, life::previous),
-    step("readme", "the first commands of the charts' pages and notes, as written", false, pages::readme),
-    step("plain", "the plain manifests, as their page says", false, pages::plain),
+    step("limited", "a controller that can't see nodes replaces a crashing pod", false, custom_resource::limited),
+    step("previous", "controller and chart of the previous release are upgraded in place", false, lifecycle::previous),
+    step("readme", "the first commands of the charts' pages and notes, as written", false, docs::readme),
+    step("plain", "the plain manifests, as their page says", false, docs::plain),
 ];
 
 pub fn list() {

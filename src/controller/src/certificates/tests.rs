@@ -2,7 +2,7 @@ use quorate_pki::text::printable;
 
 use super::*;
 
-const PLACE: Place<'_> = Place {
+const CLUSTER_NAME: ClusterName<'_> = ClusterName {
     cluster: "kv",
     namespace: "prod",
     domain: "cluster.local",
@@ -13,14 +13,14 @@ fn now() -> OffsetDateTime {
     OffsetDateTime::now_utc()
 }
 
-fn step(secrets: &Secrets, now: OffsetDateTime) -> Result<Vec<Change>, Fault> {
-    own(PLACE, "90d".parse().unwrap(), URLS, secrets, now)
+fn step(secrets: &Secrets, now: OffsetDateTime) -> Result<Vec<SecretUpdate>, CertificateError> {
+    own(CLUSTER_NAME, "90d".parse().unwrap(), URLS, secrets, now)
 }
 
 /// Writes the changes as the controller does.
-fn write(secrets: &mut Secrets, changes: Vec<Change>) {
-    for Change { secret, entries } in changes {
-        let found = secrets.entry(secret).or_insert_with(|| Found {
+fn write(secrets: &mut Secrets, changes: Vec<SecretUpdate>) {
+    for SecretUpdate { secret, entries } in changes {
+        let found = secrets.entry(secret).or_insert_with(|| ExistingSecret {
             entries: Entries::new(),
             is_own: true,
             is_managed: false,
@@ -29,7 +29,7 @@ fn write(secrets: &mut Secrets, changes: Vec<Change>) {
     }
 }
 
-fn names(changes: &[Change]) -> Vec<&str> {
+fn names(changes: &[SecretUpdate]) -> Vec<&str> {
     changes.iter().map(|change| change.secret.as_str()).collect()
 }
 
@@ -46,7 +46,7 @@ fn parsed(secrets: &Secrets, secret: &str) -> Certificate {
 }
 
 /// `unwrap_err` would need `Debug`, which changes don't have because they hold keys.
-fn fault<T>(result: Result<T, Fault>) -> String {
+fn fault<T>(result: Result<T, CertificateError>) -> String {
     match result {
         Ok(_) => panic!("there is no fault"),
         Err(fault) => fault.to_string(),
@@ -135,7 +135,7 @@ fn secrets_of_others_stay_as_they_are() {
 }
 
 #[test]
-fn a_damaged_certificate_is_made_anew() {
+fn a_corrupt_certificate_is_reissued() {
     let mut secrets = made();
     let key = secrets["kv-peer"].entries[KEY].clone();
     let server = secrets.get_mut("kv-server").unwrap();
@@ -171,9 +171,9 @@ fn of_chart() -> Secrets {
 #[test]
 fn certificates_of_the_chart_are_renewed_as_they_were() {
     let mut secrets = of_chart();
-    assert!(renewed(PLACE, &secrets, now()).unwrap().is_empty());
+    assert!(renewed(CLUSTER_NAME, &secrets, now()).unwrap().is_empty());
     let before = parsed(&secrets, "kv-peer");
-    let changes = renewed(PLACE, &secrets, now() + Duration::days(61)).unwrap();
+    let changes = renewed(CLUSTER_NAME, &secrets, now() + Duration::days(61)).unwrap();
     assert_eq!(names(&changes), ["kv-server", "kv-peer", "kv-client"]);
     write(&mut secrets, changes);
     let after = parsed(&secrets, "kv-peer");
@@ -184,7 +184,11 @@ fn certificates_of_the_chart_are_renewed_as_they_were() {
 fn certificates_of_cert_manager_are_left_to_it() {
     let mut secrets = of_chart();
     secrets.get_mut("kv-ca").unwrap().is_managed = true;
-    assert!(renewed(PLACE, &secrets, now() + Duration::days(89)).unwrap().is_empty());
+    assert!(
+        renewed(CLUSTER_NAME, &secrets, now() + Duration::days(89))
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -196,7 +200,7 @@ fn faults_say_what_to_do_and_contain_no_key() {
             Some(text) => entries.insert(entry.to_owned(), text.to_owned()),
             None => entries.remove(entry),
         };
-        let found = Found {
+        let found = ExistingSecret {
             entries,
             is_own: false,
             is_managed: false,
@@ -241,7 +245,7 @@ fn a_renewal_keeps_what_the_user_has_put_into_the_secrets() {
         .push_str(&other["kv-ca"].entries[CERTIFICATE]);
     secrets.insert("kv-peer".to_owned(), other.remove("kv-peer").unwrap());
     secrets.get_mut("kv-client").unwrap().is_own = false;
-    let changes = renewed(PLACE, &secrets, now() + Duration::days(61)).unwrap();
+    let changes = renewed(CLUSTER_NAME, &secrets, now() + Duration::days(61)).unwrap();
     assert_eq!(names(&changes), ["kv-server"]);
     assert_eq!(changes[0].entries.keys().collect::<Vec<_>>(), [CERTIFICATE]);
 }

@@ -19,7 +19,7 @@ fn cluster(name: &str, spec: Value) -> Value {
     })
 }
 
-/// What Kubernetes says of a new object, or of a change.
+/// The validation error of Kubernetes for a new object, or for a change.
 fn refusal(new: &Value, old: Option<&Value>) -> Option<String> {
     let checked = Validator::new().validate_with_defaults(&schema(), new, old);
     checked.err().map(|errors| errors.to_string())

@@ -13,8 +13,8 @@ use quorate_types::proto::etcdserverpb::{
 };
 use quorate_types::{ClusterId, MemberId, Url};
 
-use super::{Answer, CALL_TIMEOUT, Credentials, Listing, Member, Network, REPORT_TIMEOUT, Report};
-use crate::world::{Alarm, Listed};
+use super::{CALL_TIMEOUT, Credentials, Error, Member, MemberList, Network, REPORT_TIMEOUT, Report, ResponseFuture};
+use crate::world::{Alarm, ListedMember};
 
 const CLIENT_PORT: u16 = 2379;
 const METRICS_PORT: u16 = 2381;
@@ -24,24 +24,24 @@ const REPORT_BYTES_MAX: usize = 1 << 20;
 
 /// The network of the pods.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct OverTls;
+pub struct TlsNetwork;
 
-impl Network for OverTls {
-    fn member(&self, credentials: &Credentials, host: &str, address: IpAddr) -> Result<Box<dyn Member>, String> {
+impl Network for TlsNetwork {
+    fn member(&self, credentials: &Credentials, host: &str, address: IpAddr) -> Result<Box<dyn Member>, Error> {
         let pem = ClientPem {
             name: credentials.secret.clone(),
             certificate: credentials.certificate.clone(),
             key: credentials.key.clone(),
             trusted_ca: credentials.trusted_ca.clone(),
         };
-        let tls = Arc::new(ClientTls::from_pem(&pem).map_err(|error| error.to_string())?);
+        let tls = Arc::new(ClientTls::from_pem(&pem).map_err(config_error)?);
         let config = Config {
             connect_timeout: CALL_TIMEOUT,
             request_timeout: CALL_TIMEOUT,
             addresses: [(host.to_owned(), address)].into(),
             ..Config::new([format!("https://{host}:{CLIENT_PORT}")])
         };
-        let client = Client::with_tls(config, tls.clone()).map_err(|error| error.to_string())?;
+        let client = Client::with_tls(config, tls.clone()).map_err(config_error)?;
         let dialer = Direct {
             tls: Some(tls),
             address: Some(address),
@@ -49,9 +49,13 @@ impl Network for OverTls {
         Ok(Box::new(Remote {
             client,
             http: HttpClient::new(dialer).with_body_limit(REPORT_BYTES_MAX),
-            metrics: Url::parse(&format!("https://{host}:{METRICS_PORT}"))?,
+            metrics: Url::parse(&format!("https://{host}:{METRICS_PORT}")).map_err(config_error)?,
         }))
     }
+}
+
+fn config_error(error: impl std::fmt::Display) -> Error {
+    Error::Config(error.to_string())
 }
 
 struct Remote {
@@ -61,51 +65,51 @@ struct Remote {
 }
 
 impl Remote {
-    async fn send<C: Call>(&self, request: C) -> Result<C::Answer, String> {
-        let answer = self.client.send(request).await;
-        answer.map_err(|status| status.message().to_owned())
+    async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Error> {
+        let response = self.client.send(request).await;
+        response.map_err(|status| Error::Request(status.message().to_owned()))
     }
 
-    async fn fetch(&self) -> Result<Report, String> {
+    async fn fetch(&self) -> Result<Report, Error> {
         let request = Request::get("/quorate/member").body(Default::default());
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request.map_err(config_error)?;
         let response = self.http.send(&self.metrics, request, REPORT_TIMEOUT).await;
-        let response = response.map_err(|error| error.to_string())?;
+        let response = response.map_err(|error| Error::Request(error.to_string()))?;
         if response.status() != StatusCode::OK {
-            return Err(format!("the metrics port answers {}", response.status()));
+            return Err(Error::HttpStatus(response.status()));
         }
-        serde_json::from_slice(response.body()).map_err(|error| error.to_string())
+        serde_json::from_slice(response.body()).map_err(Error::from)
     }
 }
 
 impl Member for Remote {
-    fn report(&self) -> Answer<'_, Report> {
+    fn report(&self) -> ResponseFuture<'_, Report> {
         Box::pin(self.fetch())
     }
 
-    fn members(&self, is_confirmed: bool) -> Answer<'_, Listing> {
+    fn members(&self, is_confirmed: bool) -> ResponseFuture<'_, MemberList> {
         Box::pin(async move {
             let request = MemberListRequest {
                 linearizable: is_confirmed,
             };
-            let answer = self.send(request).await?;
-            let members = answer.members.into_iter().map(|member| Listed {
+            let response = self.send(request).await?;
+            let members = response.members.into_iter().map(|member| ListedMember {
                 id: MemberId(member.id),
                 name: member.name,
                 peer_urls: member.peer_ur_ls,
                 is_learner: member.is_learner,
             });
-            Ok(Listing {
-                cluster: ClusterId(answer.header.map_or(0, |header| header.cluster_id)),
+            Ok(MemberList {
+                cluster: ClusterId(response.header.map_or(0, |header| header.cluster_id)),
                 members: members.collect(),
             })
         })
     }
 
-    fn alarms(&self) -> Answer<'_, Vec<Alarm>> {
+    fn alarms(&self) -> ResponseFuture<'_, Vec<Alarm>> {
         Box::pin(async {
-            let answer = self.send(AlarmRequest::default()).await?;
-            let alarms = answer.alarms.iter().filter_map(|armed| match armed.alarm() {
+            let response = self.send(AlarmRequest::default()).await?;
+            let alarms = response.alarms.iter().filter_map(|armed| match armed.alarm() {
                 AlarmType::None => None,
                 AlarmType::Nospace => Some(Alarm::NoSpace(MemberId(armed.member_id))),
                 AlarmType::Corrupt => Some(Alarm::Corrupt(MemberId(armed.member_id))),
@@ -114,7 +118,7 @@ impl Member for Remote {
         })
     }
 
-    fn add_learner(&self, peer_url: String) -> Answer<'_, ()> {
+    fn add_learner(&self, peer_url: String) -> ResponseFuture<'_, ()> {
         let request = MemberAddRequest {
             peer_ur_ls: vec![peer_url],
             is_learner: true,
@@ -122,19 +126,19 @@ impl Member for Remote {
         Box::pin(async move { self.send(request).await.map(drop) })
     }
 
-    fn promote(&self, member: MemberId) -> Answer<'_, ()> {
+    fn promote(&self, member: MemberId) -> ResponseFuture<'_, ()> {
         Box::pin(async move { self.send(MemberPromoteRequest { id: member.0 }).await.map(drop) })
     }
 
-    fn remove(&self, member: MemberId) -> Answer<'_, ()> {
+    fn remove(&self, member: MemberId) -> ResponseFuture<'_, ()> {
         Box::pin(async move { self.send(MemberRemoveRequest { id: member.0 }).await.map(drop) })
     }
 
-    fn move_leader(&self, to: MemberId) -> Answer<'_, ()> {
+    fn move_leader(&self, to: MemberId) -> ResponseFuture<'_, ()> {
         Box::pin(async move { self.send(MoveLeaderRequest { target_id: to.0 }).await.map(drop) })
     }
 
-    fn disarm(&self, member: MemberId) -> Answer<'_, ()> {
+    fn disarm(&self, member: MemberId) -> ResponseFuture<'_, ()> {
         let request = AlarmRequest {
             action: AlarmAction::Deactivate.into(),
             member_id: member.0,

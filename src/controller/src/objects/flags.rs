@@ -1,5 +1,5 @@
-//! The command line of the members. It is the same for every member, for its whole life: a first start, a restart, a new
-//! volume, a member that is added.
+//! The command line of the members. It is the same for every member, for its whole life: a first start, a restart, a
+//! new volume, a member that is added.
 
 use quorate_pki::names::PEER;
 

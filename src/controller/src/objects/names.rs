@@ -1,4 +1,4 @@
-//! What the objects, labels and annotations of a cluster are called.
+//! The names of a cluster's objects, labels and annotations.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub const APP: &str = "quorate";
 
-/// On the StatefulSet: how many pods found the cluster. Only StatefulSets with this annotation are looked after.
+/// On the StatefulSet: how many pods found the cluster. Only StatefulSets with this annotation are managed.
 pub const FOUNDERS: &str = "quorate.io/founders";
 /// On the StatefulSet: the Secret with the certificate of the user root. By default, `NAME-client`.
 pub const CLIENT_SECRET: &str = "quorate.io/client-secret";
@@ -24,11 +24,11 @@ pub const REPAIRS: &str = "quorate.io/repairs";
 pub const PAUSED: &str = "quorate.io/paused";
 /// On the StatefulSet of the chart: how the cluster is.
 pub const STATUS: &str = "quorate.io/status";
-/// On the StatefulSet of a `QuorateCluster`: the generation of the specification that it was made from. It has no part in
-/// the pod template, so another release of the controller restarts no pods.
+/// On the StatefulSet of a `QuorateCluster`: the generation of the specification that it was created from. It has no
+/// part in the pod template, so another release of the controller restarts no pods.
 pub const GENERATION: &str = "quorate.io/generation";
-/// On the StatefulSet of a `QuorateCluster`: the most replicas that this object has asked for. Volumes beyond that number
-/// are of an earlier installation, and the object's policies for deletion don't apply to them.
+/// On the StatefulSet of a `QuorateCluster`: the most replicas that this object has requested. Volumes beyond that
+/// number are of an earlier installation, and the object's policies for deletion don't apply to them.
 pub const PEAK_REPLICAS: &str = "quorate.io/peak-replicas";
 /// On the StatefulSet of the chart: `true` if the user provides the Secrets, so that the controller only reads them.
 pub const USER_SECRETS: &str = "quorate.io/user-secrets";

@@ -5,7 +5,7 @@ use kube::api::DynamicObject;
 use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
 
-use super::members::{Live, statefulset};
+use super::statefulset::{LiveFields, statefulset};
 use super::*;
 
 fn cluster(spec: Value) -> QuorateCluster {
@@ -18,8 +18,8 @@ fn cluster(spec: Value) -> QuorateCluster {
     serde_json::from_value(object).unwrap()
 }
 
-fn live(replicas: u32) -> Live {
-    Live {
+fn live(replicas: u32) -> LiveFields {
+    LiveFields {
         replicas,
         founders: 3,
         peak_replicas: replicas,
@@ -97,7 +97,7 @@ fn objects_are_deleted_with_their_cluster() {
             (1, "u-1", Some(true))
         );
     }
-    let (one, other) = (issuers::issuers(&cluster), 8);
+    let (one, other) = (cert_manager::issuers(&cluster), 8);
     assert_eq!(
         one.len(),
         other,
@@ -105,7 +105,7 @@ fn objects_are_deleted_with_their_cluster() {
     );
 }
 
-/// All objects that the chart makes with its defaults. `None` without Helm; `tests/run` installs it.
+/// All objects that the chart creates with its defaults. `None` without Helm; `tests/run` installs it.
 fn chart() -> Option<Vec<Value>> {
     let helm = require(tools::HELM)?;
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../../charts/quorate");
@@ -157,8 +157,12 @@ fn objects_have_the_shape_of_the_chart() {
         ("StatefulSet", "kv", set),
         ("Service", "kv", json!(services::headless(&cluster))),
         ("Service", "kv-client", json!(services::for_clients(&cluster))),
-        ("ConfigMap", "kv-founders", json!(variables::founders(&cluster, 3))),
-        ("PodDisruptionBudget", "kv", json!(budget::budget("kv", meta, 2))),
+        ("ConfigMap", "kv-founders", json!(config_maps::founders(&cluster, 3))),
+        (
+            "PodDisruptionBudget",
+            "kv",
+            json!(disruption_budget::budget("kv", meta, 2)),
+        ),
     ] {
         let theirs = comparable(find(&chart, kind, name));
         assert_eq!(comparable(own), theirs, "{kind} {name}");
@@ -168,7 +172,7 @@ fn objects_have_the_shape_of_the_chart() {
 #[test]
 fn objects_of_cert_manager_name_their_issuers() {
     let owner = cluster(json!({ "tls": { "mode": "CertManager", "lifetime": "90d" } }));
-    let objects = issuers::issuers(&Cluster::new(&owner, "cluster.local"));
+    let objects = cert_manager::issuers(&Cluster::new(&owner, "cluster.local"));
     let find = |name: &str| -> &DynamicObject {
         let is_it = |object: &&DynamicObject| {
             object.metadata.name.as_deref() == Some(name) && object.types.as_ref().unwrap().kind == "Certificate"

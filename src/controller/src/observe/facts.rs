@@ -1,4 +1,4 @@
-//! Makes the facts of a round from what Kubernetes and the members have said. No I/O.
+//! Builds the facts of a round from the Kubernetes resources and the members' reports. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,22 +10,23 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 use quorate_types::{ClusterId, MemberId};
 
-use super::scene::Scene;
-use super::voices::Voices;
-use super::volumes::Lost;
-use crate::members::{Listing, Report};
-use crate::objects::{names, variables};
+use super::lost_volumes::NodeFailures;
+use super::member_status::MemberStatuses;
+use super::resources::{Resources, node_of, pods};
+use crate::members::{MemberList, Report};
+use crate::objects::{config_maps, names};
 use crate::ownership;
 use crate::world::{
-    Claim, History, LastEntry, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World,
+    Claim, History, LastEntry, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
+    World,
 };
 
-/// How many members may be repaired in an hour if nothing else is said.
+/// How many members may be repaired in an hour by default.
 const REPAIRS_MAX: u32 = 3;
 
-/// What a `QuorateCluster` says of a cluster.
+/// The state that a `QuorateCluster` specifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wishes {
+pub struct DesiredState {
     pub replicas: u32,
     pub is_paused: bool,
     pub repairs_max: u32,
@@ -33,62 +34,73 @@ pub struct Wishes {
     pub deletes_below: u32,
 }
 
-pub fn world(scene: &Scene, wishes: Option<Wishes>, voices: &Voices, lost: &Lost, now: Timestamp) -> World {
-    let set = &scene.set;
+pub fn world(
+    resources: &Resources,
+    desired: Option<DesiredState>,
+    statuses: &MemberStatuses,
+    node_failures: &NodeFailures,
+    now: Timestamp,
+) -> World {
+    let set = &resources.set;
     let spec = set.spec.as_ref();
     let replicas = spec.and_then(|spec| spec.replicas).unwrap_or(1).unsigned_abs();
     let annotation = |key: &str| set.annotations().get(key).map(String::as_str);
     let strategy = spec.and_then(|spec| spec.update_strategy.as_ref());
-    let table = table(scene, voices);
+    let table = table(resources, statuses);
     World {
-        name: scene.layout.name().clone(),
-        owner: match wishes {
-            Some(wishes) => Owner::Controller {
-                wanted: wishes.replicas,
+        name: resources.layout.name().clone(),
+        owner: match desired {
+            Some(desired) => Owner::Controller {
+                desired: desired.replicas,
             },
             None => Owner::User {
                 before_raise: annotation(names::WANTED_REPLICAS)
-                    .and_then(|wanted| wanted.parse().ok())
-                    .filter(|_| owns_replicas(scene)),
+                    .and_then(|desired| desired.parse().ok())
+                    .filter(|_| owns_replicas(resources)),
             },
         },
         replicas,
-        founders: founders(scene),
-        is_paused: wishes.map_or(annotation(names::PAUSED) == Some("true"), |wishes| wishes.is_paused),
+        founders: founders(resources),
+        is_paused: desired.map_or(annotation(names::PAUSED) == Some("true"), |desired| desired.is_paused),
         rolls_out: strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete"),
-        min_available: min_available(scene, wishes.is_some()),
-        repairs_max: wishes.map_or(REPAIRS_MAX, |wishes| wishes.repairs_max),
-        deletes_below: wishes.map_or(0, |wishes| wishes.deletes_below),
-        history: history(scene, voices),
-        notes: Notes {
-            cluster: bound_to(scene),
+        min_available: min_available(resources, desired.is_some()),
+        repairs_max: desired.map_or(REPAIRS_MAX, |desired| desired.repairs_max),
+        deletes_below: desired.map_or(0, |desired| desired.deletes_below),
+        history: history(resources, statuses),
+        records: Records {
+            cluster: bound_to(resources),
             repairs: repairs(annotation(names::REPAIRS), now).into_keys().collect(),
         },
-        slots: slots(scene, replicas, voices, lost, &table),
+        slots: slots(resources, replicas, statuses, node_failures, &table),
         table,
-        alarms: voices.alarms.iter().copied().collect(),
+        alarms: statuses.alarms.iter().copied().collect(),
     }
 }
 
 /// The uid is part of it, because members of earlier releases report no lineage.
-fn history(scene: &Scene, voices: &Voices) -> Option<History> {
-    let (speaker, listing) = voices.confirmed.as_ref()?;
-    let lineage = voices.reports.get(speaker)?.lineage.as_deref().unwrap_or("unknown");
+fn history(resources: &Resources, statuses: &MemberStatuses) -> Option<History> {
+    let (quorum_member, listing) = statuses.confirmed.as_ref()?;
+    let lineage = statuses
+        .reports
+        .get(quorum_member)?
+        .lineage
+        .as_deref()
+        .unwrap_or("unknown");
     Some(History(
-        format!("{}/{}/{lineage}", scene.set.uid()?, listing.cluster).into(),
+        format!("{}/{}/{lineage}", resources.set.uid()?, listing.cluster).into(),
     ))
 }
 
-/// Annotation of the StatefulSet. It has one, or the controller would not look after it; a text that is no number counts
+/// Annotation of the StatefulSet. It has one, or the controller would not manage it; a text that is no number counts
 /// as one founder, which founds nothing that others have not agreed to.
-pub fn founders(scene: &Scene) -> u32 {
-    let text = scene.set.annotations().get(names::FOUNDERS);
+pub fn founders(resources: &Resources) -> u32 {
+    let text = resources.set.annotations().get(names::FOUNDERS);
     text.and_then(|text| text.parse().ok()).unwrap_or(1).max(1)
 }
 
 /// Whether the controller was the last to set `spec.replicas`. Each change by another client takes the field from it.
-fn owns_replicas(scene: &Scene) -> bool {
-    let mut managers = scene.set.managed_fields().iter();
+fn owns_replicas(resources: &Resources) -> bool {
+    let mut managers = resources.set.managed_fields().iter();
     managers.any(|entry| {
         let fields = entry.fields_v1.as_ref().map(|fields| &fields.0);
         entry.manager.as_deref() == Some(names::MANAGER)
@@ -96,12 +108,12 @@ fn owns_replicas(scene: &Scene) -> bool {
     })
 }
 
-fn min_available(scene: &Scene, is_owned: bool) -> Option<u32> {
-    let Some(budget) = &scene.budget else {
-        // The chart makes one, unless its user wants none.
+fn min_available(resources: &Resources, is_owned: bool) -> Option<u32> {
+    let Some(budget) = &resources.budget else {
+        // The chart creates one, unless its user wants none.
         return is_owned.then_some(0);
     };
-    if !ownership::is_part_of(budget, scene.layout.name()) {
+    if !ownership::is_part_of(budget, resources.layout.name()) {
         return None;
     }
     match budget.spec.as_ref()?.min_available.as_ref() {
@@ -111,8 +123,8 @@ fn min_available(scene: &Scene, is_owned: bool) -> Option<u32> {
 }
 
 /// The cluster to which pods without data are bound.
-fn bound_to(scene: &Scene) -> Option<ClusterId> {
-    variables::bound_to(scene.binding.as_ref()?)
+fn bound_to(resources: &Resources) -> Option<ClusterId> {
+    config_maps::bound_to(resources.binding.as_ref()?)
 }
 
 /// A hexadecimal id.
@@ -131,34 +143,46 @@ pub fn repairs(annotation: Option<&str>, now: Timestamp) -> BTreeMap<MemberId, T
     read.filter(|(_, at)| is_recent(*at)).collect()
 }
 
-fn slots(scene: &Scene, replicas: u32, voices: &Voices, lost: &Lost, table: &Table) -> BTreeMap<Ordinal, Slot> {
+fn slots(
+    resources: &Resources,
+    replicas: u32,
+    statuses: &MemberStatuses,
+    node_failures: &NodeFailures,
+    table: &Membership,
+) -> BTreeMap<Ordinal, Slot> {
     let listed = |ordinal: Ordinal| match table {
-        Table::Confirmed { members, .. } => members.iter().find(|member| member.ordinal == Some(ordinal)),
-        Table::Unconfirmed(_) | Table::Split(_) | Table::Unknown => None,
+        Membership::Confirmed { members, .. } => members.iter().find(|member| member.ordinal == Some(ordinal)),
+        Membership::Unconfirmed(_) | Membership::Split(_) | Membership::Unknown => None,
     };
     let mut slots: BTreeMap<Ordinal, Slot> = BTreeMap::new();
-    for claim in &scene.claims {
-        if let Some(ordinal) = scene.layout.ordinal("data-", &claim.name_any()) {
-            slots.entry(ordinal).or_default().claim = Some(self::claim(scene, claim, lost));
+    for claim in &resources.claims {
+        if let Some(ordinal) = resources.layout.ordinal("data-", &claim.name_any()) {
+            slots.entry(ordinal).or_default().claim = Some(self::claim(resources, claim, node_failures));
         }
     }
-    for (ordinal, object) in pods(scene) {
+    for (ordinal, object) in pods(resources) {
         let slot = slots.entry(ordinal).or_default();
         let member = listed(ordinal).map(|member| member.id);
-        let report = voices.reports.get(&ordinal);
-        slot.word = match report.map(|report| word(report, member)) {
-            Some(Word::Starts | Word::Serves(_)) if voices.has_other_history(ordinal) => Word::OtherHistory,
-            word => word.unwrap_or_default(),
+        let report = statuses.reports.get(&ordinal);
+        slot.member_state = match report.map(|report| member_state(report, member)) {
+            Some(MemberState::Starting | MemberState::Serving(_)) if statuses.has_other_history(ordinal) => {
+                MemberState::OtherHistory
+            }
+            member_state => member_state.unwrap_or_default(),
         };
         let last_entry = report.and_then(|report| report.last_term.zip(report.last_index));
         slot.last_entry = last_entry.map(|(term, index)| LastEntry { term, index });
         let is_ready = match report {
-            // A member that answers is on a Node that works, whatever Kubernetes thinks of it.
+            // A member that responds is on a Node that works, whatever Kubernetes thinks of it.
             Some(_) => Some(true),
-            None if lost.knows_nodes => Some(!lost.unready_nodes.contains(node_of(object).unwrap_or_default())),
+            None if node_failures.knows_nodes => Some(
+                !node_failures
+                    .unready_nodes
+                    .contains(node_of(object).unwrap_or_default()),
+            ),
             None => None,
         };
-        slot.pod = Some(pod(scene, object, is_ready));
+        slot.pod = Some(pod(resources, object, is_ready));
     }
     for ordinal in (0..replicas).map(Ordinal) {
         slots.entry(ordinal).or_default();
@@ -166,35 +190,25 @@ fn slots(scene: &Scene, replicas: u32, voices: &Voices, lost: &Lost, table: &Tab
     slots
 }
 
-/// The pods with their ordinals.
-pub fn pods(scene: &Scene) -> impl Iterator<Item = (Ordinal, &PodObject)> {
-    let ordinal = |pod: &PodObject| scene.layout.ordinal("", &pod.name_any());
-    scene.pods.iter().filter_map(move |pod| Some((ordinal(pod)?, pod)))
-}
-
-/// The addresses of those pods whose member may answer.
-pub fn addresses(scene: &Scene) -> BTreeMap<Ordinal, IpAddr> {
-    let running = pods(scene).filter(|(_, pod)| is_running(pod));
+/// The addresses of those pods whose member may respond.
+pub fn addresses(resources: &Resources) -> BTreeMap<Ordinal, IpAddr> {
+    let running = pods(resources).filter(|(_, pod)| is_running(pod));
     let address = |pod: &PodObject| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok();
     running
         .filter_map(|(ordinal, pod)| Some((ordinal, address(pod)?)))
         .collect()
 }
 
-pub fn node_of(pod: &PodObject) -> Option<&str> {
-    pod.spec.as_ref()?.node_name.as_deref()
-}
-
 fn uid(uid: Option<String>) -> Uid {
     Uid(uid.unwrap_or_default().into())
 }
 
-fn claim(scene: &Scene, claim: &PersistentVolumeClaim, lost: &Lost) -> Claim {
+fn claim(resources: &Resources, claim: &PersistentVolumeClaim, node_failures: &NodeFailures) -> Claim {
     Claim {
         uid: uid(claim.uid()),
         is_deleting: claim.metadata.deletion_timestamp.is_some(),
-        is_lost: claim.uid().is_some_and(|uid| lost.claims.contains(&uid)),
-        is_inherited: claim.creation_timestamp() < scene.set.creation_timestamp(),
+        is_lost: claim.uid().is_some_and(|uid| node_failures.claims.contains(&uid)),
+        is_inherited: claim.creation_timestamp() < resources.set.creation_timestamp(),
         leaves: claim
             .annotations()
             .get(names::LEAVES)
@@ -202,7 +216,7 @@ fn claim(scene: &Scene, claim: &PersistentVolumeClaim, lost: &Lost) -> Claim {
     }
 }
 
-fn pod(scene: &Scene, pod: &PodObject, is_node_ready: Option<bool>) -> Pod {
+fn pod(resources: &Resources, pod: &PodObject, is_node_ready: Option<bool>) -> Pod {
     let phase = match is_running(pod) {
         _ if pod.metadata.deletion_timestamp.is_some() => Phase::Terminating,
         true => Phase::Running,
@@ -211,12 +225,12 @@ fn pod(scene: &Scene, pod: &PodObject, is_node_ready: Option<bool>) -> Pod {
     Pod {
         uid: uid(pod.uid()),
         phase,
-        is_current: is_current(scene, pod),
+        is_current: is_current(resources, pod),
         node: node_of(pod).map(|name| Node {
             name: name.into(),
             is_ready: is_node_ready,
         }),
-        trouble: trouble(pod),
+        problem: problem(pod),
         is_stuck: is_stuck(pod),
     }
 }
@@ -229,11 +243,13 @@ fn is_stuck(pod: &PodObject) -> bool {
     has_failed || has_ended || pod.status.as_ref().is_none_or(|status| status.pod_ip.is_none())
 }
 
-/// Whether the pod was made from the newest template. While Kubernetes has not looked at the newest template yet, nothing
-/// tells, and the pod counts as current.
-fn is_current(scene: &Scene, pod: &PodObject) -> bool {
-    let Some(status) = &scene.set.status else { return true };
-    let is_seen = status.observed_generation >= scene.set.metadata.generation;
+/// Whether the pod was created from the newest template. While Kubernetes has not looked at the newest template yet,
+/// nothing tells, and the pod counts as current.
+fn is_current(resources: &Resources, pod: &PodObject) -> bool {
+    let Some(status) = &resources.set.status else {
+        return true;
+    };
+    let is_seen = status.observed_generation >= resources.set.metadata.generation;
     let own = pod.labels().get("controller-revision-hash");
     !is_seen || own.is_none() || own == status.update_revision.as_ref()
 }
@@ -249,11 +265,11 @@ fn is_running(pod: &PodObject) -> bool {
 }
 
 /// Why the pod does not run, in the words of Kubernetes.
-fn trouble(pod: &PodObject) -> Option<Arc<str>> {
+fn problem(pod: &PodObject) -> Option<Arc<str>> {
     if is_running(pod) {
         return None;
     }
-    let said = |reason: Option<&String>, message: Option<&String>| -> Option<Arc<str>> {
+    let describe = |reason: Option<&String>, message: Option<&String>| -> Option<Arc<str>> {
         let words: Vec<_> = reason.into_iter().chain(message).map(String::as_str).collect();
         (!words.is_empty()).then(|| words.join(": ").into())
     };
@@ -264,63 +280,59 @@ fn trouble(pod: &PodObject) -> Option<Arc<str>> {
     let conditions = status.conditions.iter().flatten();
     let mut unscheduled = conditions.filter(|one| one.type_ == "PodScheduled" && one.status == "False");
     waiting
-        .and_then(|waiting| said(waiting.reason.as_ref(), waiting.message.as_ref()))
-        .or_else(|| ended.and_then(|ended| said(ended.reason.as_ref(), ended.message.as_ref())))
+        .and_then(|waiting| describe(waiting.reason.as_ref(), waiting.message.as_ref()))
+        .or_else(|| ended.and_then(|ended| describe(ended.reason.as_ref(), ended.message.as_ref())))
         .or_else(|| {
             unscheduled
                 .next()
-                .and_then(|one| said(one.reason.as_ref(), one.message.as_ref()))
+                .and_then(|one| describe(one.reason.as_ref(), one.message.as_ref()))
         })
-        .or_else(|| said(status.reason.as_ref(), status.message.as_ref()))
+        .or_else(|| describe(status.reason.as_ref(), status.message.as_ref()))
 }
 
-pub fn serves(report: &Report) -> bool {
-    report.state == "serves"
-}
-
-/// `listed` is the member that a quorum lists for the pod. A report about lost or damaged data can be older than the table,
-/// and then it is about the member before this one. It must not end the new one.
-fn word(report: &Report, listed: Option<MemberId>) -> Word {
+/// `listed` is the member that a quorum lists for the pod. A report about lost or corrupt data can be older than the
+/// table, and then it is about the member before this one. It must not end the new one.
+fn member_state(report: &Report, listed: Option<MemberId>) -> MemberState {
     let member = report.member_id.as_deref().and_then(id).map(MemberId);
     match (report.state.as_str(), member) {
-        ("starts", _) => Word::Starts,
-        ("waits", _) => Word::Waits {
+        ("starts", _) => MemberState::Starting,
+        ("waits", _) => MemberState::Waiting {
             lost_disk: report.lost_disk && listed.is_some() && member == listed,
         },
-        ("damaged", _) if listed.is_some() && member != listed => Word::Starts,
-        ("damaged", _) => Word::Damaged,
-        ("serves", Some(member)) => Word::Serves(Serving {
+        ("damaged", _) if listed.is_some() && member != listed => MemberState::Starting,
+        ("damaged", _) => MemberState::Corrupt,
+        ("serves", Some(member)) => MemberState::Serving(Serving {
             member,
             leader: report.leader.as_deref().and_then(id).map(MemberId),
             applied: report.applied_index,
             differs: report.differs,
         }),
         // A newer member may have states that this controller does not know. They prove nothing.
-        _ => Word::Silence,
+        _ => MemberState::Unresponsive,
     }
 }
 
-fn table(scene: &Scene, voices: &Voices) -> Table {
-    let members = |listing: &Listing| scene.layout.naming.members(listing.members.iter().cloned());
-    match (&voices.confirmed, &voices.unconfirmed) {
-        _ if !voices.split.is_empty() => Table::Split(voices.split.clone()),
-        (Some((_, listing)), _) => Table::Confirmed {
+fn table(resources: &Resources, statuses: &MemberStatuses) -> Membership {
+    let members = |listing: &MemberList| resources.layout.naming.members(listing.members.iter().cloned());
+    match (&statuses.confirmed, &statuses.unconfirmed) {
+        _ if !statuses.split.is_empty() => Membership::Split(statuses.split.clone()),
+        (Some((_, listing)), _) => Membership::Confirmed {
             cluster: listing.cluster,
             members: members(listing),
         },
-        (None, Some(listing)) => Table::Unconfirmed(members(listing)),
-        (None, None) => Table::Unknown,
+        (None, Some(listing)) => Membership::Unconfirmed(members(listing)),
+        (None, None) => Membership::Unknown,
     }
 }
 
-/// The slots whose member does not answer. Only for them the controller asks about Nodes and volumes.
-pub fn silent(scene: &Scene, voices: &Voices) -> BTreeSet<Ordinal> {
-    let claimed = scene
+/// The slots whose member does not respond. The controller reads only their Nodes and volumes.
+pub fn unresponsive(resources: &Resources, statuses: &MemberStatuses) -> BTreeSet<Ordinal> {
+    let claimed = resources
         .claims
         .iter()
-        .filter_map(|claim| scene.layout.ordinal("data-", &claim.name_any()));
-    let all = claimed.chain(pods(scene).map(|(ordinal, _)| ordinal));
-    all.filter(|ordinal| !voices.reports.contains_key(ordinal)).collect()
+        .filter_map(|claim| resources.layout.ordinal("data-", &claim.name_any()));
+    let all = claimed.chain(pods(resources).map(|(ordinal, _)| ordinal));
+    all.filter(|ordinal| !statuses.reports.contains_key(ordinal)).collect()
 }
 
 #[cfg(test)]

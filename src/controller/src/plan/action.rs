@@ -1,12 +1,12 @@
-//! What the controller does in one round, and how the edge must do it.
+//! The actions of a round, and their preconditions.
 
 use quorate_types::{ClusterId, MemberId};
 
 use crate::world::{History, Ordinal, Uid};
 
 /// One step. The controller may crash after any of them, and may do one again because it decided from old facts. So the
-/// edge passes on the preconditions that are named here, and takes a refusal as a normal answer: the next round decides
-/// again.
+/// executor passes on the preconditions that are named here, and takes a refusal as a normal response: the next round
+/// decides again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Binds all pods that start without data from now on to this cluster: writes its id to the ConfigMap from which
@@ -15,7 +15,7 @@ pub enum Action {
     Bind(ClusterId),
     /// Adds the member and the present time to the annotation `quorate.io/repairs` of the StatefulSet, unless it is
     /// there already.
-    NoteRepair(MemberId),
+    RecordRepair(MemberId),
     /// Sets `minAvailable` of the disruption budget, and creates the budget if it does not exist.
     SetMinAvailable(u32),
     /// `MemberAdd` with `isLearner` and the peer URL of this pod.
@@ -42,8 +42,8 @@ pub enum Action {
     Scale {
         from: u32,
         to: u32,
-        /// What the user wants. The same patch writes it to the annotation `quorate.io/wanted-replicas`, or removes that
-        /// annotation if this is `None`.
+        /// The desired number of members. The same patch writes it to the annotation `quorate.io/wanted-replicas`, or
+        /// removes that annotation if this is `None`.
         note: Option<u32>,
     },
     /// Disarms the alarm CORRUPT of this member, so that it takes a copy of the leader's data.

@@ -1,29 +1,29 @@
-//! The members that a quorum has confirmed, together with what their pods say.
+//! The members that a quorum has confirmed, together with the reports of their pods.
 
 use std::collections::BTreeMap;
 
 use quorate_types::{ClusterId, MemberId};
 
-use crate::world::{Alarm, Member, Ordinal, Phase, Serving, Slot, Table, Word, World};
+use crate::world::{Alarm, Member, MemberState, Membership, Ordinal, Phase, Serving, Slot, World};
 
-/// A member may be this many log entries behind the leader and count as caught up. The members are asked at slightly
+/// A member may be this many log entries behind the leader and count as caught up. The members are queried at slightly
 /// different times, so under load they never name the same entry.
 const LAG_MAX: u64 = 5_000;
 
-/// What the controller may do at all.
+/// The state of the cluster, which limits the possible actions.
 pub(super) enum State<'a> {
     /// The user wants no members for now.
-    Hibernates,
+    ScaledToZero,
     /// No quorum has confirmed the members.
     NoQuorum,
-    /// The members that answer belong to another cluster than the one that this StatefulSet has founded.
+    /// The members that respond belong to another cluster than the one that this StatefulSet has founded.
     OtherCluster {
         ours: ClusterId,
         theirs: ClusterId,
     },
     /// These groups of pods serve as separate clusters.
     Split(&'a [Vec<Ordinal>]),
-    Runs(Cluster<'a>),
+    Running(Cluster<'a>),
 }
 
 /// A cluster with a quorum.
@@ -36,7 +36,7 @@ pub(super) struct Cluster<'a> {
 
 /// Proof that a member can't go on with its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
+pub(super) enum DataFault {
     /// It runs without data, and has served with other ones.
     LostDisk,
     /// Its volume is lost for good, and it does not serve.
@@ -49,18 +49,18 @@ pub(super) enum Damage {
 
 impl<'a> State<'a> {
     pub fn of(world: &'a World) -> Self {
-        if world.wanted() == 0 {
-            return Self::Hibernates;
+        if world.desired() == 0 {
+            return Self::ScaledToZero;
         }
-        if let Table::Split(groups) = &world.table {
+        if let Membership::Split(groups) = &world.table {
             return Self::Split(groups);
         }
-        let Table::Confirmed { cluster: id, members } = &world.table else {
+        let Membership::Confirmed { cluster: id, members } = &world.table else {
             return Self::NoQuorum;
         };
-        match world.notes.cluster {
+        match world.records.cluster {
             Some(ours) if ours != *id => Self::OtherCluster { ours, theirs: *id },
-            _ => Self::Runs(Cluster::new(world, *id, members)),
+            _ => Self::Running(Cluster::new(world, *id, members)),
         }
     }
 }
@@ -79,8 +79,8 @@ impl<'a> Cluster<'a> {
             leader: None,
         };
         let mut named: BTreeMap<MemberId, usize> = BTreeMap::new();
-        let words = cluster.voters().filter_map(|voter| cluster.serving(voter));
-        for leader in words.filter_map(|serving| serving.leader) {
+        let states = cluster.voters().filter_map(|voter| cluster.serving(voter));
+        for leader in states.filter_map(|serving| serving.leader) {
             *named.entry(leader).or_default() += 1;
         }
         // During an election, members name different leaders for a moment.
@@ -101,9 +101,9 @@ impl<'a> Cluster<'a> {
     }
 
     /// Members whose pod the user wants, and their pods.
-    pub fn wanted(&self) -> impl Iterator<Item = (&'a Member, Ordinal, &'a Slot)> {
-        let wanted = Ordinal(self.world.wanted());
-        let slots = self.world.slots.iter().filter(move |(ordinal, _)| **ordinal < wanted);
+    pub fn desired(&self) -> impl Iterator<Item = (&'a Member, Ordinal, &'a Slot)> {
+        let desired = Ordinal(self.world.desired());
+        let slots = self.world.slots.iter().filter(move |(ordinal, _)| **ordinal < desired);
         slots.filter_map(|(ordinal, slot)| Some((self.at(*ordinal)?, *ordinal, slot)))
     }
 
@@ -111,10 +111,10 @@ impl<'a> Cluster<'a> {
         self.world.slots.get(&member.ordinal?)
     }
 
-    /// What the member says, if its pod serves as this member.
+    /// The member's report, if its pod serves as this member.
     fn serving(&self, member: &Member) -> Option<&'a Serving> {
-        match &self.slot(member)?.word {
-            Word::Serves(serving) if serving.member == member.id => Some(serving),
+        match &self.slot(member)?.member_state {
+            MemberState::Serving(serving) if serving.member == member.id => Some(serving),
             _ => None,
         }
     }
@@ -127,7 +127,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Whether the member serves its data, which are those of the majority.
-    fn is_right(&self, member: &Member) -> bool {
+    fn has_consistent_data(&self, member: &Member) -> bool {
         self.serving(member).is_some_and(|serving| !serving.differs)
     }
 
@@ -140,7 +140,7 @@ impl<'a> Cluster<'a> {
         };
         let pod = self.slot(member).and_then(|slot| slot.pod.as_ref());
         self.votes(member)
-            && self.is_right(member)
+            && self.has_consistent_data(member)
             && own + LAG_MAX >= leaders
             && pod.is_some_and(|pod| pod.phase == Phase::Running)
     }
@@ -150,7 +150,7 @@ impl<'a> Cluster<'a> {
         let others = self.voters().filter(|voter| voter.id != member.id);
         let mut voting = others.clone().filter(|voter| self.votes(voter));
         let has_quorum = voting.clone().count() >= majority(others.count());
-        member.is_learner || has_quorum && voting.any(|voter| self.is_right(voter))
+        member.is_learner || has_quorum && voting.any(|voter| self.has_consistent_data(voter))
     }
 
     /// Whether the other voters that count are a quorum while this member restarts. If the user wants no more than two
@@ -159,7 +159,7 @@ impl<'a> Cluster<'a> {
         let others = self.voters().filter(|voter| voter.id != member.id);
         let left = others.filter(|voter| counts(self, voter)).count();
         let voters = self.voters().count();
-        let is_small = voters <= 2 && self.world.wanted() <= 2;
+        let is_small = voters <= 2 && self.world.desired() <= 2;
         member.is_learner || is_small || left >= majority(voters)
     }
 
@@ -170,21 +170,21 @@ impl<'a> Cluster<'a> {
         voters == 1 || serving >= majority(voters + 1)
     }
 
-    /// Proof that the member needs other data. Silence is none, and neither is a pod that does not run.
-    pub fn damage(&self, member: &Member) -> Option<Damage> {
+    /// Proof that the member needs other data. A missing response is none, and neither is a pod that does not run.
+    pub fn data_fault(&self, member: &Member) -> Option<DataFault> {
         let slot = self.slot(member)?;
-        match &slot.word {
-            Word::Waits { lost_disk: true } => Some(Damage::LostDisk),
-            Word::Damaged => Some(Damage::Unreadable),
+        match &slot.member_state {
+            MemberState::Waiting { lost_disk: true } => Some(DataFault::LostDisk),
+            MemberState::Corrupt => Some(DataFault::Unreadable),
             // The member looks at the alarm and compares its data first. If the alarm were disarmed before that, it
             // would go on with wrong data.
-            Word::Serves(serving) => {
+            MemberState::Serving(serving) => {
                 let is_named = self.world.alarms.contains(&Alarm::Corrupt(member.id));
-                (serving.differs && is_named).then_some(Damage::Differs)
+                (serving.differs && is_named).then_some(DataFault::Differs)
             }
             _ => {
                 let is_lost = slot.claim.as_ref().is_some_and(|claim| claim.is_lost);
-                is_lost.then_some(Damage::LostVolume)
+                is_lost.then_some(DataFault::LostVolume)
             }
         }
     }
@@ -194,6 +194,6 @@ impl<'a> Cluster<'a> {
         let may_lead = |(member, _, slot): &(&Member, Ordinal, &Slot)| {
             !member.is_learner && Some(member.id) != self.leader && self.is_steady(member) && is_preferred(slot)
         };
-        self.wanted().find(may_lead).map(|(member, ..)| member.id)
+        self.desired().find(may_lead).map(|(member, ..)| member.id)
     }
 }

@@ -1,25 +1,25 @@
-//! What the user reads in the status: the state of the cluster, and what to do about it.
+//! The conditions of the status: the state of the cluster, and what to do about it.
 
 use std::collections::BTreeMap;
 
 use super::cluster::{Cluster, State, majority};
-use super::trouble::{Trouble, all, troubles};
-use super::{Action, claims, outage, rollout};
-use crate::world::{Member, Ordinal, Slot, Table, Word, World};
+use super::problems::{Problem, problems, split_brain, summary};
+use super::{Action, outage, pvc_deletion, rollout};
+use crate::world::{Member, MemberState, Membership, Ordinal, Slot, World};
 
 /// A condition of the status, in the form that Kubernetes knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    pub kind: Kind,
+    pub kind: ConditionType,
     pub is_true: bool,
     /// One word for programs.
     pub reason: &'static str,
-    /// What is wrong, where, and what to do.
+    /// The problem, its location and its remedy.
     pub message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum ConditionType {
     /// The cluster has a quorum.
     Available,
     /// The controller acts, or waits for a pod or a member.
@@ -34,7 +34,7 @@ pub enum Kind {
     SharedNode,
 }
 
-impl Kind {
+impl ConditionType {
     /// The `type` of the condition.
     pub fn name(self) -> &'static str {
         match self {
@@ -48,23 +48,23 @@ impl Kind {
     }
 }
 
-/// All conditions, in a fixed order. `action` is what [`super::decide`] has said about the same facts.
+/// All conditions, in a fixed order. `action` is what [`super::decide`] has returned for the same facts.
 pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
     let state = State::of(world);
-    let troubles = troubles(world, &state);
+    let problems = problems(world, &state);
     vec![
-        available(world, &state, &troubles),
-        progressing(world, &state, action, &troubles),
-        degraded(&troubles),
+        available(world, &state, &problems),
+        progressing(world, &state, action, &problems),
+        degraded(&problems),
         even(world),
         unknown(world),
         shared_node(world),
     ]
 }
 
-type Said = (bool, &'static str, String);
+type Verdict = (bool, &'static str, String);
 
-fn condition(kind: Kind, (is_true, reason, message): Said) -> Condition {
+fn condition(kind: ConditionType, (is_true, reason, message): Verdict) -> Condition {
     Condition {
         kind,
         is_true,
@@ -73,15 +73,15 @@ fn condition(kind: Kind, (is_true, reason, message): Said) -> Condition {
     }
 }
 
-fn available(world: &World, state: &State<'_>, troubles: &[Trouble]) -> Condition {
-    let said = match state {
-        State::Runs(cluster) => {
+fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Condition {
+    let verdict = match state {
+        State::Running(cluster) => {
             let voters = cluster.voters();
             let serving = voters.clone().filter(|voter| cluster.votes(voter)).count();
             let text = format!("{serving} of {} voters serve", voters.count());
             (true, "QuorumServes", text)
         }
-        State::Hibernates => {
+        State::ScaledToZero => {
             let text =
                 "0 members are wanted, so the cluster is stopped. Its volumes are kept: scale up to start it again";
             (false, "Hibernates", text.to_owned())
@@ -94,45 +94,47 @@ fn available(world: &World, state: &State<'_>, troubles: &[Trouble]) -> Conditio
                  controller changes nothing. Find out whose volumes the pods have, and restore those of cluster {ours}"
             ),
         ),
-        State::NoQuorum if world.notes.cluster.is_none() && !has_data(world) => {
+        State::NoQuorum if world.records.cluster.is_none() && !has_data(world) => {
             let text = format!(
                 "the first {} pods found the cluster once all of them run: {}",
                 world.founders,
-                all(troubles)
+                summary(problems)
             );
             (false, "Founds", text)
         }
-        State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, troubles)),
-        State::Split(groups) => (false, "SplitBrain", outage::split(world, groups)),
+        State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, problems)),
+        State::Split(groups) => (false, "SplitBrain", split_brain(world, groups)),
     };
-    condition(Kind::Available, said)
+    condition(ConditionType::Available, verdict)
 }
 
 fn has_data(world: &World) -> bool {
-    let has_data = |slot: &Slot| match slot.word {
-        Word::Serves(_) | Word::Damaged | Word::OtherHistory => true,
-        Word::Waits { .. } => false,
-        Word::Silence | Word::Starts => slot.claim.as_ref().is_some_and(|claim| claim.is_inherited),
+    let has_data = |slot: &Slot| match slot.member_state {
+        MemberState::Serving(_) | MemberState::Corrupt | MemberState::OtherHistory => true,
+        MemberState::Waiting { .. } => false,
+        MemberState::Unresponsive | MemberState::Starting => {
+            slot.claim.as_ref().is_some_and(|claim| claim.is_inherited)
+        }
     };
-    world.table != Table::Unknown || world.slots.values().any(has_data)
+    world.table != Membership::Unknown || world.slots.values().any(has_data)
 }
 
-fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, troubles: &[Trouble]) -> Condition {
-    let said = match (action, state) {
+fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, problems: &[Problem]) -> Condition {
+    let verdict = match (action, state) {
         _ if world.is_paused => {
             let text = "the cluster is paused, so the controller changes nothing";
             (false, "Paused", text.to_owned())
         }
         (Some(action), _) => {
-            let (reason, text) = in_words(world, action);
+            let (reason, text) = describe(world, action);
             (true, reason, text)
         }
-        (None, State::Runs(cluster)) => match waits_for(cluster) {
+        (None, State::Running(cluster)) => match waits_for(cluster) {
             Some(text) => (true, "Waits", text),
-            None if troubles.is_empty() => (false, "AsWanted", as_wanted(cluster)),
-            None => (true, "Waits", all(troubles)),
+            None if problems.is_empty() => (false, "AsWanted", as_desired(cluster)),
+            None => (true, "Waits", summary(problems)),
         },
-        (None, State::Hibernates) => (false, "Hibernates", "0 members are wanted".to_owned()),
+        (None, State::ScaledToZero) => (false, "Hibernates", "0 members are wanted".to_owned()),
         (None, State::NoQuorum) => (false, "NoQuorum", "changes wait until a quorum serves".to_owned()),
         (None, State::Split(_)) => (
             false,
@@ -145,12 +147,12 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, troubl
             "changes wait until the pods have their own data".to_owned(),
         ),
     };
-    condition(Kind::Progressing, said)
+    condition(ConditionType::Progressing, verdict)
 }
 
-fn as_wanted(cluster: &Cluster<'_>) -> String {
-    let text = format!("{} members serve", cluster.world.wanted());
-    match claims::kept(cluster).as_slice() {
+fn as_desired(cluster: &Cluster<'_>) -> String {
+    let text = format!("{} members serve", cluster.world.desired());
+    match pvc_deletion::kept(cluster).as_slice() {
         [] => text,
         kept => format!(
             "{text}. The unused volumes of {} are kept, because they may hold data that this cluster lacks",
@@ -159,13 +161,13 @@ fn as_wanted(cluster: &Cluster<'_>) -> String {
     }
 }
 
-/// What keeps the controller from the next step although all wanted members are well.
+/// The reason why the next step waits although all desired members are healthy.
 fn waits_for(cluster: &Cluster<'_>) -> Option<String> {
     let world = cluster.world;
     let surplus: Vec<_> = cluster
         .members
         .iter()
-        .filter(|member| member.ordinal >= Some(Ordinal(world.wanted())))
+        .filter(|member| member.ordinal >= Some(Ordinal(world.desired())))
         .map(|member| &*member.label)
         .collect();
     if !surplus.is_empty() {
@@ -184,7 +186,7 @@ fn waits_for(cluster: &Cluster<'_>) -> Option<String> {
     })
 }
 
-fn in_words(world: &World, action: &Action) -> (&'static str, String) {
+fn describe(world: &World, action: &Action) -> (&'static str, String) {
     let pod = |ordinal: &Ordinal| world.pod_name(*ordinal);
     let label = |id| match world.members().iter().find(|member| member.id == id) {
         Some(Member {
@@ -194,7 +196,7 @@ fn in_words(world: &World, action: &Action) -> (&'static str, String) {
     };
     match action {
         Action::Bind(cluster) => ("Binds", format!("binds all pods to cluster {cluster}")),
-        Action::NoteRepair(member) => ("Repairs", format!("begins to repair {}", label(*member))),
+        Action::RecordRepair(member) => ("Repairs", format!("begins to repair {}", label(*member))),
         Action::SetMinAvailable(number) => ("SetsBudget", format!("sets the disruption budget to {number}")),
         Action::AddLearner(ordinal) => ("AddsMember", format!("adds {} as a learner", pod(ordinal))),
         Action::Promote(member) => ("Promotes", format!("makes {} a voter", label(*member))),
@@ -223,10 +225,10 @@ fn in_words(world: &World, action: &Action) -> (&'static str, String) {
         Action::Scale {
             from,
             to,
-            note: Some(wanted),
+            note: Some(desired),
         } => {
             let text = format!(
-                "raises replicas from {from} to {to} until there is a quorum that can remove members; then {wanted} stay"
+                "raises replicas from {from} to {to} until there is a quorum that can remove members; then {desired} stay"
             );
             ("RegainsQuorum", text)
         }
@@ -238,49 +240,49 @@ fn in_words(world: &World, action: &Action) -> (&'static str, String) {
     }
 }
 
-fn degraded(troubles: &[Trouble]) -> Condition {
-    let said = match troubles.first() {
-        Some(first) => (true, first.reason, all(troubles)),
+fn degraded(problems: &[Problem]) -> Condition {
+    let verdict = match problems.first() {
+        Some(first) => (true, first.reason, summary(problems)),
         None => (false, "AllServe", "all members serve".to_owned()),
     };
-    condition(Kind::Degraded, said)
+    condition(ConditionType::Degraded, verdict)
 }
 
 fn even(world: &World) -> Condition {
-    let wanted = world.wanted();
-    let is_even = wanted > 0 && wanted.is_multiple_of(2);
-    let said = match is_even {
+    let desired = world.desired();
+    let is_even = desired > 0 && desired.is_multiple_of(2);
+    let verdict = match is_even {
         true => {
             let text = format!(
-                "{wanted} members survive the loss of no more members than {} do: scale to {} or {}",
-                wanted - 1,
-                wanted - 1,
-                wanted + 1
+                "{desired} members survive the loss of no more members than {} do: scale to {} or {}",
+                desired - 1,
+                desired - 1,
+                desired + 1
             );
             (true, "EvenNumber", text)
         }
-        false => (false, "OddNumber", format!("{wanted} members are wanted")),
+        false => (false, "OddNumber", format!("{desired} members are wanted")),
     };
-    condition(Kind::EvenMembers, said)
+    condition(ConditionType::EvenMembers, verdict)
 }
 
 fn unknown(world: &World) -> Condition {
-    let strangers = world.members().iter().filter(|member| member.ordinal.is_none());
-    let strangers: Vec<_> = strangers
+    let foreign = world.members().iter().filter(|member| member.ordinal.is_none());
+    let foreign: Vec<_> = foreign
         .map(|member| format!("{} {}", member.id, member.label))
         .collect();
-    let said = match strangers.is_empty() {
+    let verdict = match foreign.is_empty() {
         false => {
             let text = format!(
                 "these members belong to no pod of this StatefulSet: {}. The controller leaves them alone, and they count \
                  for the quorum. Remove them with 'etcdctl member remove ID' if they are not yours",
-                strangers.join(", ")
+                foreign.join(", ")
             );
             (true, "NoPod", text)
         }
         true => (false, "AllHavePods", "each member has a pod".to_owned()),
     };
-    condition(Kind::UnknownMembers, said)
+    condition(ConditionType::UnknownMembers, verdict)
 }
 
 fn shared_node(world: &World) -> Condition {
@@ -296,7 +298,7 @@ fn shared_node(world: &World) -> Condition {
     let crowded = nodes
         .iter()
         .find(|(_, pods)| pods.len() > 1 && count - pods.len() < majority(count));
-    let said = match crowded {
+    let verdict = match crowded {
         Some((node, pods)) => {
             let text = format!(
                 "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
@@ -310,5 +312,5 @@ fn shared_node(world: &World) -> Condition {
             "no shared Node is known to endanger the quorum".to_owned(),
         ),
     };
-    condition(Kind::SharedNode, said)
+    condition(ConditionType::SharedNode, verdict)
 }

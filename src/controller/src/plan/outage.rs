@@ -1,24 +1,10 @@
 //! Explains why a cluster is not available, and what the user can do.
 
 use super::cluster::majority;
-use super::trouble::{Trouble, all};
-use crate::world::{LastEntry, Ordinal, Slot, Word, World};
+use super::problems::{MANUAL, Problem, summary};
+use crate::world::{LastEntry, MemberState, Ordinal, Slot, World};
 
-const MANUAL: &str = "in the README of the chart quorate";
-
-pub(super) fn split(world: &World, groups: &[Vec<Ordinal>]) -> String {
-    let groups: Vec<_> = groups
-        .iter()
-        .map(|group| format!("({})", world.pod_names(group)))
-        .collect();
-    format!(
-        "the pods {} are separate clusters, and each accepts writes. The controller changes nothing. Stop the clients, and \
-         follow 'Two clusters under one name' {MANUAL}",
-        groups.join(" and ")
-    )
-}
-
-pub(super) fn quorum_lost(world: &World, troubles: &[Trouble]) -> String {
+pub(super) fn quorum_lost(world: &World, problems: &[Problem]) -> String {
     let voters: Vec<_> = world.members().iter().filter(|member| !member.is_learner).collect();
     // A member that starts without a quorum gives no members table. Then each volume may be that of a voter.
     let is_known = !voters.is_empty();
@@ -27,7 +13,7 @@ pub(super) fn quorum_lost(world: &World, troubles: &[Trouble]) -> String {
     let (lost, left): (Vec<_>, Vec<_>) = candidates.partition(|ordinal| has_no_data(&world.slots[ordinal]));
     let size = if is_known { voters.len() } else { world.slots.len() };
     let text = if lost.is_empty() || size - lost.len() >= majority(size) {
-        members_missing(world, voters.len(), troubles)
+        members_missing(world, voters.len(), problems)
     } else if lost.len() == size {
         all_lost(world, &lost)
     } else {
@@ -44,26 +30,33 @@ pub(super) fn quorum_lost(world: &World, troubles: &[Trouble]) -> String {
 }
 
 fn has_no_data(slot: &Slot) -> bool {
-    matches!(slot.word, Word::Waits { .. } | Word::Damaged) || slot.claim.as_ref().is_some_and(|claim| claim.is_lost)
+    matches!(slot.member_state, MemberState::Waiting { .. } | MemberState::Corrupt)
+        || slot.claim.as_ref().is_some_and(|claim| claim.is_lost)
 }
 
-fn members_missing(world: &World, voters: usize, troubles: &[Trouble]) -> String {
-    let mut slots = world.slots.range(..Ordinal(world.wanted()));
-    let all_answer = slots.all(|(_, slot)| slot.word != Word::Silence);
+fn members_missing(world: &World, voters: usize, problems: &[Problem]) -> String {
+    let mut slots = world.slots.range(..Ordinal(world.desired()));
+    let all_respond = slots.all(|(_, slot)| slot.member_state != MemberState::Unresponsive);
     let cause = match voters {
-        0 if world.slots.values().all(|slot| slot.word == Word::Silence) => "no member answers".to_owned(),
+        0 if world
+            .slots
+            .values()
+            .all(|slot| slot.member_state == MemberState::Unresponsive) =>
+        {
+            "no member answers".to_owned()
+        }
         0 => "no member serves".to_owned(),
         _ => format!("fewer than {} of {voters} voters are connected", majority(voters)),
     };
-    let advice = if all_answer {
+    let advice = if all_respond {
         "All wanted pods run"
     } else {
         "Get their pods to run"
     };
     let text = format!("{cause}. The controller removes and replaces nothing until they are back. {advice}");
-    match troubles.is_empty() {
+    match problems.is_empty() {
         true => text,
-        false => format!("{text}: {}", all(troubles)),
+        false => format!("{text}: {}", summary(problems)),
     }
 }
 

@@ -2,22 +2,22 @@
 
 use super::Action;
 use super::cluster::majority;
-use crate::world::{Member, Ordinal, Owner, Pod, Slot, Table, Word, World};
+use crate::world::{Member, MemberState, Membership, Ordinal, Owner, Pod, Slot, World};
 
 pub(super) fn regain(world: &World) -> Option<Action> {
     wake(world)
         .or_else(|| replace_stuck(world))
-        .or_else(|| give_back(world))
+        .or_else(|| restore_replicas(world))
 }
 
 /// Starts all pods that the user wants, because the quorum may need their volumes. This also ends a hibernation.
 fn wake(world: &World) -> Option<Action> {
-    (world.replicas < world.wanted())
-        .then(|| super::scale::to(world, world.wanted()))
+    (world.replicas < world.desired())
+        .then(|| super::scale::to(world, world.desired()))
         .flatten()
 }
 
-/// Under `OnDelete`, a pod that can't start from an old template would never see the one that mends it. It runs no
+/// Under `OnDelete`, a pod that can't start from an old template would never see the one that fixes it. It runs no
 /// process, so no member is lost with it.
 fn replace_stuck(world: &World) -> Option<Action> {
     let is_stuck = |pod: &Pod| !pod.is_current && pod.is_down();
@@ -32,12 +32,12 @@ fn replace_stuck(world: &World) -> Option<Action> {
     })
 }
 
-/// The user has scaled down while the controller was away, and the pods took the quorum with them. Their volumes are
-/// still there, so the controller raises `replicas` until they are a quorum again. Then it removes the members, and
+/// The user has scaled down while the controller was unavailable, and the pods took the quorum with them. Their volumes
+/// are still there, so the controller raises `replicas` until they are a quorum again. Then it removes the members, and
 /// lowers the number to what the user wants.
-fn give_back(world: &World) -> Option<Action> {
+fn restore_replicas(world: &World) -> Option<Action> {
     let needed = match &world.table {
-        Table::Unconfirmed(members) => replicas_for_quorum(world, members)?,
+        Membership::Unconfirmed(members) => replicas_for_quorum(world, members)?,
         // The founders found the cluster only together.
         _ if is_being_founded(world) => world.founders,
         _ => return None,
@@ -46,7 +46,7 @@ fn give_back(world: &World) -> Option<Action> {
         from: world.replicas,
         to: needed,
         note: match world.owner {
-            Owner::User { .. } => Some(world.wanted()),
+            Owner::User { .. } => Some(world.desired()),
             Owner::Controller { .. } => None,
         },
     })
@@ -82,11 +82,11 @@ fn has_data(slot: &Slot) -> bool {
         Some(claim) => !claim.is_lost && !claim.is_deleting,
         None => slot.pod.is_some(),
     };
-    is_kept && !matches!(slot.word, Word::Waits { .. } | Word::Damaged)
+    is_kept && !matches!(slot.member_state, MemberState::Waiting { .. } | MemberState::Corrupt)
 }
 
 /// Whether a founder waits for others that have no pod.
 fn is_being_founded(world: &World) -> bool {
-    let waits = |slot: &Slot| slot.word == Word::Waits { lost_disk: false };
-    world.notes.cluster.is_none() && world.table == Table::Unknown && world.slots.values().any(waits)
+    let waits = |slot: &Slot| slot.member_state == MemberState::Waiting { lost_disk: false };
+    world.records.cluster.is_none() && world.table == Membership::Unknown && world.slots.values().any(waits)
 }

@@ -1,25 +1,25 @@
 //! Replaces the data of a broken member, in place: it keeps its pod name and its peer URL.
 //!
 //! ```text
-//!   note ─► remove the member ─► new volume, if the old one is lost ─► add a learner ─► promote it
-//!   note ─► disarm CORRUPT, if the data only differ: the member takes a copy of the leader's
+//!   record ─► remove the member ─► new volume, if the old one is lost ─► add a learner ─► promote it
+//!   record ─► disarm CORRUPT, if the data only differ: the member takes a copy of the leader's
 //! ```
 //!
-//! The note comes first, so that a crash can't hide a repair from the limit for an hour. Some fault that breaks one
+//! The record comes first, so that a crash can't hide a repair from the limit for an hour. Some fault that breaks one
 //! member after another thus stops early.
 
-use super::cluster::{Cluster, Damage};
+use super::cluster::{Cluster, DataFault};
 use super::{Action, scale};
 use crate::world::{Ordinal, World};
 
 /// Goes on with members that have been removed.
 pub(super) fn finish(cluster: &Cluster<'_>) -> Option<Action> {
     let is_listed = |id| cluster.members.iter().any(|member| member.id == id);
-    let is_under_way = cluster.world.notes.repairs.iter().any(|id| !is_listed(*id));
+    let is_under_way = cluster.world.records.repairs.iter().any(|id| !is_listed(*id));
     renew_volume(cluster.world).or_else(|| is_under_way.then(|| scale::add(cluster)).flatten())
 }
 
-/// Deletes the claim of a lost volume that no member needs, so that the StatefulSet makes a new one.
+/// Deletes the claim of a lost volume that no member needs, so that the StatefulSet creates a new one.
 fn renew_volume(world: &World) -> Option<Action> {
     let is_free = |ordinal: Ordinal| world.members().iter().all(|member| member.ordinal != Some(ordinal));
     let slots = world.slots.range(..Ordinal(world.replicas));
@@ -40,21 +40,21 @@ fn renew_volume(world: &World) -> Option<Action> {
 }
 
 pub(super) fn begin(cluster: &Cluster<'_>) -> Option<Action> {
-    let notes = &cluster.world.notes.repairs;
-    let has_budget = notes.len() < usize::try_from(cluster.world.repairs_max).unwrap_or(usize::MAX);
-    cluster.wanted().find_map(|(member, ..)| {
-        let damage = cluster.damage(member)?;
-        let is_noted = notes.contains(&member.id);
-        let (is_safe, repair) = match damage {
+    let records = &cluster.world.records.repairs;
+    let has_budget = records.len() < usize::try_from(cluster.world.repairs_max).unwrap_or(usize::MAX);
+    cluster.desired().find_map(|(member, ..)| {
+        let data_fault = cluster.data_fault(member)?;
+        let is_recorded = records.contains(&member.id);
+        let (is_safe, repair) = match data_fault {
             // The member restarts with its copy.
-            Damage::Differs => (cluster.may_restart(member, Cluster::votes), Action::Disarm(member.id)),
-            Damage::LostDisk | Damage::LostVolume | Damage::Unreadable => {
+            DataFault::Differs => (cluster.may_restart(member, Cluster::votes), Action::Disarm(member.id)),
+            DataFault::LostDisk | DataFault::LostVolume | DataFault::Unreadable => {
                 (cluster.may_remove(member), Action::Remove(member.id))
             }
         };
-        match is_safe && (is_noted || has_budget) {
-            true if is_noted => Some(repair),
-            true => Some(Action::NoteRepair(member.id)),
+        match is_safe && (is_recorded || has_budget) {
+            true if is_recorded => Some(repair),
+            true => Some(Action::RecordRepair(member.id)),
             false => None,
         }
     })

@@ -36,7 +36,7 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
             .filter(|other| other.id != member.id && other.ordinal.is_some());
         others.all(|other| cluster.is_steady(other))
     };
-    // The broken member may be the one that the new template mends, so it does not wait for others.
+    // The broken member may be the one that the new template fixes, so it does not wait for others.
     if !cluster.may_restart(member, Cluster::is_steady) || cluster.is_steady(member) && !others_are_steady() {
         return None;
     }
@@ -48,9 +48,9 @@ pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
     Some(Action::MoveLeader { from: leader, to })
 }
 
-/// Pods that were made from an older template. Those that are being deleted come back with the newest.
+/// Pods that were created from an older template. Those that are being deleted come back with the newest.
 pub(super) fn old_pods(world: &World) -> impl Iterator<Item = (Ordinal, &Pod)> {
-    let slots = world.slots.range(..Ordinal(world.wanted()));
+    let slots = world.slots.range(..Ordinal(world.desired()));
     let pods = slots.filter_map(|(ordinal, slot)| Some((*ordinal, slot.pod.as_ref()?)));
     pods.filter(|(_, pod)| !pod.is_current && !pod.is_stopping())
 }
@@ -62,7 +62,7 @@ fn last_has_caught_up(cluster: &Cluster<'_>) -> bool {
             .as_ref()
             .is_some_and(|pod| !pod.is_current && !pod.is_stopping())
     };
-    let mut voters = cluster.wanted().filter(|(member, ..)| !member.is_learner);
+    let mut voters = cluster.desired().filter(|(member, ..)| !member.is_learner);
     voters.all(|(member, _, slot)| is_old(slot) || cluster.is_steady(member))
 }
 

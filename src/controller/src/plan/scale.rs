@@ -1,9 +1,9 @@
-//! Makes the members as many as the user wants: one change at a time, and pods before members on the way up, members
+//! Scales to the desired number of members: one change at a time, and pods before members on the way up, members
 //! before pods on the way down.
 
 use super::Action;
 use super::cluster::Cluster;
-use crate::world::{Ordinal, Owner, Phase, Slot, Word, World};
+use crate::world::{MemberState, Ordinal, Owner, Phase, Slot, World};
 
 /// Sets `replicas`. The user does that for a StatefulSet of the chart, unless the controller has raised the number.
 pub(super) fn to(world: &World, to: u32) -> Option<Action> {
@@ -22,19 +22,19 @@ pub(super) fn to(world: &World, to: u32) -> Option<Action> {
 /// already down goes first if the quorum needs the others.
 pub(super) fn down(cluster: &Cluster<'_>) -> Option<Action> {
     let world = cluster.world;
-    let wanted = Ordinal(world.wanted());
+    let desired = Ordinal(world.desired());
     let mut surplus: Vec<_> = cluster
         .members
         .iter()
-        .filter(|member| member.ordinal >= Some(wanted))
+        .filter(|member| member.ordinal >= Some(desired))
         .collect();
     if surplus.is_empty() {
-        return (world.replicas > wanted.0).then(|| to(world, wanted.0)).flatten();
+        return (world.replicas > desired.0).then(|| to(world, desired.0)).flatten();
     }
     surplus.sort_by_key(|member| (!member.is_learner, std::cmp::Reverse(member.ordinal)));
     let member = surplus.into_iter().find(|member| cluster.may_remove(member))?;
     if cluster.leader != Some(member.id) {
-        return super::claims::mark(cluster, member).or(Some(Action::Remove(member.id)));
+        return super::pvc_deletion::mark(cluster, member).or(Some(Action::Remove(member.id)));
     }
     cluster
         .successor(|_| true)
@@ -43,16 +43,16 @@ pub(super) fn down(cluster: &Cluster<'_>) -> Option<Action> {
 
 /// Gives a learner its vote once it has caught up.
 pub(super) fn promote(cluster: &Cluster<'_>) -> Option<Action> {
-    let mut learners = cluster.wanted().filter(|(member, ..)| member.is_learner);
+    let mut learners = cluster.desired().filter(|(member, ..)| member.is_learner);
     let (learner, ..) = learners.find(|(member, ..)| cluster.is_steady(member))?;
     Some(Action::Promote(learner.id))
 }
 
-/// Lets the StatefulSet make the pods of new members.
+/// Lets the StatefulSet create the pods of new members.
 pub(super) fn up(cluster: &Cluster<'_>) -> Option<Action> {
     let world = cluster.world;
-    (world.replicas < world.wanted())
-        .then(|| to(world, world.wanted()))
+    (world.replicas < world.desired())
+        .then(|| to(world, world.desired()))
         .flatten()
 }
 
@@ -64,9 +64,9 @@ pub(super) fn add(cluster: &Cluster<'_>) -> Option<Action> {
     }
     let waits = |slot: &Slot| {
         let runs = slot.pod.as_ref().is_some_and(|pod| pod.phase == Phase::Running);
-        runs && slot.word == Word::Waits { lost_disk: false }
+        runs && slot.member_state == MemberState::Waiting { lost_disk: false }
     };
-    let mut slots = cluster.world.slots.range(..Ordinal(cluster.world.wanted()));
+    let mut slots = cluster.world.slots.range(..Ordinal(cluster.world.desired()));
     let (ordinal, _) = slots.find(|(ordinal, slot)| cluster.at(**ordinal).is_none() && waits(slot))?;
     Some(Action::AddLearner(*ordinal))
 }

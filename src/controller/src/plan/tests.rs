@@ -1,4 +1,4 @@
-//! Worlds and the one action that each of them asks for.
+//! Worlds and the one action that each of them requests.
 
 mod messages;
 mod repairs;
@@ -11,7 +11,8 @@ use quorate_types::{ClusterId, MemberId};
 
 use super::{Action, decide};
 use crate::world::{
-    Claim, History, Member, Node, Notes, Ordinal, Owner, Phase, Pod, Serving, Slot, Table, Uid, Word, World,
+    Claim, History, Member, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
+    World,
 };
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -35,8 +36,8 @@ fn member(ordinal: u32) -> Member {
     }
 }
 
-fn serves(ordinal: u32) -> Word {
-    Word::Serves(Serving {
+fn serves(ordinal: u32) -> MemberState {
+    MemberState::Serving(Serving {
         member: id(ordinal),
         leader: Some(id(0)),
         applied: 100_000,
@@ -44,7 +45,7 @@ fn serves(ordinal: u32) -> Word {
     })
 }
 
-fn slot(ordinal: u32, word: Word) -> Slot {
+fn slot(ordinal: u32, member_state: MemberState) -> Slot {
     Slot {
         pod: Some(Pod {
             uid: uid("pod", ordinal),
@@ -54,7 +55,7 @@ fn slot(ordinal: u32, word: Word) -> Slot {
                 name: format!("node-{ordinal}").into(),
                 is_ready: Some(true),
             }),
-            trouble: None,
+            problem: None,
             is_stuck: false,
         }),
         claim: Some(Claim {
@@ -64,7 +65,7 @@ fn slot(ordinal: u32, word: Word) -> Slot {
             is_inherited: false,
             leaves: None,
         }),
-        word,
+        member_state,
         last_entry: None,
     }
 }
@@ -82,14 +83,14 @@ fn healthy(members: u32) -> World {
         repairs_max: 3,
         deletes_below: 0,
         history: Some(History("first".into())),
-        notes: Notes {
+        records: Records {
             cluster: Some(CLUSTER),
             repairs: BTreeSet::new(),
         },
         slots: (0..members)
             .map(|ordinal| (Ordinal(ordinal), slot(ordinal, serves(ordinal))))
             .collect(),
-        table: Table::Confirmed {
+        table: Membership::Confirmed {
             cluster: CLUSTER,
             members: (0..members).map(member).collect(),
         },
@@ -104,8 +105,8 @@ impl World {
     }
 
     /// The controller owns `replicas`, and the user wants this number.
-    fn owned(self, wanted: u32) -> Self {
-        self.with(|world| world.owner = Owner::Controller { wanted })
+    fn owned(self, desired: u32) -> Self {
+        self.with(|world| world.owner = Owner::Controller { desired })
     }
 
     /// `kubectl scale statefulset`.
@@ -121,27 +122,27 @@ impl World {
         self.slot(ordinal).pod.as_mut().unwrap()
     }
 
-    fn says(self, ordinal: u32, word: Word) -> Self {
-        self.with(|world| world.slot(ordinal).word = word)
+    fn reports(self, ordinal: u32, member_state: MemberState) -> Self {
+        self.with(|world| world.slot(ordinal).member_state = member_state)
     }
 
     fn waits(self, ordinal: u32) -> Self {
-        let waits = Word::Waits { lost_disk: false };
+        let waits = MemberState::Waiting { lost_disk: false };
         self.with(|world| *world.slot(ordinal) = slot(ordinal, waits))
     }
 
-    /// Its pod is gone, and the volume is kept.
-    fn gone(self, ordinal: u32) -> Self {
+    /// Its pod is deleted, and the volume is kept.
+    fn pod_deleted(self, ordinal: u32) -> Self {
         self.with(|world| {
             let slot = world.slot(ordinal);
-            (slot.pod, slot.word) = (None, Word::Silence);
+            (slot.pod, slot.member_state) = (None, MemberState::Unresponsive);
         })
     }
 
     fn members_mut(&mut self) -> &mut Vec<Member> {
         match &mut self.table {
-            Table::Confirmed { members, .. } | Table::Unconfirmed(members) => members,
-            Table::Unknown | Table::Split(_) => panic!("no members are known"),
+            Membership::Confirmed { members, .. } | Membership::Unconfirmed(members) => members,
+            Membership::Unknown | Membership::Split(_) => panic!("no members are known"),
         }
     }
 
@@ -160,14 +161,14 @@ impl World {
         })
     }
 
-    fn noted(self, ids: &[MemberId]) -> Self {
-        self.with(|world| world.notes.repairs.extend(ids))
+    fn recorded(self, ids: &[MemberId]) -> Self {
+        self.with(|world| world.records.repairs.extend(ids))
     }
 
     fn led_by(self, leader: u32) -> Self {
         self.with(|world| {
             for slot in world.slots.values_mut() {
-                if let Word::Serves(serving) = &mut slot.word {
+                if let MemberState::Serving(serving) = &mut slot.member_state {
                     serving.leader = Some(id(leader));
                 }
             }
@@ -177,9 +178,9 @@ impl World {
     /// No member can reach enough others.
     fn without_quorum(self) -> Self {
         self.with(|world| {
-            world.table = Table::Unconfirmed(std::mem::take(world.members_mut()));
+            world.table = Membership::Unconfirmed(std::mem::take(world.members_mut()));
             for slot in world.slots.values_mut() {
-                if let Word::Serves(serving) = &mut slot.word {
+                if let MemberState::Serving(serving) = &mut slot.member_state {
                     serving.leader = None;
                 }
             }
@@ -214,11 +215,11 @@ fn a_paused_cluster_is_left_alone() {
 }
 
 #[test]
-fn the_first_confirmed_answer_binds_the_pods_to_their_cluster() {
-    let new = healthy(1).scaled(3).waits(1).with(|world| world.notes.cluster = None);
+fn the_first_confirmed_response_binds_the_pods_to_their_cluster() {
+    let new = healthy(1).scaled(3).waits(1).with(|world| world.records.cluster = None);
     assert_eq!(decide(&new), Some(Action::Bind(CLUSTER)), "before any member is added");
     let other = healthy(3)
         .scaled(1)
-        .with(|world| world.notes.cluster = Some(ClusterId(0xc2)));
+        .with(|world| world.records.cluster = Some(ClusterId(0xc2)));
     assert_eq!(decide(&other), None, "another cluster has taken the place of this one");
 }

@@ -1,4 +1,4 @@
-//! Looks at the Secrets of a cluster: at the start, now and then, and when no member accepts the certificate that the
+//! Checks the Secrets of a cluster: at the start, now and then, and when no member accepts the certificate that the
 //! controller has.
 
 use std::time::Duration;
@@ -6,68 +6,73 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use super::{Context, Trouble};
-use crate::certificates::Fault;
-use crate::certify::{self, Certified, Use};
+use super::{Context, RoundError};
+use crate::apply;
+use crate::certificates::CertificateError;
+use crate::conditions::{CERTIFICATES, ClusterCondition};
 use crate::crd::QuorateCluster;
 use crate::kubernetes::Namespace;
 use crate::layout::Layout;
-use crate::objects::{Cluster, members};
-use crate::provide;
-use crate::report::{CERTIFICATES, Said};
+use crate::objects::{Cluster, statefulset};
+use crate::secrets::{self, SecretNames, SecretStatus};
 
 const INTERVAL: Duration = Duration::from_secs(600);
-const INTERVAL_IN_TROUBLE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Certificates {
-    looked: Option<Instant>,
+    checked_at: Option<Instant>,
     generation: Option<i64>,
     expires: Option<OffsetDateTime>,
-    fault: Option<Fault>,
+    fault: Option<CertificateError>,
 }
 
 impl Certificates {
-    /// `is_heard`: a member has answered in the last round.
-    pub fn is_due(&self, generation: Option<i64>, is_heard: bool) -> bool {
-        let interval = match is_heard && self.fault.is_none() {
+    /// `is_reachable`: a member has responded in the last round.
+    pub fn is_due(&self, generation: Option<i64>, is_reachable: bool) -> bool {
+        let interval = match is_reachable && self.fault.is_none() {
             true => INTERVAL,
-            false => INTERVAL_IN_TROUBLE,
+            false => RETRY_INTERVAL,
         };
-        self.generation != generation || self.looked.is_none_or(|looked| looked.elapsed() >= interval)
+        self.generation != generation
+            || self
+                .checked_at
+                .is_none_or(|checked_at| checked_at.elapsed() >= interval)
     }
 
-    /// Begins a pass: a renewal, and then [`Self::look`]. The certificates stay due until the pass is complete.
+    /// Begins a pass: a renewal, and then [`Self::check`]. The certificates stay due until the pass is complete.
     pub fn begin(&mut self) {
-        (self.looked, self.fault) = (None, None);
+        (self.checked_at, self.fault) = (None, None);
     }
 
-    /// Makes the certificates that a `QuorateCluster` lacks. `has_members`: there is a StatefulSet already.
-    pub async fn provide(
+    /// Creates the certificates that a `QuorateCluster` lacks. `has_members`: there is a StatefulSet already.
+    pub async fn ensure(
         &mut self,
         context: &Context,
         namespace: &Namespace,
         owner: &QuorateCluster,
         has_members: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RoundError> {
         let cluster = Cluster::new(owner, &context.defaults.domain);
-        let endpoints = provide::endpoints(owner, &context.defaults.domain).join(",");
-        match certify::provide(namespace, &cluster, &endpoints).await {
+        let endpoints = apply::endpoints(owner, &context.defaults.domain).join(",");
+        match secrets::ensure(namespace, &cluster, &endpoints).await {
             Ok(()) => {}
-            Err(certify::Error::Kubernetes(error)) => return Err(error.into()),
-            Err(certify::Error::Fault(fault)) => self.fault = Some(fault),
+            Err(secrets::Error::Kubernetes(error)) => return Err(error.into()),
+            Err(secrets::Error::Certificate(fault)) => self.fault = Some(fault),
         }
         if !has_members && self.fault.is_none() {
             // cert-manager needs some seconds. Pods would wait for the Secrets without saying so.
-            let used = Use {
-                client: members::secret(&cluster, "client"),
-                members: ["server", "peer"].map(|role| members::secret(&cluster, role)).into(),
+            let used = SecretNames {
+                client: statefulset::secret(&cluster, "client"),
+                members: ["server", "peer"]
+                    .map(|role| statefulset::secret(&cluster, role))
+                    .into(),
             };
-            self.fault = certify::check(namespace, &used).await?.fault;
+            self.fault = secrets::check(namespace, &used).await?.fault;
         }
         match &self.fault {
             // The members go on with the certificates that they have.
-            Some(fault) if !has_members => Err(Trouble::Stalled {
+            Some(fault) if !has_members => Err(RoundError::Stalled {
                 reason: "CertificateMissing",
                 message: fault.to_string(),
             }),
@@ -76,11 +81,11 @@ impl Certificates {
     }
 
     /// Renews the certificates of a cluster of the chart.
-    pub async fn renew(&mut self, namespace: &Namespace, layout: &Layout) -> Result<(), Trouble> {
-        match certify::renew(namespace, layout.name(), layout.cluster_domain()).await {
+    pub async fn renew(&mut self, namespace: &Namespace, layout: &Layout) -> Result<(), RoundError> {
+        match secrets::renew(namespace, layout.name(), layout.cluster_domain()).await {
             Ok(()) => Ok(()),
-            Err(certify::Error::Kubernetes(error)) => Err(error.into()),
-            Err(certify::Error::Fault(fault)) => {
+            Err(secrets::Error::Kubernetes(error)) => Err(error.into()),
+            Err(secrets::Error::Certificate(fault)) => {
                 self.fault = Some(fault);
                 Ok(())
             }
@@ -88,34 +93,34 @@ impl Certificates {
     }
 
     /// Reads what the members and the controller use now.
-    pub async fn look(
+    pub async fn check(
         &mut self,
         namespace: &Namespace,
         layout: &Layout,
         generation: Option<i64>,
-    ) -> Result<Certified, Trouble> {
-        let used = Use {
+    ) -> Result<SecretStatus, RoundError> {
+        let used = SecretNames {
             client: layout.client_secret.clone(),
             members: layout.member_secrets.clone(),
         };
-        let mut certified = certify::check(namespace, &used).await?;
-        self.fault = self.fault.take().or(certified.fault.take());
-        self.expires = certified.expires;
-        self.looked = Some(Instant::now());
+        let mut status = secrets::check(namespace, &used).await?;
+        self.fault = self.fault.take().or(status.fault.take());
+        self.expires = status.expires;
+        self.checked_at = Some(Instant::now());
         self.generation = generation;
-        Ok(certified)
+        Ok(status)
     }
 
-    pub fn said(&self) -> Said {
+    pub fn condition(&self) -> ClusterCondition {
         match (&self.fault, self.expires) {
-            (Some(fault), _) => Said::new(CERTIFICATES, false, "CertificateFault", fault.to_string()),
+            (Some(fault), _) => ClusterCondition::new(CERTIFICATES, false, "CertificateFault", fault.to_string()),
             (None, Some(end)) => {
                 let text = format!("the first certificate expires on {}", end.date());
-                Said::new(CERTIFICATES, true, "Valid", text)
+                ClusterCondition::new(CERTIFICATES, true, "Valid", text)
             }
-            (None, None) => Said {
+            (None, None) => ClusterCondition {
                 is_true: None,
-                ..Said::new(CERTIFICATES, false, "NotRead", "the controller has not read them yet")
+                ..ClusterCondition::new(CERTIFICATES, false, "NotRead", "the controller has not read them yet")
             },
         }
     }

@@ -1,5 +1,5 @@
-//! Reads the objects of a cluster, and makes or changes those that the controller is responsible for. All checks come before
-//! the first write.
+//! Reads the objects of a cluster, and creates or changes those that the controller is responsible for. All checks come
+//! before the first write.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
@@ -7,19 +7,19 @@ use serde_json::json;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{OBJECTS_AGE_MAX, Objects, PAUSE_STALLED, Reconciler, Trouble};
+use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
 use crate::crd::QuorateCluster;
 use crate::layout::Layout;
 use crate::objects::names;
-use crate::observe::scene::{self, Scene};
+use crate::observe::resources::{self, Resources};
 use crate::world::REPLICAS_MAX;
-use crate::{guard, provide, tidy};
+use crate::{apply, bootstrap_guard, pvc_cleanup};
 
-/// What there is under the cluster's name.
-pub(super) enum Found {
+/// The result of loading the objects with the cluster's name.
+pub(super) enum Loaded {
     Nothing,
     /// It is being deleted, or waits for that.
-    Leaving,
+    Deleting,
     Cluster(Box<Objects>),
 }
 
@@ -31,55 +31,55 @@ impl Reconciler {
         (!is_due).then_some(objects)
     }
 
-    pub(super) async fn load(&mut self) -> Result<Found, Trouble> {
+    pub(super) async fn load(&mut self) -> Result<Loaded, RoundError> {
         let (owner, set) = tokio::try_join!(self.namespace.get::<QuorateCluster>(&self.name), self.read_set())?;
         let set = match (&owner, set) {
-            (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Found::Leaving),
-            (_, Some(set)) if set.metadata.deletion_timestamp.is_some() => return Ok(Found::Leaving),
+            (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
+            (_, Some(set)) if set.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
             (Some(owner), set) => self.maintain_object(owner, set).await?,
             // Kubernetes deletes it, because its QuorateCluster no longer exists.
-            (None, Some(set)) if scene::owner(&set).is_some() => return Ok(Found::Leaving),
+            (None, Some(set)) if resources::owner(&set).is_some() => return Ok(Loaded::Deleting),
             (None, Some(set)) if set.annotations().contains_key(names::FOUNDERS) => self.maintain_release(set).await?,
-            (None, _) => return Ok(Found::Nothing),
+            (None, _) => return Ok(Loaded::Nothing),
         };
         let is_paused = owner
             .as_ref()
             .map_or(is_on(&set, names::PAUSED), |owner| owner.spec.paused);
-        let mut scene = Scene::read(&self.namespace, set).await?;
+        let mut resources = Resources::read(&self.namespace, set).await?;
         if !is_paused {
-            guard::extend(&self.namespace, &mut scene).await?;
+            bootstrap_guard::extend(&self.namespace, &mut resources).await?;
             if let Some(owner) = &owner {
-                tidy::tidy(&self.namespace, owner, &mut scene).await?;
+                pvc_cleanup::set_claim_owners(&self.namespace, owner, &mut resources).await?;
             }
         }
         let at = Instant::now();
-        Ok(Found::Cluster(Box::new(Objects { owner, scene, at })))
+        Ok(Loaded::Cluster(Box::new(Objects { owner, resources, at })))
     }
 
     async fn maintain_object(
         &mut self,
         owner: &QuorateCluster,
         set: Option<StatefulSet>,
-    ) -> Result<StatefulSet, Trouble> {
-        check_size("spec.replicas", provide::replicas(owner))?;
-        let founders = provide::check(&self.namespace, &self.context.defaults, owner, set.as_ref()).await?;
+    ) -> Result<StatefulSet, RoundError> {
+        check_size("spec.replicas", apply::replicas(owner))?;
+        let founders = apply::check(&self.namespace, &self.context.defaults, owner, set.as_ref()).await?;
         set.as_ref().map_or(Ok(()), check_sizes)?;
         let renews = set.is_none() || self.are_certificates_due(Some(owner));
         if renews {
             self.certificates.begin();
         }
         let set = if owner.spec.paused {
-            set.ok_or_else(|| Trouble::Stalled {
+            set.ok_or_else(|| RoundError::Stalled {
                 reason: "Paused",
                 message: "the cluster was paused before it was made: set paused to false".to_owned(),
             })?
         } else {
             if renews {
                 self.certificates
-                    .provide(&self.context, &self.namespace, owner, set.is_some())
+                    .ensure(&self.context, &self.namespace, owner, set.is_some())
                     .await?;
             }
-            self.provide(owner, set, founders).await?
+            self.ensure(owner, set, founders).await?
         };
         if renews {
             self.read_certificates(&set, owner.metadata.generation).await?;
@@ -87,27 +87,27 @@ impl Reconciler {
         Ok(set)
     }
 
-    async fn provide(
+    async fn ensure(
         &mut self,
         owner: &QuorateCluster,
         set: Option<StatefulSet>,
         founders: u32,
-    ) -> Result<StatefulSet, Trouble> {
+    ) -> Result<StatefulSet, RoundError> {
         let (namespace, defaults) = (&self.namespace, &self.context.defaults);
-        let is_current = set.as_ref().is_some_and(|set| provide::is_current(owner, set));
+        let is_current = set.as_ref().is_some_and(|set| apply::is_current(owner, set));
         // Other clients may have changed the objects since.
-        let is_due = self.provided.is_none_or(|at| at.elapsed() >= PAUSE_STALLED);
+        let is_due = self.applied_at.is_none_or(|at| at.elapsed() >= REQUEUE_STALLED);
         if !is_current || is_due || self.taken.is_some() {
-            self.taken = provide::surroundings(namespace, defaults, owner, founders).await?;
-            self.provided = Some(Instant::now());
+            self.taken = apply::supporting_objects(namespace, defaults, owner, founders).await?;
+            self.applied_at = Some(Instant::now());
         }
         match set {
             Some(set) if is_current => Ok(set),
-            set => Ok(provide::statefulset(namespace, defaults, owner, set, founders).await?),
+            set => Ok(apply::statefulset(namespace, defaults, owner, set, founders).await?),
         }
     }
 
-    async fn maintain_release(&mut self, set: StatefulSet) -> Result<StatefulSet, Trouble> {
+    async fn maintain_release(&mut self, set: StatefulSet) -> Result<StatefulSet, RoundError> {
         check_sizes(&set)?;
         self.taken = None;
         let set = self.take_over(set).await?;
@@ -121,9 +121,9 @@ impl Reconciler {
         Ok(set)
     }
 
-    /// The controller restarts the pods of the chart's StatefulSet itself, because Kubernetes would go by ordinals, and not
-    /// by the quorum. The chart keeps this setting.
-    async fn take_over(&self, set: StatefulSet) -> Result<StatefulSet, Trouble> {
+    /// The controller restarts the pods of the chart's StatefulSet itself, because Kubernetes would go by ordinals, and
+    /// not by the quorum. The chart keeps this setting.
+    async fn take_over(&self, set: StatefulSet) -> Result<StatefulSet, RoundError> {
         let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
         let is_taken = strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete");
         if is_taken || is_on(&set, names::PAUSED) {
@@ -139,20 +139,22 @@ impl Reconciler {
 
     fn are_certificates_due(&self, owner: Option<&QuorateCluster>) -> bool {
         let generation = owner.and_then(|owner| owner.metadata.generation);
-        self.certificates.is_due(generation, self.crew.is_heard())
+        self.certificates.is_due(generation, self.clients.is_reachable())
     }
 
-    async fn read_certificates(&mut self, set: &StatefulSet, generation: Option<i64>) -> Result<(), Trouble> {
+    async fn read_certificates(&mut self, set: &StatefulSet, generation: Option<i64>) -> Result<(), RoundError> {
         let certified = self
             .certificates
-            .look(&self.namespace, &Layout::of(set), generation)
+            .check(&self.namespace, &Layout::of(set), generation)
             .await?;
         if let Some(credentials) = certified.credentials {
-            self.crew.log_in(credentials);
+            self.clients.set_credentials(credentials);
         }
         if let Some(end) = certified.expires {
             let cluster = [self.namespace.name.as_str(), &self.name];
-            self.context.metrics.certificate_ends(cluster, end.unix_timestamp());
+            self.context
+                .metrics
+                .set_certificate_expiry(cluster, end.unix_timestamp());
         }
         Ok(())
     }
@@ -163,7 +165,7 @@ fn is_on(set: &StatefulSet, annotation: &str) -> bool {
 }
 
 /// Kubernetes limits none of these numbers, and the controller's memory would grow with them.
-fn check_sizes(set: &StatefulSet) -> Result<(), Trouble> {
+fn check_sizes(set: &StatefulSet) -> Result<(), RoundError> {
     let replicas = set.spec.as_ref().and_then(|spec| spec.replicas);
     check_size(
         "spec.replicas of the StatefulSet",
@@ -180,11 +182,11 @@ fn check_sizes(set: &StatefulSet) -> Result<(), Trouble> {
         })
 }
 
-fn check_size(field: &str, number: u32) -> Result<(), Trouble> {
+fn check_size(field: &str, number: u32) -> Result<(), RoundError> {
     if number <= REPLICAS_MAX {
         return Ok(());
     }
-    Err(Trouble::Stalled {
+    Err(RoundError::Stalled {
         reason: "TooManyReplicas",
         message: format!("{field} is {number}, and the controller manages at most {REPLICAS_MAX} pods: lower it"),
     })

@@ -4,84 +4,94 @@ use k8s_openapi::jiff::Timestamp;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::load::Found;
-use super::{Next, Objects, PAUSE_BUSY, PAUSE_QUIET, PAUSE_STALLED, Reconciler, Trouble};
-use crate::act::{self, Stage};
+use super::load::Loaded;
+use super::{Objects, REQUEUE_BUSY, REQUEUE_IDLE, REQUEUE_STALLED, Reconciler, Requeue, RoundError};
+use crate::apply;
+use crate::conditions::{ClusterCondition, STALLED};
 use crate::crd::{OnScaleDown, QuorateCluster};
-use crate::observe::Scene;
-use crate::observe::facts::{self, Wishes};
-use crate::observe::volumes::{self, Lost};
+use crate::execute::{self, Executor};
+use crate::observe::Resources;
+use crate::observe::facts::{self, DesiredState};
+use crate::observe::lost_volumes::{self, NodeFailures};
 use crate::plan::{self, Action};
-use crate::provide;
-use crate::report::{STALLED, Said};
 use crate::world::World;
 
 impl Reconciler {
-    pub(super) async fn attempt(&mut self) -> Result<Next, Trouble> {
-        let (Objects { owner, scene, at }, is_fresh) = match self.cached() {
+    pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
+        let (Objects { owner, resources, at }, is_fresh) = match self.cached() {
             Some(objects) => (objects, false),
             None => match self.load().await? {
-                Found::Nothing => return Ok(Next::Never),
-                Found::Leaving => return Ok(Next::After(PAUSE_STALLED)),
-                Found::Cluster(objects) => (*objects, true),
+                Loaded::Nothing => return Ok(Requeue::Never),
+                Loaded::Deleting => return Ok(Requeue::After(REQUEUE_STALLED)),
+                Loaded::Cluster(objects) => (*objects, true),
             },
         };
-        let voices = self.crew.ask(&scene.layout, &facts::addresses(&scene)).await;
-        let voices = voices.map_err(|message| Trouble::Stalled {
+        let statuses = self
+            .clients
+            .poll(&resources.layout, &facts::addresses(&resources))
+            .await;
+        let statuses = statuses.map_err(|error| RoundError::Stalled {
             reason: "CertificateFault",
-            message,
+            message: error.to_string(),
         })?;
-        let silent = facts::silent(&scene, &voices);
-        let lost = match self.context.sees_nodes {
-            true => volumes::find(&self.context.client, &scene, &silent, &mut self.absences).await?,
-            false => Lost::default(),
+        let unresponsive = facts::unresponsive(&resources, &statuses);
+        let node_failures = match self.context.can_read_nodes {
+            true => {
+                lost_volumes::find(&self.context.client, &resources, &unresponsive, &mut self.missing_nodes).await?
+            }
+            false => NodeFailures::default(),
         };
-        let wishes = owner.as_ref().map(|owner| wishes(owner, &scene));
-        let world = facts::world(&scene, wishes, &voices, &lost, Timestamp::now());
+        let desired = owner.as_ref().map(|owner| desired_state(owner, &resources));
+        let world = facts::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
         let action = plan::decide(&world);
         if action.is_some() && !is_fresh {
             // The objects may have changed since they were read.
-            return Ok(Next::Now);
+            return Ok(Requeue::Now);
         }
         if Instant::now() >= *self.context.until.borrow() {
             // The task that renews the lease ends this one soon.
-            return Ok(Next::After(PAUSE_BUSY));
+            return Ok(Requeue::After(REQUEUE_BUSY));
         }
         let conditions = plan::conditions(&world, action.as_ref());
-        self.said = self.statements(conditions, owner.as_ref(), &scene);
+        self.conditions = self.all_conditions(conditions, owner.as_ref(), &resources);
         let done = match &action {
             Some(action) => {
-                let stage = Stage {
+                let executor = Executor {
                     namespace: &self.namespace,
-                    scene: &scene,
+                    resources: &resources,
                     world: &world,
-                    crew: &self.crew,
-                    voices: &voices,
+                    clients: &self.clients,
+                    statuses: &statuses,
                 };
-                Some(stage.perform(action).await)
+                Some(executor.execute(action).await)
             }
             None => None,
         };
         // Before the status is written, because two statuses in turn would wake this task again and again.
-        if let Some(Err(act::Error::NameTaken(taken))) = done {
-            return Err(provide::Error::from(taken).into());
+        if let Some(Err(execute::Error::NameTaken(taken))) = done {
+            return Err(apply::Error::from(taken).into());
         }
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.world(cluster, &world);
-        self.objects = Some(self.write_status(owner, scene, &world, &voices, at).await?);
+        self.objects = Some(self.write_status(owner, resources, &world, &statuses, at).await?);
         match (action, done) {
             (Some(action), Some(done)) => self.after(&action, &world, done),
-            _ => Ok(Next::After(self.pause())),
+            _ => Ok(Requeue::After(self.delay())),
         }
     }
 
-    fn statements(&self, conditions: Vec<plan::Condition>, owner: Option<&QuorateCluster>, scene: &Scene) -> Vec<Said> {
-        let mut said: Vec<Said> = conditions.into_iter().map(Said::from).collect();
-        said.push(self.certificates.said());
-        let size = owner.and_then(|owner| provide::kept_size(owner, &scene.set));
-        said.push(match (&self.taken, size) {
-            (Some(taken), _) => Said::new(STALLED, true, "NameTaken", taken.to_string()),
-            (None, Some(size)) => Said::new(
+    fn all_conditions(
+        &self,
+        planned: Vec<plan::Condition>,
+        owner: Option<&QuorateCluster>,
+        resources: &Resources,
+    ) -> Vec<ClusterCondition> {
+        let mut conditions: Vec<ClusterCondition> = planned.into_iter().map(ClusterCondition::from).collect();
+        conditions.push(self.certificates.condition());
+        let size = owner.and_then(|owner| apply::kept_size(owner, &resources.set));
+        conditions.push(match (&self.taken, size) {
+            (Some(taken), _) => ClusterCondition::new(STALLED, true, "NameTaken", taken.to_string()),
+            (None, Some(size)) => ClusterCondition::new(
                 STALLED,
                 true,
                 "VolumesKeepTheirSize",
@@ -90,57 +100,62 @@ impl Reconciler {
                      enlarge each PersistentVolumeClaim yourself if its storage class allows that"
                 ),
             ),
-            (None, None) => Said::new(STALLED, false, "Works", "nothing keeps the controller from its work"),
+            (None, None) => ClusterCondition::new(STALLED, false, "Works", "nothing keeps the controller from its work"),
         });
-        said
+        conditions
     }
 
-    fn after(&mut self, action: &Action, world: &World, done: Result<(), act::Error>) -> Result<Next, Trouble> {
+    fn after(
+        &mut self,
+        action: &Action,
+        world: &World,
+        done: Result<(), execute::Error>,
+    ) -> Result<Requeue, RoundError> {
         let (namespace, cluster) = (&self.namespace.name, &self.name);
-        let pod = act::subject(action, world).map(|ordinal| world.pod_name(ordinal));
+        let pod = execute::subject(action, world).map(|ordinal| world.pod_name(ordinal));
         let pod = pod.unwrap_or_default();
-        let name = act::name(action);
+        let name = execute::name(action);
         let outcome = match &done {
             Ok(()) => "done",
             Err(_) => "refused",
         };
         self.context.metrics.action(name, outcome);
-        // What was read before is no longer true.
+        // The cached objects are stale.
         self.objects = None;
         match done {
             Ok(()) => {
                 info!(%namespace, %cluster, action = name, %pod, "changed a cluster");
-                Ok(Next::Now)
+                Ok(Requeue::Now)
             }
-            Err(error @ act::Error::Member { .. }) => {
+            Err(error @ execute::Error::Member { .. }) => {
                 warn!(%namespace, %cluster, action = name, %pod, %error, "members refuse a change for now; trying again");
-                Ok(Next::After(PAUSE_BUSY))
+                Ok(Requeue::After(REQUEUE_BUSY))
             }
-            Err(act::Error::NameTaken(taken)) => Err(provide::Error::from(taken).into()),
-            Err(act::Error::Kubernetes(error)) => Err(error.into()),
+            Err(execute::Error::NameTaken(taken)) => Err(apply::Error::from(taken).into()),
+            Err(execute::Error::Kubernetes(error)) => Err(error.into()),
         }
     }
 
-    fn pause(&self) -> std::time::Duration {
-        let is_quiet = |said: &Said| match said.kind {
-            "Progressing" => said.is_true == Some(false),
-            "Available" => said.is_true == Some(true) || said.reason == "Hibernates",
+    fn delay(&self) -> std::time::Duration {
+        let is_idle = |condition: &ClusterCondition| match condition.kind {
+            "Progressing" => condition.is_true == Some(false),
+            "Available" => condition.is_true == Some(true) || condition.reason == "Hibernates",
             _ => true,
         };
-        match self.said.iter().all(is_quiet) {
-            true => PAUSE_QUIET,
-            false => PAUSE_BUSY,
+        match self.conditions.iter().all(is_idle) {
+            true => REQUEUE_IDLE,
+            false => REQUEUE_BUSY,
         }
     }
 }
 
-fn wishes(owner: &QuorateCluster, scene: &Scene) -> Wishes {
+fn desired_state(owner: &QuorateCluster, resources: &Resources) -> DesiredState {
     let repair = &owner.spec.repair;
-    Wishes {
-        replicas: provide::replicas(owner),
+    DesiredState {
+        replicas: apply::replicas(owner),
         is_paused: owner.spec.paused,
         deletes_below: match owner.spec.storage.on_scale_down {
-            OnScaleDown::Delete => provide::peak_replicas(owner, Some(&scene.set)),
+            OnScaleDown::Delete => apply::peak_replicas(owner, Some(&resources.set)),
             OnScaleDown::Keep => 0,
         },
         repairs_max: match repair.enabled {

@@ -1,4 +1,4 @@
-//! Writes what the controller has to say, where users look: in the status of a `QuorateCluster`, or in an annotation of the
+//! Writes the conditions where users look: in the status of a `QuorateCluster`, or in an annotation of the
 //! chart's StatefulSet. Nothing is written if nothing has changed.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -9,15 +9,15 @@ use serde_json::json;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{Objects, Reconciler, Trouble};
+use super::{Objects, Reconciler, RoundError};
+use crate::apply;
+use crate::conditions::{self, ClusterCondition, headline};
 use crate::crd::{MemberStatus, QuorateCluster, Status};
 use crate::kubernetes::Error;
 use crate::members::Report;
 use crate::objects::names;
-use crate::observe::scene::{self, Scene};
-use crate::observe::{Voices, facts};
-use crate::provide;
-use crate::report::{self, Said, headline};
+use crate::observe::MemberStatuses;
+use crate::observe::resources::{self, Resources};
 use crate::world::World;
 
 impl Reconciler {
@@ -25,40 +25,40 @@ impl Reconciler {
     pub(super) async fn write_status(
         &mut self,
         owner: Option<QuorateCluster>,
-        mut scene: Scene,
+        mut resources: Resources,
         world: &World,
-        voices: &Voices,
+        statuses: &MemberStatuses,
         at: Instant,
-    ) -> Result<Objects, Trouble> {
+    ) -> Result<Objects, RoundError> {
         let cluster = [self.namespace.name.as_str(), &self.name];
-        self.context.metrics.said(cluster, &self.said);
+        self.context.metrics.set_conditions(cluster, &self.conditions);
         let owner = match owner {
             Some(owner) => {
-                let status = self.status(&owner, &scene, world, voices);
+                let status = self.status(&owner, &resources, world, statuses);
                 Some(self.write_to_owner(owner, status).await?)
             }
             None => {
-                scene.set = self.annotate(scene.set).await?;
+                resources.set = self.annotate(resources.set).await?;
                 None
             }
         };
         let about = match &owner {
             Some(owner) => owner.object_ref(&()),
-            None => scene.set.object_ref(&()),
+            None => resources.set.object_ref(&()),
         };
-        self.tell(&about).await;
-        Ok(Objects { owner, scene, at })
+        self.publish(&about).await;
+        Ok(Objects { owner, resources, at })
     }
 
     /// After a round that was not completed: keeps what the status says of the members.
-    pub(super) async fn write_status_alone(&mut self) -> Result<(), Error> {
+    pub(super) async fn write_failure_status(&mut self) -> Result<(), Error> {
         let cluster = [self.namespace.name.as_str(), &self.name];
-        self.context.metrics.said(cluster, &self.said);
+        self.context.metrics.set_conditions(cluster, &self.conditions);
         let about = match self.namespace.get::<QuorateCluster>(&self.name).await? {
             Some(owner) => {
                 let status = Status {
                     reason: self.reason(),
-                    conditions: self.conditions(&owner),
+                    conditions: self.status_conditions(&owner),
                     observed_generation: owner.metadata.generation,
                     ready_replicas: 0,
                     leader: None,
@@ -67,38 +67,49 @@ impl Reconciler {
                 self.write_to_owner(owner, status).await?.object_ref(&())
             }
             None => match self.read_set().await? {
-                Some(set) if scene::owner(&set).is_none() => self.annotate(set).await?.object_ref(&()),
+                Some(set) if resources::owner(&set).is_none() => self.annotate(set).await?.object_ref(&()),
                 _ => return Ok(()),
             },
         };
-        self.tell(&about).await;
+        self.publish(&about).await;
         Ok(())
     }
 
     fn reason(&self) -> String {
-        headline(&self.said)
-            .map(|said| said.reason.to_owned())
+        headline(&self.conditions)
+            .map(|condition| condition.reason.to_owned())
             .unwrap_or_default()
     }
 
-    fn conditions(&self, owner: &QuorateCluster) -> Vec<crate::crd::Condition> {
+    fn status_conditions(&self, owner: &QuorateCluster) -> Vec<crate::crd::Condition> {
         let before = owner.status.as_ref().map(|status| status.conditions.as_slice());
         let generation = owner.metadata.generation;
-        report::conditions(&self.said, before.unwrap_or_default(), generation, Timestamp::now())
+        conditions::for_status(
+            &self.conditions,
+            before.unwrap_or_default(),
+            generation,
+            Timestamp::now(),
+        )
     }
 
-    fn status(&self, owner: &QuorateCluster, scene: &Scene, world: &World, voices: &Voices) -> Status {
-        let serving = voices.reports.values().filter(|report| facts::serves(report));
+    fn status(
+        &self,
+        owner: &QuorateCluster,
+        resources: &Resources,
+        world: &World,
+        statuses: &MemberStatuses,
+    ) -> Status {
+        let serving = statuses.reports.values().filter(|report| report.is_serving());
         let leaders = serving.clone().filter_map(|report| report.leader.as_ref());
         let is_leader = |report: &&Report| leaders.clone().any(|leader| Some(leader) == report.member_id.as_ref());
         let versions = serving.clone().filter_map(|report| report.version.clone());
         let selector = names::selector(&self.name)
             .into_iter()
             .map(|(key, value)| format!("{key}={value}"));
-        let listing = voices.confirmed.as_ref().map(|(_, listing)| listing);
+        let listing = statuses.confirmed.as_ref().map(|(_, listing)| listing);
         Status {
             observed_generation: owner.metadata.generation,
-            replicas: i32::try_from(scene.pods.len()).unwrap_or(i32::MAX),
+            replicas: i32::try_from(resources.pods.len()).unwrap_or(i32::MAX),
             ready_replicas: i32::try_from(serving.clone().filter(|report| !report.is_learner).count())
                 .unwrap_or(i32::MAX),
             selector: selector.collect::<Vec<_>>().join(","),
@@ -106,10 +117,10 @@ impl Reconciler {
             version: versions.min_by_key(|version| numbers(version)),
             reason: self.reason(),
             cluster_id: listing.map(|listing| listing.cluster.to_string()),
-            client_secret: Some(scene.layout.client_secret.clone()),
-            endpoints: provide::endpoints(owner, &self.context.defaults.domain),
-            members: members(world, voices),
-            conditions: self.conditions(owner),
+            client_secret: Some(resources.layout.client_secret.clone()),
+            endpoints: apply::endpoints(owner, &self.context.defaults.domain),
+            members: members(world, statuses),
+            conditions: self.status_conditions(owner),
         }
     }
 
@@ -127,7 +138,8 @@ impl Reconciler {
     }
 
     async fn annotate(&self, set: StatefulSet) -> Result<StatefulSet, Error> {
-        let text = headline(&self.said).map(|said: &Said| format!("{}: {}", said.reason, said.message));
+        let text = headline(&self.conditions)
+            .map(|condition: &ClusterCondition| format!("{}: {}", condition.reason, condition.message));
         if set.annotations().get(names::STATUS) == text.as_ref() {
             return Ok(set);
         }
@@ -135,16 +147,16 @@ impl Reconciler {
         self.namespace.merge(&self.name, &patch).await
     }
 
-    async fn tell(&mut self, about: &ObjectReference) {
-        if let Err(error) = self.herald.tell(&self.said, about).await {
+    async fn publish(&mut self, about: &ObjectReference) {
+        if let Err(error) = self.events.publish(&self.conditions, about).await {
             warn!(namespace = %self.namespace.name, cluster = %self.name, %error, "could not send an event");
         }
     }
 }
 
-fn members(world: &World, voices: &Voices) -> Vec<MemberStatus> {
+fn members(world: &World, statuses: &MemberStatuses) -> Vec<MemberStatus> {
     let state = |name: &str| {
-        let report = voices.reports.values().find(|report| report.name == name);
+        let report = statuses.reports.values().find(|report| report.name == name);
         let state = report.map_or("silent", |report| report.state.as_str());
         let mut letters = state.chars();
         let first = letters.next().map(|first| first.to_ascii_uppercase());

@@ -10,7 +10,7 @@ use quorate_types::MemberId;
 
 use super::{Member, Ordinal};
 
-/// How the host names of a StatefulSet's pods are made: `kv-3.kv.default.svc`.
+/// The parts of the host names of a StatefulSet's pods: `kv-3.kv.default.svc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     /// Name of the StatefulSet.
@@ -22,7 +22,7 @@ pub struct Naming {
 
 /// A row of the members table, as `MemberList` returns it.
 #[derive(Clone, Debug, Default)]
-pub struct Listed {
+pub struct ListedMember {
     pub id: MemberId,
     pub name: String,
     pub peer_urls: Vec<String>,
@@ -31,9 +31,9 @@ pub struct Listed {
 
 impl Naming {
     /// Finds each member's pod. If two members have URLs of the same pod, the second belongs to none.
-    pub fn members(&self, listed: impl IntoIterator<Item = Listed>) -> Vec<Member> {
+    pub fn members(&self, listed: impl IntoIterator<Item = ListedMember>) -> Vec<Member> {
         let mut taken = BTreeSet::new();
-        let member = |listed: Listed| {
+        let member = |listed: ListedMember| {
             let mut ordinals = listed.peer_urls.iter().filter_map(|url| self.ordinal(url));
             let urls = listed.peer_urls.join(",");
             Member {
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn members_are_found_by_url_and_never_by_place_or_name() {
-        let listed = |id, name: &str, host: &str| Listed {
+        let listed = |id, name: &str, host: &str| ListedMember {
             id: MemberId(id),
             name: name.to_owned(),
             peer_urls: vec![format!("https://{host}:2380")],

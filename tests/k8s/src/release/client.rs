@@ -1,4 +1,4 @@
-//! What clients of a release see: its Secret, its members and their leader.
+//! The clients' view of a release: its Secret, its members and their leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use quorate_types::proto::etcdserverpb::{
     Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse,
 };
 
-use super::{LIMIT, NAME, Release};
+use super::{NAME, Release, TIMEOUT};
 use crate::kubectl::{attempt, wait_for};
 
 /// The member that leads, and since which term.
@@ -58,7 +58,7 @@ impl Release {
     /// The URLs of all members, as they publish them, with the certificates of the Secret.
     pub fn all_endpoints(&self) -> Vec<Endpoint> {
         let tls = self.endpoints().unwrap().remove(0).tls;
-        let members = wait_for("the list of members", LIMIT, || self.members()).0;
+        let members = wait_for("the list of members", TIMEOUT, || self.members()).0;
         let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
         urls.map(|url| Endpoint { url, tls: tls.clone() }).collect()
     }
@@ -73,24 +73,24 @@ impl Release {
     /// The members, as a quorum knows them.
     pub fn members(&self) -> Result<Vec<Member>, String> {
         let client = self.client()?;
-        let answer: MemberListResponse = background::wait_for(async move {
+        let response: MemberListResponse = background::wait_for(async move {
             let request = MemberListRequest { linearizable: true };
             client
                 .call("/etcdserverpb.Cluster/MemberList", &request, Retry::IfUnavailable)
                 .await
         })
         .map_err(|status| format!("list the members: {status}"))?;
-        Ok(answer.members)
+        Ok(response.members)
     }
 
     /// The id of each member by its name.
     pub fn ids(&self) -> BTreeMap<String, u64> {
-        let (members, _) = wait_for("the list of members", LIMIT, || self.members());
+        let (members, _) = wait_for("the list of members", TIMEOUT, || self.members());
         members.into_iter().map(|member| (member.name, member.id)).collect()
     }
 
     /// Waits until a new member has taken over the name `name` from the member `old`. Returns how long that took.
-    pub fn wait_replaced(&self, name: &str, old: u64, limit: Duration) -> Duration {
+    pub fn wait_replaced(&self, name: &str, old: u64, timeout: Duration) -> Duration {
         let what = format!("a new member {name}");
         let replaced = || {
             let members = self.members()?;
@@ -99,7 +99,7 @@ impl Release {
                 _ => Err(format!("the members are {members:?}")),
             }
         };
-        wait_for(&what, limit, replaced).1
+        wait_for(&what, timeout, replaced).1
     }
 
     pub fn put(&self, key: &'static str, value: &'static str) {
@@ -107,7 +107,7 @@ impl Release {
             let client = self.client()?;
             background::wait_for(async move { client.put(key, value).await }).map_err(|status| status.to_string())
         };
-        wait_for("a write", LIMIT, put);
+        wait_for("a write", TIMEOUT, put);
     }
 
     pub fn read(&self, key: &'static str) -> Option<String> {
@@ -115,7 +115,7 @@ impl Release {
             let client = self.client()?;
             background::wait_for(async move { client.get(key).await }).map_err(|status| status.to_string())
         };
-        let kv = wait_for("a read", LIMIT, read).0.kvs.pop()?;
+        let kv = wait_for("a read", TIMEOUT, read).0.kvs.pop()?;
         Some(String::from_utf8_lossy(&kv.value).into_owned())
     }
 
@@ -135,12 +135,12 @@ impl Release {
             let all: Vec<_> = flags.iter().map(String::as_str).chain(args.iter().copied()).collect();
             attempt(self.settings.quoratectl.to_str().unwrap(), &all, "")
         };
-        wait_for("quoratectl", LIMIT, run).0
+        wait_for("quoratectl", TIMEOUT, run).0
     }
 
     /// Waits for `count` members, and checks that each of their pods has the key.
     pub fn assert_all_have(&self, count: usize, key: &str, value: &str) {
-        self.wait_members(count, 2 * LIMIT);
+        self.wait_members(count, 2 * TIMEOUT);
         for ordinal in 0..count {
             assert_eq!(
                 self.ctl(ordinal, &["get", key, "--print-value-only"]).trim(),
@@ -154,7 +154,7 @@ impl Release {
     pub fn leader(&self) -> Result<Leader, String> {
         let tls = self.endpoints()?.remove(0).tls;
         let members = self.members()?;
-        let mut said = BTreeSet::new();
+        let mut message = BTreeSet::new();
         for member in &members {
             let url = member
                 .client_ur_ls
@@ -169,7 +169,7 @@ impl Release {
                 endpoint.rpc().unary(path, &StatusRequest::default()).await
             })
             .map_err(|status| format!("ask {} for its status: {status}", member.name))?;
-            said.insert((status.leader, status.raft_term));
+            message.insert((status.leader, status.raft_term));
         }
         let leads = |(id, term)| {
             let leader = members.iter().find(|member| member.id == id)?;
@@ -178,22 +178,22 @@ impl Release {
                 term,
             })
         };
-        match said.len() {
-            1 => said
+        match message.len() {
+            1 => message
                 .pop_first()
                 .and_then(leads)
                 .ok_or_else(|| "there is no leader".to_owned()),
-            _ => Err(format!("the members name several leaders and terms: {said:?}")),
+            _ => Err(format!("the members name several leaders and terms: {message:?}")),
         }
     }
 
     pub fn wait_leader(&self) -> Leader {
-        wait_for("the members to agree on a leader", LIMIT, || self.leader()).0
+        wait_for("the members to agree on a leader", TIMEOUT, || self.leader()).0
     }
 
-    /// Starts clients that use the Secret as applications do. All their answers are recorded.
+    /// Starts clients that use the Secret as applications do. All their responses are recorded.
     pub fn load(&self) -> Running {
-        let (endpoints, _) = wait_for("the Secret for applications", LIMIT, || self.endpoints());
+        let (endpoints, _) = wait_for("the Secret for applications", TIMEOUT, || self.endpoints());
         let load = Load::at(endpoints, &self.dir).clients(8).watchers(1).retrying();
         // A member without power does not even refuse requests. Clients then soon try another one.
         load.thinking(Duration::from_millis(20))
@@ -202,8 +202,8 @@ impl Release {
     }
 }
 
-/// Ends the load and checks its record: no acknowledged write is lost, and all answers fit one order of all operations.
-/// Returns a summary.
+/// Ends the load and checks its record: no acknowledged write is lost, and all responses fit one order of all
+/// operations. Returns a summary.
 pub fn finish(load: Running) -> String {
     let record = load.finish();
     record.check();

@@ -6,31 +6,31 @@ use std::process::{Child, Command, Stdio};
 use quorate_kit::load::Endpoint;
 
 use crate::kubectl::{attempt, wait_for};
-use crate::release::{LIMIT, Release};
+use crate::release::{Release, TIMEOUT};
 use crate::settings::Settings;
 
 /// The first API server has the same address and another port.
 const ADDRESS: &str = "10.245.0.1";
 const PORT: u16 = 7443;
 
-/// The process ends with its owner.
+/// The process exits with its owner.
 struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.0.kill(); // fails only if it has ended
+        let _ = self.0.kill(); // fails only if it has exited
         let _ = self.0.wait();
     }
 }
 
 pub fn apiserver(settings: &Settings) -> String {
     let release = Release::install(settings, "apiserver", &[]);
-    release.wait_members(3, LIMIT);
+    release.wait_members(3, TIMEOUT);
     let _server = start(settings, &release.endpoints().unwrap());
     let server = format!("--server=https://{ADDRESS}:{PORT}");
-    let ask = |args: &[&str]| attempt("kubectl", &[&[server.as_str()], args].concat(), "");
-    let (_, ready) = wait_for("the second API server", LIMIT, || ask(&["get", "--raw", "/readyz"]));
-    ask(&["create", "namespace", "second"]).unwrap();
+    let call = |args: &[&str]| attempt("kubectl", &[&[server.as_str()], args].concat(), "");
+    let (_, ready) = wait_for("the second API server", TIMEOUT, || call(&["get", "--raw", "/readyz"]));
+    call(&["create", "namespace", "second"]).unwrap();
     let stored = release.read("/registry/namespaces/second");
     assert!(stored.is_some(), "the API server keeps its objects elsewhere");
     format!("ready after {:.1} s", ready.as_secs_f32())

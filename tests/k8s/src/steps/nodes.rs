@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::kubectl::{attempt, get, kubectl, wait_for};
-use crate::release::{LIMIT, Release, finish, is_ready};
+use crate::release::{Release, TIMEOUT, finish, is_ready};
 use crate::settings::Settings;
 
 pub fn drain(settings: &Settings) -> String {
     let release = Release::install(settings, "drain", &[]);
-    release.wait_members(3, LIMIT);
+    release.wait_members(3, TIMEOUT);
     let before = release.ids();
     let load = release.load();
     let mut times = Vec::new();
@@ -32,15 +32,15 @@ pub fn drain(settings: &Settings) -> String {
         kubectl(&["uncordon", node]);
         drained.unwrap_or_else(|error| panic!("{error}"));
         times.push(format!("{:.1} s", time.as_secs_f32()));
-        release.wait_members(3, LIMIT);
+        release.wait_members(3, TIMEOUT);
     }
     assert_eq!(release.ids(), before, "the members must be the same");
     format!("drained in {}; {}", times.join(", "), finish(load))
 }
 
-pub fn plug(settings: &Settings) -> String {
+pub fn power_failure(settings: &Settings) -> String {
     let release = Release::install(settings, "plug", &[]);
-    release.wait_members(3, LIMIT);
+    release.wait_members(3, TIMEOUT);
     let before = release.ids();
     let load = release.load();
     let leader = release.wait_leader().name;
@@ -48,13 +48,15 @@ pub fn plug(settings: &Settings) -> String {
     load.wait_acknowledged(100);
 
     settings.power("off", &node);
-    let (_, noticed) = wait_for("the control plane to notice", LIMIT, || match get(&["node", &node])? {
-        object if is_ready(&object) => Err(format!("{node} counts as ready")),
-        _ => Ok(()),
+    let (_, noticed) = wait_for("the control plane to notice", TIMEOUT, || {
+        match get(&["node", &node])? {
+            object if is_ready(&object) => Err(format!("{node} counts as ready")),
+            _ => Ok(()),
+        }
     });
     load.wait_acknowledged(100);
     settings.power("on", &node);
-    let back = release.wait_members(3, LIMIT);
+    let back = release.wait_members(3, TIMEOUT);
     assert_eq!(release.ids(), before, "the members must be the same");
     format!(
         "noticed after {:.1} s, member back {:.1} s after the power; {}",
@@ -65,11 +67,11 @@ pub fn plug(settings: &Settings) -> String {
 }
 
 /// Kubernetes and the controller first wait for up to a minute whether a deleted node comes back.
-const LOSS_LIMIT: Duration = Duration::from_secs(120);
+const NODE_LOSS_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn lost(settings: &Settings) -> String {
     let release = Release::install(settings, "lost", &[]);
-    release.wait_members(3, LIMIT);
+    release.wait_members(3, TIMEOUT);
     let before = release.ids();
     let load = release.load();
     let leader = release.wait_leader().name;
@@ -78,11 +80,11 @@ pub fn lost(settings: &Settings) -> String {
 
     settings.power("off", &node);
     kubectl(&["delete", "node", &node]);
-    let replaced = release.wait_replaced(&leader, before[&leader], LOSS_LIMIT);
+    let replaced = release.wait_replaced(&leader, before[&leader], NODE_LOSS_TIMEOUT);
     load.wait_acknowledged(100);
     // For the steps that follow.
     settings.power("on", &node);
-    wait_for("the node to be back", LIMIT, || {
+    wait_for("the node to be back", TIMEOUT, || {
         match is_ready(&get(&["node", &node])?) {
             true => Ok(()),
             false => Err(format!("{node} is not ready")),
@@ -96,7 +98,7 @@ pub fn lost(settings: &Settings) -> String {
 }
 
 pub fn spread(settings: &Settings) -> String {
-    let ballast = Release::nothing_yet(settings, "ballast", "pod");
+    let ballast = Release::empty_namespace(settings, "ballast", "pod");
     for node in ["node1", "node2"] {
         // The scheduler prefers the third node for its room.
         let room = get(&["node", node]).unwrap()["status"]["capacity"].take();
@@ -115,12 +117,12 @@ pub fn spread(settings: &Settings) -> String {
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": node, "namespace": ballast.namespace},
             "spec": {"nodeName": node, "containers": [container]},
         });
-        wait_for("the ballast", LIMIT, || {
+        wait_for("the ballast", TIMEOUT, || {
             attempt("kubectl", &["apply", "-f", "-"], &pod.to_string())
         });
     }
     let check = |release: Release| {
-        release.wait_members(3, LIMIT);
+        release.wait_members(3, TIMEOUT);
         let nodes = BTreeSet::from(["kv-0", "kv-1", "kv-2"].map(|pod| release.node_of(pod)));
         assert_eq!(nodes.len(), 3, "{}: {nodes:?}", release.namespace);
     };

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::pages;
+use super::docs;
 use crate::kubectl::{attempt, wait_for};
-use crate::release::{LIMIT, Release};
+use crate::release::{Release, TIMEOUT};
 use crate::settings::Settings;
 
 pub fn majority(settings: &Settings) -> String {
@@ -12,14 +12,14 @@ pub fn majority(settings: &Settings) -> String {
     release.wait_status("AsWanted");
     release.put("kept", "yes");
     release.assert_all_have(3, "kept", "yes");
-    release.ask_for(0);
+    release.set_replicas(0);
     release.wait_pods(0);
     release.kubectl(&["delete", "pvc", "data-kv-0", "data-kv-2"]);
-    release.ask_for(3);
+    release.set_replicas(3);
     release.wait_status("Data may be left on kv-1");
-    let commands = pages::block(settings, "quorate", "## Lost majority", "sh");
-    pages::shell(settings, &release.namespace, &commands.replace("SURVIVOR", "kv-1"));
-    wait_for("all pods to run without the flag", 2 * LIMIT, || {
+    let commands = docs::block(settings, "quorate", "## Lost majority", "sh");
+    docs::shell(settings, &release.namespace, &commands.replace("SURVIVOR", "kv-1"));
+    wait_for("all pods to run without the flag", 2 * TIMEOUT, || {
         match release
             .pods()?
             .iter()
@@ -41,12 +41,12 @@ pub fn restore(settings: &Settings) -> String {
     release.ctl(0, &["snapshot", "save", &file]);
     release.kubectl(&["create", "secret", "generic", "snapshot", "--from-file", &file]);
     let lose_all = || {
-        release.ask_for(0);
+        release.set_replicas(0);
         release.wait_pods(0);
         release.kubectl(&["delete", "pvc", "--all"]);
     };
     lose_all();
-    release.ask_for(3);
+    release.set_replicas(3);
     release.wait_status("the data of all members");
 
     lose_all();
@@ -65,7 +65,7 @@ pub fn restore(settings: &Settings) -> String {
         "--for=jsonpath={.status.phase}=Succeeded",
         "--timeout=90s",
     ]);
-    release.ask_for(3);
+    release.set_replicas(3);
     release.assert_all_have(3, "kept", "yes");
     "3 members with the snapshot's data".to_owned()
 }

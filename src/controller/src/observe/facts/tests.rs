@@ -35,9 +35,9 @@ fn running(name: &str) -> Value {
     pod(name, json!({ "running": {} }))
 }
 
-fn scene(set: Value, pods: &[Value]) -> Scene {
+fn resources(set: Value, pods: &[Value]) -> Resources {
     let set = serde_json::from_value(set).unwrap();
-    Scene {
+    Resources {
         layout: crate::layout::Layout::of(&set),
         pods: pods
             .iter()
@@ -50,8 +50,14 @@ fn scene(set: Value, pods: &[Value]) -> Scene {
     }
 }
 
-fn seen(scene: &Scene) -> World {
-    world(scene, None, &Voices::default(), &Lost::default(), now())
+fn seen(resources: &Resources) -> World {
+    world(
+        resources,
+        None,
+        &MemberStatuses::default(),
+        &NodeFailures::default(),
+        now(),
+    )
 }
 
 #[test]
@@ -62,7 +68,7 @@ fn a_note_about_replicas_counts_until_another_client_sets_them() {
             { "manager": "quorate-controller", "fieldsV1": { "f:metadata": {} } },
             { "manager": manager, "fieldsV1": { "f:spec": { "f:replicas": {} } } },
         ]);
-        seen(&scene(set, &[])).wanted()
+        seen(&resources(set, &[])).desired()
     };
     assert_eq!(with("quorate-controller"), 1);
     assert_eq!(with("kubectl"), 3);
@@ -82,17 +88,17 @@ fn pods_run_only_while_their_container_does() {
     let ended = json!({ "terminated": { "exitCode": 1, "reason": "Error" } });
     let mut leaving = running("kv-2");
     leaving["metadata"]["deletionTimestamp"] = json!(NOW);
-    let scene = scene(
+    let resources = resources(
         set(json!({})),
         &[pod("kv-0", waiting), pod("kv-1", ended), leaving, running("kv-x")],
     );
-    let world = seen(&scene);
+    let world = seen(&resources);
     let pods: Vec<_> = world.slots.values().map(|slot| slot.pod.clone().unwrap()).collect();
     let phases: Vec<_> = pods.iter().map(|pod| pod.phase).collect();
     assert_eq!(phases, [Phase::Pending, Phase::Pending, Phase::Terminating]);
-    assert_eq!(pods[0].trouble.as_deref(), Some("ImagePullBackOff: no such image"));
-    assert_eq!(pods[1].trouble.as_deref(), Some("Error"));
-    assert_eq!(addresses(&scene).into_keys().collect::<Vec<_>>(), [Ordinal(2)]);
+    assert_eq!(pods[0].problem.as_deref(), Some("ImagePullBackOff: no such image"));
+    assert_eq!(pods[1].problem.as_deref(), Some("Error"));
+    assert_eq!(addresses(&resources).into_keys().collect::<Vec<_>>(), [Ordinal(2)]);
 }
 
 #[test]
@@ -100,7 +106,7 @@ fn a_template_that_kubernetes_has_not_seen_makes_no_pod_old() {
     let mut old = running("kv-0");
     old["metadata"]["labels"]["controller-revision-hash"] = json!("kv-old");
     let is_current = |set: Value| {
-        seen(&scene(set, &[old.clone()])).slots[&Ordinal(0)]
+        seen(&resources(set, &[old.clone()])).slots[&Ordinal(0)]
             .pod
             .clone()
             .unwrap()
@@ -114,24 +120,41 @@ fn a_template_that_kubernetes_has_not_seen_makes_no_pod_old() {
 
 #[test]
 fn only_a_known_state_proves_anything() {
-    let said = |text: Value| word(&serde_json::from_value(text).unwrap(), Some(MemberId(0x8e9)));
+    let said = |text: Value| member_state(&serde_json::from_value(text).unwrap(), Some(MemberId(0x8e9)));
     assert_eq!(
         said(json!({ "state": "waits", "lostDisk": true, "memberId": "8e9" })),
-        Word::Waits { lost_disk: true }
+        MemberState::Waiting { lost_disk: true }
     );
-    assert_eq!(said(json!({ "state": "damaged", "memberId": "8e9" })), Word::Damaged);
+    assert_eq!(
+        said(json!({ "state": "damaged", "memberId": "8e9" })),
+        MemberState::Corrupt
+    );
     let before = json!({ "state": "waits", "lostDisk": true, "memberId": "a" });
-    assert_eq!(said(before), Word::Waits { lost_disk: false }, "of the member before");
-    assert_eq!(said(json!({ "state": "damaged", "memberId": "a" })), Word::Starts);
-    assert_eq!(said(json!({ "state": "dreams", "lostDisk": true })), Word::Silence);
-    assert_eq!(said(json!({ "state": "serves" })), Word::Silence, "without an id");
+    assert_eq!(
+        said(before),
+        MemberState::Waiting { lost_disk: false },
+        "of the member before"
+    );
+    assert_eq!(
+        said(json!({ "state": "damaged", "memberId": "a" })),
+        MemberState::Starting
+    );
+    assert_eq!(
+        said(json!({ "state": "dreams", "lostDisk": true })),
+        MemberState::Unresponsive
+    );
+    assert_eq!(
+        said(json!({ "state": "serves" })),
+        MemberState::Unresponsive,
+        "without an id"
+    );
     let serving = json!({
         "state": "serves", "memberId": "8e9", "leader": "a", "appliedIndex": 7, "isLearner": false, "alarms": [],
         "reasons": [], "name": "kv-0", "clusterId": "c1", "committedIndex": 7, "revision": 3, "version": "0.1.0",
     });
     assert_eq!(
         said(serving),
-        Word::Serves(Serving {
+        MemberState::Serving(Serving {
             member: MemberId(0x8e9),
             leader: Some(MemberId(10)),
             applied: 7,
@@ -141,20 +164,20 @@ fn only_a_known_state_proves_anything() {
 }
 
 #[test]
-fn a_member_that_answers_is_on_a_node_that_works() {
-    let scene = scene(set(json!({})), &[running("kv-0"), running("kv-1")]);
-    let mut voices = Voices::default();
+fn a_member_that_responds_is_on_a_node_that_works() {
+    let resources = resources(set(json!({})), &[running("kv-0"), running("kv-1")]);
+    let mut statuses = MemberStatuses::default();
     let report = Report {
         state: "starts".to_owned(),
         ..Report::default()
     };
-    voices.reports.insert(Ordinal(0), report);
-    let lost = Lost {
+    statuses.reports.insert(Ordinal(0), report);
+    let node_failures = NodeFailures {
         unready_nodes: ["node-1".to_owned()].into(),
         knows_nodes: true,
-        ..Lost::default()
+        ..NodeFailures::default()
     };
-    let world = world(&scene, None, &voices, &lost, now());
+    let world = world(&resources, None, &statuses, &node_failures, now());
     let is_ready = |ordinal| {
         world.slots[&Ordinal(ordinal)]
             .pod
@@ -165,36 +188,43 @@ fn a_member_that_answers_is_on_a_node_that_works() {
             .is_ready
     };
     assert_eq!((is_ready(0), is_ready(1)), (Some(true), Some(false)));
-    assert_eq!(silent(&scene, &voices), [Ordinal(1)].into());
+    assert_eq!(unresponsive(&resources, &statuses), [Ordinal(1)].into());
 }
 
 /// The kubelet of a Node that can't be reached may start the container at any time.
 #[test]
 fn a_pod_on_an_unknown_node_is_not_certainly_down() {
     let waiting = pod("kv-0", json!({ "waiting": { "reason": "ContainerCreating" } }));
-    let scene = scene(set(json!({})), &[waiting]);
-    let is_down = |lost: &Lost| {
-        let world = world(&scene, None, &Voices::default(), lost, now());
+    let resources = resources(set(json!({})), &[waiting]);
+    let is_down = |node_failures: &NodeFailures| {
+        let world = world(&resources, None, &MemberStatuses::default(), node_failures, now());
         world.slots[&Ordinal(0)].pod.as_ref().unwrap().is_down()
     };
-    assert!(!is_down(&Lost::default()));
-    assert!(is_down(&Lost {
+    assert!(!is_down(&NodeFailures::default()));
+    assert!(is_down(&NodeFailures {
         knows_nodes: true,
-        ..Lost::default()
+        ..NodeFailures::default()
     }));
 }
 
 #[test]
 fn the_binding_and_the_budget_are_read_from_their_objects() {
-    let mut scene = scene(set(json!({})), &[]);
-    assert_eq!((seen(&scene).notes.cluster, seen(&scene).min_available), (None, None));
-    scene.binding = serde_json::from_value(json!({ "data": { "ETCD_EXPECT_CLUSTER_ID": "c1" } })).unwrap();
-    scene.budget = serde_json::from_value(json!({ "spec": { "minAvailable": 2 } })).unwrap();
-    assert_eq!(seen(&scene).min_available, None, "the budget of another application");
-    scene.budget.as_mut().unwrap().metadata.labels = Some(names::selector("kv"));
-    let world = seen(&scene);
+    let mut resources = resources(set(json!({})), &[]);
     assert_eq!(
-        (world.notes.cluster, world.min_available),
+        (seen(&resources).records.cluster, seen(&resources).min_available),
+        (None, None)
+    );
+    resources.binding = serde_json::from_value(json!({ "data": { "ETCD_EXPECT_CLUSTER_ID": "c1" } })).unwrap();
+    resources.budget = serde_json::from_value(json!({ "spec": { "minAvailable": 2 } })).unwrap();
+    assert_eq!(
+        seen(&resources).min_available,
+        None,
+        "the budget of another application"
+    );
+    resources.budget.as_mut().unwrap().metadata.labels = Some(names::selector("kv"));
+    let world = seen(&resources);
+    assert_eq!(
+        (world.records.cluster, world.min_available),
         (Some(ClusterId(0xc1)), Some(2))
     );
 }
@@ -204,7 +234,7 @@ fn a_crashing_pod_on_an_unknown_node_is_replaced_and_its_node_is_not_blamed() {
     let mut crashes = pod("kv-0", json!({ "waiting": { "reason": "CrashLoopBackOff" } }));
     crashes["metadata"]["labels"]["controller-revision-hash"] = json!("kv-old");
     let starts = pod("kv-1", json!({ "waiting": { "reason": "ContainerCreating" } }));
-    let world = seen(&scene(set(json!({})), &[crashes, starts]));
+    let world = seen(&resources(set(json!({})), &[crashes, starts]));
     let action = crate::plan::decide(&world);
     assert!(
         matches!(

@@ -2,7 +2,7 @@ use super::*;
 use crate::world::Alarm;
 
 fn lost_disk() -> World {
-    healthy(3).says(1, Word::Waits { lost_disk: true })
+    healthy(3).reports(1, MemberState::Waiting { lost_disk: true })
 }
 
 fn lose_volume(world: &mut World, ordinal: u32) {
@@ -15,33 +15,47 @@ fn only_proof_of_a_loss_replaces_a_member() {
     let cases: [(&str, Change, bool); 10] = [
         (
             "it lost its disk",
-            |world| world.slot(1).word = Word::Waits { lost_disk: true },
+            |world| world.slot(1).member_state = MemberState::Waiting { lost_disk: true },
             true,
         ),
         (
             "it can't read its data",
-            |world| world.slot(1).word = Word::Damaged,
+            |world| world.slot(1).member_state = MemberState::Corrupt,
             true,
         ),
         (
             "its volume is lost",
-            |world| (lose_volume(world, 1), world.slot(1).word = Word::Silence).1,
+            |world| {
+                (
+                    lose_volume(world, 1),
+                    world.slot(1).member_state = MemberState::Unresponsive,
+                )
+                    .1
+            },
             true,
         ),
         ("it serves all the same", |world| lose_volume(world, 1), false),
         (
             "it waits",
-            |world| world.slot(1).word = Word::Waits { lost_disk: false },
+            |world| world.slot(1).member_state = MemberState::Waiting { lost_disk: false },
             false,
         ),
-        ("it starts", |world| world.slot(1).word = Word::Starts, false),
-        ("it is silent", |world| world.slot(1).word = Word::Silence, false),
+        (
+            "it starts",
+            |world| world.slot(1).member_state = MemberState::Starting,
+            false,
+        ),
+        (
+            "it is silent",
+            |world| world.slot(1).member_state = MemberState::Unresponsive,
+            false,
+        ),
         ("it has no pod", |world| *world.slot(1) = Slot::default(), false),
         (
             "its Node is not ready",
             |world| {
                 world.pod(1).node.as_mut().unwrap().is_ready = Some(false);
-                world.slot(1).word = Word::Silence;
+                world.slot(1).member_state = MemberState::Unresponsive;
             },
             false,
         ),
@@ -49,22 +63,26 @@ fn only_proof_of_a_loss_replaces_a_member() {
             "its pod stops",
             |world| {
                 world.pod(1).phase = Phase::Terminating;
-                world.slot(1).word = Word::Silence;
+                world.slot(1).member_state = MemberState::Unresponsive;
             },
             false,
         ),
     ];
     for (what, change, is_proof) in cases {
         let world = healthy(3).with(change);
-        assert_eq!(decide(&world), is_proof.then_some(Action::NoteRepair(id(1))), "{what}");
+        assert_eq!(
+            decide(&world),
+            is_proof.then_some(Action::RecordRepair(id(1))),
+            "{what}"
+        );
     }
 }
 
 #[test]
 fn a_broken_member_is_removed_and_added_again() {
-    let noted = lost_disk().noted(&[id(1)]);
-    assert_eq!(decide(&noted), Some(Action::Remove(id(1))));
-    let removed = noted.unlisted(1).waits(1);
+    let recorded = lost_disk().recorded(&[id(1)]);
+    assert_eq!(decide(&recorded), Some(Action::Remove(id(1))));
+    let removed = recorded.unlisted(1).waits(1);
     assert_eq!(decide(&removed), Some(Action::AddLearner(Ordinal(1))));
     let old = removed.with(|world| world.pod(0).is_current = false);
     assert_eq!(
@@ -76,9 +94,11 @@ fn a_broken_member_is_removed_and_added_again() {
 
 #[test]
 fn a_repair_needs_a_quorum_without_the_member() {
-    assert_eq!(decide(&lost_disk().says(2, Word::Silence)), None);
-    let five = healthy(5).says(1, Word::Damaged).says(2, Word::Damaged);
-    assert_eq!(decide(&five), Some(Action::NoteRepair(id(1))), "three of four serve");
+    assert_eq!(decide(&lost_disk().reports(2, MemberState::Unresponsive)), None);
+    let five = healthy(5)
+        .reports(1, MemberState::Corrupt)
+        .reports(2, MemberState::Corrupt);
+    assert_eq!(decide(&five), Some(Action::RecordRepair(id(1))), "three of four serve");
     assert_eq!(decide(&lost_disk().without_quorum()), None);
 }
 
@@ -86,20 +106,20 @@ fn a_repair_needs_a_quorum_without_the_member() {
 fn repairs_are_limited_by_the_hour() {
     let earlier = [MemberId(90), MemberId(91), MemberId(92)];
     assert_eq!(
-        decide(&lost_disk().noted(&earlier[..2])),
-        Some(Action::NoteRepair(id(1)))
+        decide(&lost_disk().recorded(&earlier[..2])),
+        Some(Action::RecordRepair(id(1)))
     );
-    assert_eq!(decide(&lost_disk().noted(&earlier)), None);
-    let begun = lost_disk().noted(&earlier[..2]).noted(&[id(1)]);
+    assert_eq!(decide(&lost_disk().recorded(&earlier)), None);
+    let begun = lost_disk().recorded(&earlier[..2]).recorded(&[id(1)]);
     assert_eq!(decide(&begun), Some(Action::Remove(id(1))), "the last one is finished");
 }
 
 #[test]
 fn a_lost_volume_is_replaced_after_the_removal() {
     let lost = healthy(3)
-        .says(1, Word::Silence)
+        .reports(1, MemberState::Unresponsive)
         .with(|world| lose_volume(world, 1))
-        .noted(&[id(1)]);
+        .recorded(&[id(1)]);
     assert_eq!(decide(&lost), Some(Action::Remove(id(1))));
     let removed = lost.unlisted(1);
     let (ordinal, uid) = (Ordinal(1), uid("claim", 1));
@@ -113,7 +133,7 @@ fn a_lost_volume_is_replaced_after_the_removal() {
 #[test]
 fn a_member_with_other_data_takes_a_copy() {
     let differs = |world: &mut World| {
-        let Word::Serves(serving) = &mut world.slot(1).word else {
+        let MemberState::Serving(serving) = &mut world.slot(1).member_state else {
             unreachable!()
         };
         serving.differs = true;
@@ -121,15 +141,15 @@ fn a_member_with_other_data_takes_a_copy() {
     let named = healthy(3).with(|world| world.alarms = [Alarm::Corrupt(id(1))].into());
     assert_eq!(decide(&named), None, "it still compares its data");
     let world = named.with(differs);
-    assert_eq!(decide(&world), Some(Action::NoteRepair(id(1))));
-    assert_eq!(decide(&world.clone().noted(&[id(1)])), Some(Action::Disarm(id(1))));
+    assert_eq!(decide(&world), Some(Action::RecordRepair(id(1))));
+    assert_eq!(decide(&world.clone().recorded(&[id(1)])), Some(Action::Disarm(id(1))));
     assert_eq!(
-        decide(&world.clone().says(2, Word::Starts)),
+        decide(&world.clone().reports(2, MemberState::Starting)),
         None,
         "it restarts with the copy"
     );
     let pair = healthy(2).scaled(1).with(|world| {
-        let Word::Serves(serving) = &mut world.slot(0).word else {
+        let MemberState::Serving(serving) = &mut world.slot(0).member_state else {
             unreachable!()
         };
         serving.differs = true;

@@ -32,12 +32,16 @@ fn followers_restart_first_and_the_leader_last() {
 fn the_next_pod_waits_until_the_last_has_caught_up() {
     let started = renewed(old(5), &[4]);
     assert_eq!(decide(&started), delete_pod(3));
-    for word in [Word::Silence, Word::Starts, Word::Waits { lost_disk: false }] {
-        assert_eq!(decide(&started.clone().says(4, word)), None);
+    for member_state in [
+        MemberState::Unresponsive,
+        MemberState::Starting,
+        MemberState::Waiting { lost_disk: false },
+    ] {
+        assert_eq!(decide(&started.clone().reports(4, member_state)), None);
     }
-    assert_eq!(decide(&started.clone().gone(4)), None);
+    assert_eq!(decide(&started.clone().pod_deleted(4)), None);
     let behind = started.with(|world| {
-        let Word::Serves(serving) = &mut world.slot(4).word else {
+        let MemberState::Serving(serving) = &mut world.slot(4).member_state else {
             unreachable!()
         };
         serving.applied = 10;
@@ -47,14 +51,18 @@ fn the_next_pod_waits_until_the_last_has_caught_up() {
 
 #[test]
 fn a_broken_pod_restarts_before_healthy_ones() {
-    assert_eq!(decide(&old(3).says(1, Word::Silence)), delete_pod(1));
+    assert_eq!(decide(&old(3).reports(1, MemberState::Unresponsive)), delete_pod(1));
     assert_eq!(
-        decide(&old(5).says(1, Word::Starts).says(2, Word::Starts)),
+        decide(
+            &old(5)
+                .reports(1, MemberState::Starting)
+                .reports(2, MemberState::Starting)
+        ),
         delete_pod(2)
     );
     let stuck = old(3)
         .with(|world| world.pod(1).phase = Phase::Pending)
-        .says(1, Word::Silence);
+        .reports(1, MemberState::Unresponsive);
     assert_eq!(decide(&stuck), delete_pod(1));
     let stopping = old(3).with(|world| world.pod(1).phase = Phase::Terminating);
     assert_eq!(decide(&stopping), None, "it comes back with the new template");
@@ -62,7 +70,10 @@ fn a_broken_pod_restarts_before_healthy_ones() {
 
 #[test]
 fn without_a_quorum_only_pods_that_run_no_process_are_replaced() {
-    let lost = old(3).says(0, Word::Silence).says(1, Word::Silence).without_quorum();
+    let lost = old(3)
+        .reports(0, MemberState::Unresponsive)
+        .reports(1, MemberState::Unresponsive)
+        .without_quorum();
     assert_eq!(decide(&lost), None);
     let stuck = lost.with(|world| world.pod(1).phase = Phase::Pending);
     assert_eq!(decide(&stuck), delete_pod(1), "it can't start from the old template");
@@ -83,6 +94,6 @@ fn the_statefulset_rolls_out_by_itself_without_on_delete() {
 
 #[test]
 fn no_voter_restarts_while_the_leader_is_unknown() {
-    let unclear = old(2).says(0, Word::Silence);
+    let unclear = old(2).reports(0, MemberState::Unresponsive);
     assert_eq!(decide(&unclear), None, "one of two voters names a leader");
 }

@@ -1,0 +1,243 @@
+//! The StatefulSet of the members.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
+use k8s_openapi::api::core::v1::{
+    Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource,
+    LocalObjectReference, ObjectFieldSelector, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSecurityContext,
+    PodSpec, PodTemplateSpec, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, Volume,
+    VolumeMount, VolumeResourceRequirements,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::{Cluster, affinity, flags, names, probes};
+use crate::crd::TlsMode;
+
+/// The user and group of the members.
+const USER: i64 = 65532;
+
+/// The parts of a StatefulSet that don't follow from the specification alone.
+#[derive(Clone, Debug)]
+pub struct LiveFields {
+    pub replicas: u32,
+    /// Never changes after the first start.
+    pub founders: u32,
+    pub peak_replicas: u32,
+    pub image: String,
+    /// Those of the StatefulSet that exists, because they can't change. `None` for a new one.
+    pub claims: Option<Vec<PersistentVolumeClaim>>,
+    pub generation: i64,
+}
+
+pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
+    let LiveFields {
+        replicas,
+        founders,
+        peak_replicas,
+        image,
+        claims,
+        generation,
+    } = live;
+    let mut metadata = cluster.meta(cluster.name.clone());
+    let annotations = [
+        (names::FOUNDERS, founders.to_string()),
+        (names::CLIENT_SECRET, secret(cluster, "client")),
+        (names::PEAK_REPLICAS, peak_replicas.to_string()),
+        (names::GENERATION, generation.to_string()),
+    ];
+    metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).into());
+    StatefulSet {
+        metadata,
+        spec: Some(StatefulSetSpec {
+            replicas: i32::try_from(replicas).ok(),
+            service_name: Some(cluster.name.clone()),
+            // Members need each other to start.
+            pod_management_policy: Some("Parallel".to_owned()),
+            // The controller restarts the pods, in an order that keeps the quorum.
+            update_strategy: Some(StatefulSetUpdateStrategy {
+                type_: Some("OnDelete".to_owned()),
+                rolling_update: None,
+            }),
+            selector: names::label_selector(&cluster.name),
+            template: PodTemplateSpec {
+                metadata: Some(ObjectMeta {
+                    labels: Some(names::selector(&cluster.name)),
+                    ..ObjectMeta::default()
+                }),
+                spec: Some(pod(cluster, image)),
+            },
+            volume_claim_templates: Some(claims.unwrap_or_else(|| vec![claim(cluster)])),
+            ..StatefulSetSpec::default()
+        }),
+        status: None,
+    }
+}
+
+/// The name of the Secret for one role.
+pub fn secret(cluster: &Cluster<'_>, role: &str) -> String {
+    match (cluster.spec.tls.mode, &cluster.spec.tls.secrets) {
+        (TlsMode::Secrets, Some(secrets)) => match role {
+            "server" => secrets.server.clone(),
+            "peer" => secrets.peer.clone(),
+            _ => secrets.client.clone(),
+        },
+        _ => format!("{}-{role}", cluster.name),
+    }
+}
+
+fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
+    let spec = cluster.spec;
+    let placement = &spec.placement;
+    let pull_secrets = spec.image_pull_secrets.iter().map(|secret| LocalObjectReference {
+        name: secret.name.clone(),
+    });
+    PodSpec {
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        termination_grace_period_seconds: Some(flags::STOP_WAIT_SECS + 20),
+        security_context: Some(PodSecurityContext {
+            run_as_non_root: Some(true),
+            run_as_user: Some(USER),
+            run_as_group: Some(USER),
+            fs_group: Some(USER),
+            fs_group_change_policy: Some("OnRootMismatch".to_owned()),
+            seccomp_profile: Some(SeccompProfile {
+                type_: "RuntimeDefault".to_owned(),
+                localhost_profile: None,
+            }),
+            ..PodSecurityContext::default()
+        }),
+        image_pull_secrets: some(pull_secrets.collect()),
+        priority_class_name: placement.priority_class_name.clone(),
+        node_selector: (!placement.node_selector.is_empty()).then(|| placement.node_selector.clone()),
+        tolerations: some(placement.tolerations.clone()),
+        affinity: affinity::affinity(cluster),
+        topology_spread_constraints: affinity::constraints(cluster),
+        containers: vec![container(cluster, image)],
+        volumes: Some(["server", "peer"].map(|role| certificates(cluster, role)).into()),
+        ..PodSpec::default()
+    }
+}
+
+fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
+    (!list.is_empty()).then_some(list)
+}
+
+fn certificates(cluster: &Cluster<'_>, role: &str) -> Volume {
+    Volume {
+        name: role.to_owned(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret(cluster, role)),
+            default_mode: Some(0o440),
+            ..SecretVolumeSource::default()
+        }),
+        ..Volume::default()
+    }
+}
+
+fn container(cluster: &Cluster<'_>, image: String) -> Container {
+    let port = |name: &str, container_port| ContainerPort {
+        name: Some(name.to_owned()),
+        container_port,
+        ..ContainerPort::default()
+    };
+    let mount = |name: &str, path: &str| VolumeMount {
+        name: name.to_owned(),
+        mount_path: path.to_owned(),
+        read_only: (name != "data").then_some(true),
+        ..VolumeMount::default()
+    };
+    Container {
+        name: names::APP.to_owned(),
+        image: Some(image),
+        image_pull_policy: Some(cluster.spec.image_pull_policy.name().to_owned()),
+        security_context: Some(SecurityContext {
+            allow_privilege_escalation: Some(false),
+            read_only_root_filesystem: Some(true),
+            capabilities: Some(Capabilities {
+                drop: Some(vec!["ALL".to_owned()]),
+                add: None,
+            }),
+            ..SecurityContext::default()
+        }),
+        env: Some(vec![pod_name()]),
+        // Only members without data read these. The second one counts more.
+        env_from: Some(vec![
+            variables(names::founders_map(&cluster.name), None),
+            variables(names::binding_map(&cluster.name), Some(true)),
+        ]),
+        args: Some(flags::arguments(cluster)),
+        ports: Some(vec![
+            port("etcd-client-ssl", 2379),
+            port("etcd-server-ssl", 2380),
+            port("metrics", 2381),
+        ]),
+        liveness_probe: Some(probes::liveness()),
+        readiness_probe: Some(probes::readiness()),
+        resources: Some(cluster.spec.resources.clone().unwrap_or_else(resources)),
+        volume_mounts: Some(vec![
+            mount("data", "/var/lib/quorate"),
+            mount("server", "/etc/quorate/server"),
+            mount("peer", "/etc/quorate/peer"),
+        ]),
+        ..Container::default()
+    }
+}
+
+fn pod_name() -> EnvVar {
+    EnvVar {
+        name: "POD_NAME".to_owned(),
+        value: None,
+        value_from: Some(EnvVarSource {
+            field_ref: Some(ObjectFieldSelector {
+                field_path: "metadata.name".to_owned(),
+                api_version: None,
+            }),
+            ..EnvVarSource::default()
+        }),
+    }
+}
+
+fn variables(map: String, optional: Option<bool>) -> EnvFromSource {
+    EnvFromSource {
+        config_map_ref: Some(ConfigMapEnvSource { name: map, optional }),
+        ..EnvFromSource::default()
+    }
+}
+
+fn quantities<const N: usize>(amounts: [(&str, &str); N]) -> BTreeMap<String, Quantity> {
+    amounts
+        .map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())))
+        .into()
+}
+
+fn resources() -> ResourceRequirements {
+    ResourceRequirements {
+        requests: Some(quantities([("cpu", "100m"), ("memory", "256Mi")])),
+        limits: Some(quantities([("memory", "1Gi")])),
+        claims: None,
+    }
+}
+
+fn claim(cluster: &Cluster<'_>) -> PersistentVolumeClaim {
+    let storage = &cluster.spec.storage;
+    PersistentVolumeClaim {
+        metadata: ObjectMeta {
+            name: Some("data".to_owned()),
+            labels: Some(names::selector(&cluster.name)),
+            ..ObjectMeta::default()
+        },
+        spec: Some(PersistentVolumeClaimSpec {
+            access_modes: Some(vec!["ReadWriteOnce".to_owned()]),
+            storage_class_name: storage.class_name.clone(),
+            resources: Some(VolumeResourceRequirements {
+                requests: Some(quantities([("storage", &storage.size)])),
+                limits: None,
+            }),
+            ..PersistentVolumeClaimSpec::default()
+        }),
+        status: None,
+    }
+}

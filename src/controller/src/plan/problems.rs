@@ -1,0 +1,152 @@
+//! Describes the problems of members, and their remedies.
+
+use super::cluster::{Cluster, DataFault, State};
+use crate::world::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
+
+/// One thing that is not as it should be.
+pub(super) struct Problem {
+    pub reason: &'static str,
+    pub text: String,
+}
+
+pub(super) fn summary(problems: &[Problem]) -> String {
+    let texts: Vec<_> = problems.iter().map(|problem| problem.text.as_str()).collect();
+    texts.join("; ")
+}
+
+pub(super) const MANUAL: &str = "in the README of the chart quorate";
+
+pub(super) fn split_brain(world: &World, groups: &[Vec<Ordinal>]) -> String {
+    let groups: Vec<_> = groups
+        .iter()
+        .map(|group| format!("({})", world.pod_names(group)))
+        .collect();
+    format!(
+        "the pods {} are separate clusters, and each accepts writes. The controller changes nothing. Stop the clients, and \
+         follow 'Two clusters under one name' {MANUAL}",
+        groups.join(" and ")
+    )
+}
+
+pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
+    let cluster = match state {
+        State::Running(cluster) => Some(cluster),
+        State::ScaledToZero => return Vec::new(),
+        State::Split(groups) => {
+            let text = split_brain(world, groups);
+            return vec![Problem {
+                reason: "SplitBrain",
+                text,
+            }];
+        }
+        State::NoQuorum | State::OtherCluster { .. } => None,
+    };
+    let full = world.alarms.iter().filter_map(|alarm| match alarm {
+        Alarm::NoSpace(member) => Some(Problem {
+            reason: "NoSpace",
+            text: format!(
+                "member {member} has reached its quota, so the cluster accepts no more data: delete keys, compact, \
+                 defragment, and disarm the alarm with 'etcdctl alarm disarm'"
+            ),
+        }),
+        Alarm::Corrupt(_) => None,
+    });
+    let ordinals = (0..world.desired()).map(Ordinal);
+    let empty = Slot::default();
+    let slots = ordinals.filter_map(|ordinal| {
+        let slot = world.slots.get(&ordinal).unwrap_or(&empty);
+        let (reason, text) = problem(cluster, ordinal, slot)?;
+        let text = format!("{} {text}", world.pod_name(ordinal));
+        Some(Problem { reason, text })
+    });
+    slots.chain(full).collect()
+}
+
+/// The problem of one desired member.
+fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Option<(&'static str, String)> {
+    let member = cluster.and_then(|cluster| Some((cluster, cluster.at(ordinal)?)));
+    if let Some((cluster, member)) = member
+        && let Some(data_fault) = cluster.data_fault(member)
+    {
+        return Some(("Damaged", describe_fault(cluster, member, data_fault)));
+    }
+    if slot.claim.as_ref().is_some_and(|claim| claim.is_lost) && cluster.is_none() {
+        let text = "has its volume on a Node that is gone or out of service. If that Node never comes back, delete the \
+                    pod and its claim";
+        return Some(("VolumeLost", text.to_owned()));
+    }
+    let Some(pod) = &slot.pod else {
+        return Some(("NoPod", "has no pod yet".to_owned()));
+    };
+    if let Some(node) = pod.unready_node() {
+        let text = format!(
+            "is on Node {0}, which is not ready. If that Node never comes back, let Kubernetes move the pod: 'kubectl \
+             taint node {0} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute'",
+            node.name
+        );
+        return Some(("NodeNotReady", text));
+    }
+    match (pod.phase, &slot.member_state) {
+        (Phase::Pending, _) => {
+            let why = pod.problem.as_deref().unwrap_or("Kubernetes has not started it yet");
+            Some(("PodNotRunning", format!("does not run: {why}")))
+        }
+        (Phase::Terminating, _) => Some(("PodStops", "is being deleted".to_owned())),
+        (Phase::Running, MemberState::Unresponsive) => {
+            let text = "runs, but does not answer the controller at its metrics port";
+            Some(("NoAnswer", text.to_owned()))
+        }
+        (Phase::Running, MemberState::Starting) => Some(("Starts", "is starting".to_owned())),
+        (Phase::Running, MemberState::Waiting { .. }) => {
+            Some(("WaitsToJoin", "waits until it can join the cluster".to_owned()))
+        }
+        (Phase::Running, MemberState::Corrupt) => {
+            let text = "can't read its data, and is replaced when there is a quorum without it";
+            Some(("Damaged", text.to_owned()))
+        }
+        (Phase::Running, MemberState::OtherHistory) => {
+            let text = "has data of another history than the quorum. Save a snapshot of it if you need them, then delete \
+                        the pod and its claim";
+            Some(("OtherHistory", text.to_owned()))
+        }
+        (Phase::Running, MemberState::Serving(_)) => match member {
+            None if cluster.is_some() => {
+                let text = "serves, but the quorum does not list it. If this lasts, its data are of another history: save \
+                            a snapshot of it if you need them, then delete the pod and its claim";
+                Some(("NotAMember", text.to_owned()))
+            }
+            Some((_, member)) if member.is_learner => Some(("CatchesUp", "is a learner that catches up".to_owned())),
+            Some((cluster, member)) if !cluster.is_steady(member) => {
+                Some(("CatchesUp", "has not caught up with the leader".to_owned()))
+            }
+            _ => None,
+        },
+    }
+}
+
+fn describe_fault(cluster: &Cluster<'_>, member: &Member, data_fault: DataFault) -> String {
+    let what = match data_fault {
+        DataFault::LostDisk => "has lost its data directory",
+        DataFault::LostVolume => "has lost its volume, which was local to a Node that is out of service",
+        DataFault::Unreadable => "can't read its data",
+        DataFault::Differs => "has other data than the majority",
+    };
+    let world = cluster.world;
+    let is_recorded = world.records.repairs.contains(&member.id);
+    let is_safe = match data_fault {
+        DataFault::Differs => cluster.may_restart(member, Cluster::votes),
+        _ => cluster.may_remove(member),
+    };
+    let next = if !is_safe {
+        "it is repaired once the other voters are a quorum without it".to_owned()
+    } else if is_recorded || world.records.repairs.len() < usize::try_from(world.repairs_max).unwrap_or(usize::MAX) {
+        "the controller repairs it".to_owned()
+    } else {
+        format!(
+            "the controller has repaired {} members within the last hour and goes on later. Look for a common cause, such \
+             as a faulty disk",
+            world.records.repairs.len()
+        )
+    };
+    format!("{what}; {next}")
+}

@@ -1,0 +1,64 @@
+//! Deletes the volumes that a scale-down leaves behind.
+//!
+//! ```text
+//!   mark the claim ─► remove the member ─► lower replicas ─► delete the claim
+//! ```
+//!
+//! A volume that the members table does not list may hold the only copy of another history. So the controller deletes a
+//! claim only if the mark on it names the history that serves now: that history has committed the removal, and with it
+//! every write that the member had.
+
+use super::Action;
+use super::cluster::Cluster;
+use crate::world::{Member, MemberState, Ordinal};
+
+/// Marks the claim of a member that is about to be removed. The volume of an unresponsive member stays, because its
+/// contents are unknown.
+pub(super) fn mark(cluster: &Cluster<'_>, member: &Member) -> Option<Action> {
+    let world = cluster.world;
+    let ordinal = member.ordinal.filter(|ordinal| ordinal.0 < world.deletes_below)?;
+    let slot = cluster.slot(member)?;
+    let claim = slot.claim.as_ref().filter(|claim| claim.leaves != world.history)?;
+    let is_known = cluster.votes(member)
+        || cluster.data_fault(member).is_some()
+        || matches!(slot.member_state, MemberState::Waiting { .. });
+    is_known.then(|| Action::MarkClaim {
+        ordinal,
+        uid: claim.uid.clone(),
+        leaves: world.history.clone(),
+    })
+}
+
+/// Removes the mark from a claim that the user wants again.
+pub(super) fn unmark(cluster: &Cluster<'_>) -> Option<Action> {
+    let mut desired = cluster.world.slots.range(..Ordinal(cluster.world.desired()));
+    desired.find_map(|(ordinal, slot)| {
+        let claim = slot.claim.as_ref().filter(|claim| claim.leaves.is_some())?;
+        Some(Action::MarkClaim {
+            ordinal: *ordinal,
+            uid: claim.uid.clone(),
+            leaves: None,
+        })
+    })
+}
+
+pub(super) fn delete(cluster: &Cluster<'_>) -> Option<Action> {
+    let world = cluster.world;
+    let history = world.history.as_ref()?;
+    let (ordinal, claim) = world.idle_claims().find(|(ordinal, claim)| {
+        ordinal.0 < world.deletes_below && claim.leaves.as_ref() == Some(history) && cluster.at(*ordinal).is_none()
+    })?;
+    let has_copy = cluster.voters().any(|voter| cluster.is_steady(voter));
+    has_copy.then(|| Action::DiscardClaim {
+        ordinal,
+        uid: claim.uid.clone(),
+    })
+}
+
+/// The idle volumes that the user may not expect: those of an earlier installation, and those that a scale-down has
+/// kept.
+pub(super) fn kept(cluster: &Cluster<'_>) -> Vec<Ordinal> {
+    let idle = cluster.world.idle_claims();
+    let kept = idle.filter(|(_, claim)| claim.is_inherited || cluster.world.deletes_below > 0);
+    kept.map(|(ordinal, _)| ordinal).collect()
+}

@@ -1,0 +1,80 @@
+//! The errors of a round, classified by how the controller reacts.
+
+use crate::apply;
+use crate::conditions::{AVAILABLE, CERTIFICATES, ClusterCondition, STALLED};
+use crate::kubernetes::{self, ErrorKind};
+
+#[derive(Debug)]
+pub enum RoundError {
+    /// Another client was faster, which is normal.
+    Conflict(kubernetes::Error),
+    /// Kubernetes does not respond.
+    Unavailable(kubernetes::Error),
+    /// The user or an administrator must act.
+    Stalled { reason: &'static str, message: String },
+}
+
+impl From<kubernetes::Error> for RoundError {
+    fn from(error: kubernetes::Error) -> Self {
+        match error.kind {
+            ErrorKind::Conflict | ErrorKind::NotFound => Self::Conflict(error),
+            ErrorKind::Unavailable => Self::Unavailable(error),
+            ErrorKind::Forbidden => Self::Stalled {
+                reason: "Denied",
+                message: format!(
+                    "Kubernetes does not let the controller do this: {error}. If a right is missing, add it: \
+                     `quorate-controller rbac` lists all"
+                ),
+            },
+            ErrorKind::Invalid => Self::Stalled {
+                reason: "Refused",
+                message: format!("Kubernetes refuses an object: {error}"),
+            },
+        }
+    }
+}
+
+impl From<apply::Error> for RoundError {
+    fn from(error: apply::Error) -> Self {
+        match error {
+            apply::Error::Kubernetes(error) => error.into(),
+            apply::Error::StaleBinding(_) => Self::Stalled {
+                reason: "EarlierClusterIsBeingDeleted",
+                message: error.to_string(),
+            },
+            apply::Error::SetTaken(_) | apply::Error::NameTaken(_) => Self::Stalled {
+                reason: "NameTaken",
+                message: error.to_string(),
+            },
+        }
+    }
+}
+
+impl RoundError {
+    /// For the metrics.
+    pub fn outcome(&self) -> &'static str {
+        match self {
+            Self::Conflict(_) => "conflict",
+            Self::Unavailable(_) => "unavailable",
+            Self::Stalled { .. } => "stalled",
+        }
+    }
+
+    /// The conditions after this error. Availability is unknown, because the controller could not observe the cluster.
+    pub fn conditions(&self, before: &[ClusterCondition]) -> Vec<ClusterCondition> {
+        let (reason, message) = match self {
+            Self::Conflict(error) | Self::Unavailable(error) => ("Unavailable", error.to_string()),
+            Self::Stalled { reason, message } => (*reason, message.clone()),
+        };
+        let unknown = ClusterCondition {
+            kind: AVAILABLE,
+            is_true: None,
+            reason,
+            message: "the controller could not look after this cluster".to_owned(),
+        };
+        let certificates = before.iter().find(|condition| condition.kind == CERTIFICATES).cloned();
+        let mut conditions = vec![unknown, ClusterCondition::new(STALLED, true, reason, message)];
+        conditions.extend(certificates);
+        conditions
+    }
+}

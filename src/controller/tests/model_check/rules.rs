@@ -1,0 +1,26 @@
+//! The decisions under test: everything in the controller that deletes a volume or lets pods found a cluster.
+
+use std::time::Duration;
+
+use quorate_controller::bootstrap_guard;
+use quorate_controller::observe::lost_volumes;
+use quorate_controller::plan::{self, Action};
+use quorate_controller::world::{Ordinal, World};
+
+#[derive(Clone, Copy)]
+pub struct Rules {
+    pub decide: fn(&World) -> Option<Action>,
+    /// The founders of a new StatefulSet, from the requested number and the claims that exist.
+    pub founders: fn(u32, &[Ordinal]) -> u32,
+    /// Whether a Node that has been missing for this long counts as lost.
+    pub is_node_lost: fn(Duration) -> bool,
+    /// The claims own the binding. The tests against the API check that the controller makes it so.
+    pub claims_own_binding: bool,
+}
+
+pub const REAL: Rules = Rules {
+    decide: plan::decide,
+    founders: bootstrap_guard::founders,
+    is_node_lost: lost_volumes::is_node_lost,
+    claims_own_binding: true,
+};

@@ -1,0 +1,130 @@
+//! Installations, upgrades and uninstallations of the chart.
+
+use std::time::Instant;
+
+use quorate_kit::load::Endpoint;
+use quorate_kit::tls::{ClientFiles, Material};
+use quorate_kit::{Client, background};
+
+use crate::controller::{self, Replaced};
+use crate::release::{NAME, Release, TIMEOUT, finish};
+use crate::settings::Settings;
+
+pub fn install(settings: &Settings) -> String {
+    let began = Instant::now();
+    let release = Release::install(settings, "install", &[]);
+    release.wait_members(3, TIMEOUT);
+    let ready = began.elapsed();
+    release.put("greeting", "hello");
+    assert_eq!(release.read("greeting").as_deref(), Some("hello"));
+    refuses_untrusted_clients(&release);
+    format!("3 members after {:.1} s", ready.as_secs_f32())
+}
+
+/// Members refuse clients without TLS, and those with the certificate of another authority.
+fn refuses_untrusted_clients(release: &Release) {
+    let own = release.endpoints().unwrap().remove(0);
+    let other = Material::create(&release.dir.join("stranger"));
+    let untrusted = ClientFiles {
+        client: other.client,
+        ..own.tls.unwrap()
+    };
+    for (url, tls) in [
+        (own.url.replace("https://", "http://"), None),
+        (own.url, Some(untrusted)),
+    ] {
+        let endpoint = Endpoint { url, tls };
+        let response = background::wait_for(async move {
+            let client = Client::new(vec![endpoint.rpc()]).without_retries();
+            client.get("greeting").await
+        });
+        assert!(response.is_err(), "a member has answered a stranger: {response:?}");
+    }
+}
+
+pub fn reinstall(settings: &Settings) -> String {
+    let release = Release::install(settings, "reinstall", &[]);
+    release.wait_members(3, TIMEOUT);
+    release.put("kept", "over the uninstallation");
+    let before = release.ids();
+
+    let began = Instant::now();
+    release.uninstall();
+    let uninstalled = began.elapsed();
+    let began = Instant::now();
+    release.helm("install", &[]);
+    release.wait_members(3, TIMEOUT);
+    let back = began.elapsed();
+    assert_eq!(release.read("kept").as_deref(), Some("over the uninstallation"));
+    assert_eq!(release.ids(), before, "the members must be the same");
+    format!(
+        "uninstalled in {:.1} s, installed in {:.1} s",
+        uninstalled.as_secs_f32(),
+        back.as_secs_f32()
+    )
+}
+
+pub fn upgrade(settings: &Settings) -> String {
+    let release = Release::install(settings, "upgrade", &[]);
+    release.wait_members(3, TIMEOUT);
+    release.scale(5);
+    let (members, before) = (release.ids(), release.wait_leader());
+    let load = release.load();
+    load.wait_acknowledged(100);
+    release.helm("upgrade", &["image.tag=next"]);
+    let time = release.wait_image("next");
+    let set = release.get(&["statefulset", NAME]).unwrap();
+    assert_eq!(
+        set["spec"]["replicas"], 5,
+        "helm upgrade has changed the number of replicas"
+    );
+    assert_eq!(release.ids(), members, "the members must be the same");
+    // Each change of the leader starts a new term.
+    let after = release.wait_leader();
+    let changes = after.term - before.term;
+    assert!(
+        changes <= 1,
+        "the leader has changed {changes} times: {before:?}, {after:?}"
+    );
+    format!(
+        "{:.1} s, {changes} change of the leader; {}",
+        time.as_secs_f32(),
+        finish(load)
+    )
+}
+
+pub fn previous(settings: &Settings) -> String {
+    let _replaced = Replaced::begin();
+    controller::deploy(
+        &settings.previous(),
+        &["image.tag=previous", "memberImage.tag=previous"],
+    );
+    let object = Release::of_object(settings, "previous-object", &serde_json::json!({"replicas": 1}));
+    let mut release = Release::install(&settings.previous(), "previous", &["image.tag=previous", "founders=1"]);
+    release.wait_members(3, TIMEOUT);
+    let pods = |release: &Release| release.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata.uid}"]);
+    for cluster in [&object, &release] {
+        cluster.put("kept", "yes");
+    }
+    let (members, object_pods) = (release.ids(), pods(&object));
+    let load = release.load();
+    load.wait_acknowledged(100);
+
+    controller::deploy(settings, &[]);
+    release.settings = settings.clone();
+    release.helm("upgrade", &["founders=1"]);
+    let time = release.wait_image("test");
+    load.wait_acknowledged(100);
+    let load = finish(load);
+    release.assert_all_have(3, "kept", "yes");
+    assert_eq!(release.ids(), members, "the members must be the same");
+    object.wait_status("SharedNode"); // which only the new controller reports
+    assert_eq!(pods(&object), object_pods, "a new controller must restart no member");
+    object.assert_all_have(1, "kept", "yes");
+
+    // The binding of the previous release must now outlive the StatefulSet.
+    release.uninstall();
+    release.wait_pods(0);
+    release.get(&["configmap", "kv-cluster"]).unwrap();
+    format!("rolled out in {:.1} s; {load}", time.as_secs_f32())
+}
