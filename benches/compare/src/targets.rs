@@ -105,11 +105,15 @@ pub fn render(results: &Results, markdown: bool) -> String {
         return String::new();
     };
     let heads = ["target", "clients", "figure", "aim"].map(str::to_owned).into_iter();
-    let heads = heads.chain(
-        etcds
-            .iter()
-            .flat_map(|etcd| [format!("{ours} / {etcd}"), "met".to_owned()]),
-    );
+    // Without an etcd, the limits of our own figures still get their verdicts.
+    let baselines: Vec<_> = match etcds {
+        [] => vec![None],
+        etcds => etcds.iter().map(Some).collect(),
+    };
+    let heads = heads.chain(baselines.iter().flat_map(|etcd| {
+        let name = etcd.map_or(ours.clone(), |etcd| format!("{ours} / {etcd}"));
+        [name, "met".to_owned()]
+    }));
     let mut table = Table::new(heads, 3);
     for target in of(results.members()) {
         let row = (target.workload, target.clients);
@@ -126,8 +130,11 @@ pub fn render(results: &Results, markdown: bool) -> String {
             target.metric.to_owned(),
             threshold,
         ];
-        let against = etcds.iter().flat_map(|etcd| {
-            let ratio = match (our_figure, results.median(row, etcd, target.metric)) {
+        let against = baselines.iter().flat_map(|etcd| {
+            let ratio = match (
+                our_figure,
+                etcd.and_then(|etcd| results.median(row, etcd, target.metric)),
+            ) {
                 (Some(ours), Some(etcd)) if etcd > 0.0 => Some(ours / etcd),
                 _ => None,
             };
@@ -190,6 +197,17 @@ mod tests {
             text.contains("leader changes per restart") && !text.contains("watch-100"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn absolute_targets_need_no_etcd() {
+        let mut alone = results();
+        alone.servers = vec!["ours".into()];
+        let sample = &mut alone.measured.last_mut().unwrap().sample;
+        (sample.workload, sample.clients) = (W::LoginFlood, None);
+        sample.metrics = vec![(login_flood::P99_RATIO, 2.5)];
+        let text = render(&alone, true);
+        assert!(text.contains("| ours ≤ 2 | 2.50 | NO |"), "{text}");
     }
 
     #[test]
