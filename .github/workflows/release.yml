@@ -1,0 +1,79 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
+  dependencies:
+    uses: ./.github/workflows/dependencies.yml
+
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version
+        run: test "$GITHUB_REF_NAME" = "v$(deploy/version)"
+      - uses: azure/setup-helm@v4
+      - name: Install the compilers
+        run: |
+          rustup toolchain install
+          rustup target add aarch64-unknown-linux-gnu
+          sudo apt-get update
+          sudo apt-get install -y gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+      - run: deploy/release --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: target/dist
+          if-no-files-found: error
+
+  install:
+    needs: build
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: dist
+          path: dist
+      - run: sudo tests/packaging/run dist tarball debian
+      - name: Run three members with Docker
+        run: |
+          docker load --input "dist/quorate-$(deploy/version)-linux-$(dpkg --print-architecture).oci.tar"
+          docker compose up --no-build --wait
+          docker compose exec -T kv1 etcdctl endpoint health --cluster
+
+  draft:
+    needs: [test, dependencies, install]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: dist
+          path: dist
+      - name: Create a draft of the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: >
+          gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --title "Quorate ${GITHUB_REF_NAME#v}"
+          --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
