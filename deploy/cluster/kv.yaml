@@ -172,7 +172,7 @@ spec:
               app.kubernetes.io/instance: kv
       containers:
         - name: quorate
-          image: "quorate:0.1.0"
+          image: "quorate:0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -298,7 +298,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: certificates
-              image: "quorate:0.1.0"
+              image: "quorate:0.3.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
@@ -407,7 +407,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: certificates
-          image: "quorate:0.1.0"
+          image: "quorate:0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -1862,7 +1862,7 @@ spec:
               app.kubernetes.io/instance: quorate-operator
       containers:
         - name: controller
-          image: "quorate-controller:0.1.0"
+          image: "quorate-controller:0.3.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -1870,7 +1870,7 @@ spec:
             capabilities:
               drop: [ALL]
           args:
-            - "--image=quorate:0.1.0"
+            - "--image=quorate:0.3.0"
             - --cluster-domain=cluster.local
             - --listen=0.0.0.0:8080
             - --log-level=info

@@ -1,4 +1,4 @@
-//! Tests the Helm charts, the plain manifests and the images.
+//! Tests the Helm charts and the plain manifests. `tests/packaging` tests the images.
 //!
 //! - [`cluster`], [`operator`]: what the charts render from their values, and whether the programs understand it
 //! - [`import`]: whether a new release takes over the keys of another cluster
@@ -6,18 +6,17 @@
 //!   others
 //! - [`upgrade`]: upgrades from earlier releases, and what they keep, on a real API server ([`apiserver`])
 //! - [`monitoring`]: whether the metrics in alerts and dashboard exist
-//! - [`manifests`]: the manifests in `deploy/`; [`image`]: the last stages of the Dockerfile
+//! - [`manifests`]: the manifests in `deploy/`; [`version`]: the copies of the version
 //! - [`docs`]: the first commands of the documentation
 //! - [`helm`]: runs Helm, and reads what it renders
 //!
-//! `tests/run` installs Helm, kube-apiserver and buildah. [`quorate_kit::tools`] says what happens without them.
+//! `tests/run` installs Helm and kube-apiserver. [`quorate_kit::tools`] says what happens without them.
 #![allow(clippy::unwrap_used)]
 
 mod apiserver;
 mod cluster;
 mod docs;
 mod helm;
-mod image;
 mod import;
 mod manifests;
 mod monitoring;
@@ -25,3 +24,4 @@ mod operator;
 mod schema;
 mod third_party_crds;
 mod upgrade;
+mod version;

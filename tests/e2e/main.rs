@@ -50,6 +50,7 @@ mod damage;
 mod data_dir;
 mod discovery_limits;
 mod docs;
+mod entrypoint;
 mod faults;
 mod flags;
 mod founders;

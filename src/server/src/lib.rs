@@ -1,5 +1,6 @@
 //! The node: configuration, bootstrap, and the services of a member. `quorate-edge` has its sockets.
 //!
+//! * `entrypoint` — starts the program that the command of a container names;
 //! * `config` — flags, environment and file, with etcd's precedence and messages;
 //! * `bootstrap` — opens the data directory and determines this member's identity;
 //! * `run` — start and stop, in order;
@@ -23,6 +24,7 @@ mod bootstrap;
 mod compactor;
 mod config;
 mod defragment;
+mod entrypoint;
 mod integrity;
 mod lineage;
 mod member;
@@ -34,6 +36,7 @@ mod request_limits;
 mod run;
 mod tls;
 
+pub use entrypoint::exec_named_program;
 pub use run::main;
 
 /// Properties of the parsers, for seeded tests and fuzz targets.

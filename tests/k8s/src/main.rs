@@ -6,28 +6,21 @@
 //! - [`kubectl`]: the commands that users run
 //! - [`diagnostics`]: the logs that are shown when a step fails
 //! - [`process`]: kills processes of pods
-//! - [`image`]: creates container images without Docker
 #![allow(clippy::unwrap_used)] // a test program: a broken environment is a failed test
 
 mod controller;
 mod diagnostics;
-mod image;
 mod kubectl;
 mod process;
 mod release;
 mod settings;
 mod steps;
 
-use std::path::Path;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["image", dockerfile, stage, build, out, _, ..] => {
-            image::make(dockerfile.as_ref(), stage, Path::new(build), out.as_ref(), &args[5..]);
-            ExitCode::SUCCESS
-        }
         ["list"] => {
             steps::list();
             ExitCode::SUCCESS
@@ -36,7 +29,7 @@ fn main() -> ExitCode {
         ["steps"] => steps::run(|_| true),
         ["steps", ref names @ ..] => steps::run_named(names),
         _ => {
-            eprintln!("usage: quorate-k8s image DOCKERFILE STAGE BUILD OUT NAME… | list | steps [--short | STEP…]");
+            eprintln!("usage: quorate-k8s list | steps [--short | STEP…]");
             ExitCode::from(2)
         }
     }

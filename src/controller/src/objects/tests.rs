@@ -23,7 +23,7 @@ fn live(replicas: u32) -> LiveFields {
         replicas,
         founders: 3,
         peak_replicas: replicas,
-        image: "quorate:0.1.0".to_owned(),
+        image: concat!("quorate:", env!("CARGO_PKG_VERSION")).to_owned(),
         claims: None,
         generation: 1,
     }

@@ -171,7 +171,7 @@ fn help_and_version_win() {
         assert_eq!(lines[0], "etcd Version: 3.7.1");
         assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: go"));
         assert!(lines[3].starts_with("Go OS/Arch: ") && lines[3].contains('/'));
-        assert_eq!(lines[4], "Quorate Version: 0.1.0");
+        assert_eq!(lines[4], concat!("Quorate Version: ", env!("CARGO_PKG_VERSION")));
     }
     assert_refused(
         &refused(&["--version", "foo"]),
