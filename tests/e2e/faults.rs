@@ -9,10 +9,9 @@ use quorate_kit::{Config, Node, Stderr};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use tonic::Code;
 
-use crate::mounts::{Btrfs, Tmpfs, fill_up};
+use crate::mounts::{Tmpfs, fill_up};
 use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, put, put_at};
 
 /// On a full disk the node refuses only writes that need space. When there is space again, it accepts writes by itself
@@ -27,8 +26,12 @@ async fn disk_full_recovers_by_itself() {
 
 /// Btrfs writes changed blocks to free space, so even overwriting fails on a full disk, unless the file has the flag
 /// `NOCOW`. The directory here asks for compression, with which `NOCOW` is refused, so the node must turn it off.
+#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_recovers_by_itself_with_copy_on_write() {
+    use crate::mounts::Btrfs;
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+
     let Some(()) = require(tools::Mounts) else { return };
     let (dir, image) = (TestDir::new(), TestDir::new());
     let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {

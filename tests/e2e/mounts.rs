@@ -85,8 +85,10 @@ impl Drop for Freezable<'_> {
 
 /// A small btrfs in a file. Btrfs writes changed blocks to free space, unless the file has the flag `NOCOW`. It is
 /// unmounted on drop.
+#[cfg(target_os = "linux")]
 pub struct Btrfs<'a>(&'a Path);
 
+#[cfg(target_os = "linux")]
 impl<'a> Btrfs<'a> {
     /// Returns `None` if the kernel does not support btrfs.
     pub fn mount(file: &Path, at: &'a Path, mib: u64) -> Option<Self> {
@@ -104,6 +106,7 @@ impl<'a> Btrfs<'a> {
     }
 }
 
+#[cfg(target_os = "linux")]
 impl Drop for Btrfs<'_> {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(self.0).status();

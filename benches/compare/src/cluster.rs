@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use http::HeaderValue;
 use quorate_client::{Client, ClientTlsOptions, Config, Credentials};
 use quorate_load::grpc::{CallError, Caller, Endpoint, Rpc};
-use quorate_load::procfs;
+use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
 use crate::node::{ClusterSettings, InitialCluster, Node, NodeLayout, Stop};
@@ -158,7 +158,7 @@ impl Cluster {
 
     /// CPU time of all members since each was started.
     pub fn cpu_time(&self) -> anyhow::Result<Duration> {
-        procfs::cpu_time_of(&self.pids()).context("read the servers' CPU time")
+        usage::cpu_time_of(&self.pids()).context("read the servers' CPU time")
     }
 
     /// Waits until all members name the same leader in the same term. All members must be running.

@@ -1,12 +1,10 @@
 //! Describes the machine and the settings at the top of the report.
 
-use std::fs;
 
 use quorate_load::closed_loop::Limit;
 
 use crate::options::Options;
 
-const TMPFS_MAGIC: i64 = 0x0102_1994;
 /// If the load average per core is above this before a run, other programs use the machine.
 const BUSY: f64 = 0.3;
 
@@ -20,18 +18,11 @@ pub struct Environment {
 
 impl Environment {
     pub fn detect(options: &Options) -> Self {
-        let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let model = cpuinfo
-            .lines()
-            .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+let machine = quorate_os::machine::describe();
         let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
         let mut lines = vec![format!(
-            "{cores} cores ({}), Linux {}, load average at the start {}",
-            model.map_or("unknown", |(_, model)| model.trim()),
-            kernel.trim(),
-            load.split(' ').next().unwrap_or("unknown"),
+            "{cores} cores ({}), {}, load average at the start {}",
+            machine.cpu_model.as_deref().unwrap_or("unknown"), machine.system, machine.load_average.as_deref().unwrap_or("unknown"),
         )];
         let window = match options.limit {
             Limit::Time(length) => format!("windows of {} s", length.as_secs_f64()),
@@ -74,17 +65,13 @@ impl Environment {
                 round_trip.as_millis()
             )),
         ));
-        let on_tmpfs =
-            rustix::fs::statfs(&options.dir).is_ok_and(|fs| i128::from(fs.f_type) == i128::from(TMPFS_MAGIC));
-        if on_tmpfs {
+        if quorate_os::fs::is_tmpfs(&args.dir) {
             lines.push(format!(
                 "WARNING: {} is a tmpfs, where a sync costs nothing",
                 options.dir.display()
             ));
         }
-        if load
-            .split(' ')
-            .next()
+        if machine.load_average
             .and_then(|load| load.parse::<f64>().ok())
             .is_some_and(|load| load > BUSY * cores as f64)
         {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use quorate_load::closed_loop::Latencies;
-use quorate_load::procfs::{self, Memory};
+use quorate_os::usage::{self, Memory};
 use tokio::task::JoinHandle;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -53,11 +53,11 @@ impl Meter {
         wait_until_idle(&pids).await?;
         for pid in &pids {
             // If the kernel refuses, peaks count from the process's start. That is too high, but for all servers alike.
-            let _ = procfs::reset_peak(*pid);
+            let _ = usage::reset_peak(*pid);
         }
         Ok(Self {
-            server_cpu: procfs::cpu_time_of(&pids).context("read the server's CPU time")?,
-            client_cpu: procfs::cpu_time(std::process::id()).context("read our CPU time")?,
+            server_cpu: usage::cpu_time_of(&pids).context("read the server's CPU time")?,
+            client_cpu: usage::cpu_time(std::process::id()).context("read our CPU time")?,
             sampler: Sampler::start(pids.clone()),
             pids,
         })
@@ -65,9 +65,9 @@ impl Meter {
 
     /// Waits until the server is idle again and returns the window's values.
     pub async fn close(self, latencies: Latencies, elapsed: Duration) -> anyhow::Result<Metrics> {
-        let client_cpu = procfs::cpu_time(std::process::id()).context("read our CPU time")? - self.client_cpu;
+        let client_cpu = usage::cpu_time(std::process::id()).context("read our CPU time")? - self.client_cpu;
         wait_until_idle(&self.pids).await?;
-        let server_cpu = procfs::cpu_time_of(&self.pids).context("read the server's CPU time")? - self.server_cpu;
+        let server_cpu = usage::cpu_time_of(&self.pids).context("read the server's CPU time")? - self.server_cpu;
         let memory = self.sampler.finish().await.context("read the server's memory")?;
         let ops = latencies.len() as f64;
         anyhow::ensure!(ops > 0.0, "no operation finished within the window");
@@ -98,10 +98,10 @@ pub fn mib(bytes: u64) -> f64 {
 pub async fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
     let began = Instant::now();
     let enough = IDLE_CPU_MAX * pids.len() as u32;
-    let mut before = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
+    let mut before = usage::cpu_time_of(pids).context("read the server's CPU time")?;
     while began.elapsed() < IDLE_TIMEOUT {
         tokio::time::sleep(IDLE_POLL_INTERVAL).await;
-        let now = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
+        let now = usage::cpu_time_of(pids).context("read the server's CPU time")?;
         if now - before <= enough {
             break;
         }
@@ -151,7 +151,7 @@ impl Sampler {
             loop {
                 for (at, pid) in watched.iter().enumerate() {
                     // A read fails while a member restarts. The peak then covers the other reads.
-                    if let Ok(memory) = procfs::memory(*pid) {
+                    if let Ok(memory) = usage::memory(*pid) {
                         peaks.record(at, memory);
                     }
                 }
@@ -168,7 +168,7 @@ impl Sampler {
         let last = self
             .pids
             .iter()
-            .map(|pid| procfs::memory(*pid))
+            .map(|pid| usage::memory(*pid))
             .collect::<std::io::Result<Vec<_>>>()?;
         let _ = self.stop.send(());
         let mut peaks = self.task.await.context("the sampler died")?;

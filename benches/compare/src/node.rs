@@ -196,7 +196,7 @@ impl Node {
                 } else if path.is_file() {
                     let file = File::open(&path).with_context(|| format!("open {}", path.display()))?;
                     file.sync_all().context("sync before eviction")?; // dirty pages can't be dropped
-                    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).context("evict a file")?;
+                    quorate_os::fs::evict_from_cache(&file).context("evict a file")?;
                 }
             }
         }

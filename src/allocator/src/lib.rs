@@ -1,7 +1,7 @@
 //! The allocator of the node's process: mimalloc, which takes less CPU per call than the system's.
 //!
 //! By default mimalloc keeps freed memory for a second before it returns it to the kernel. Under load that doubles the
-//! node's memory, so [`give_back_soon`] shortens the time. The project has no other unsafe code.
+//! node's memory, so [`give_back_soon`] shortens the time.
 
 pub use mimalloc::MiMalloc;
 

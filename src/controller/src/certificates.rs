@@ -19,14 +19,15 @@ pub mod hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use quorate_pki::authority::{certificate_of, new_key, read_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::names::Host;
 use quorate_pki::{Authority, Certificate, Role, bundle, certificate};
-use time::{Duration, OffsetDateTime};
 
 /// How long a new CA is valid.
-const CA_LIFETIME: Duration = Duration::days(3650);
+const CA_LIFETIME: SignedDuration = SignedDuration::from_hours(3650 * 24);
 
 pub const CERTIFICATE: &str = "tls.crt";
 pub const KEY: &str = "tls.key";
@@ -80,7 +81,7 @@ pub enum CertificateError {
     #[error("the key in the Secret {0} belongs to another certificate: put both from the same source there")]
     OtherKey(String),
     #[error("the certificate in the Secret {secret} expired on {on}: replace it")]
-    Expired { secret: String, on: time::Date },
+    Expired { secret: String, on: jiff::civil::Date },
     #[error("certificates of the Secret {secret} can't be renewed: {source}")]
     Renewal { secret: String, source: quorate_pki::Error },
     #[error("the certificate in the Secret {0} expires soon, and another program made it: renew it there")]
@@ -95,7 +96,7 @@ struct Leaf {
     ca: String,
     /// `None`: those of the certificate that exists.
     hosts: Option<Vec<Host>>,
-    lifetime: Option<Duration>,
+    lifetime: Option<SignedDuration>,
 }
 
 /// Where the members of a cluster are.
@@ -118,7 +119,7 @@ pub fn own(
     lifetime: Lifetime,
     endpoints: &str,
     secrets: &Secrets,
-    now: OffsetDateTime,
+    now: DateTime,
 ) -> Result<Vec<SecretUpdate>, CertificateError> {
     let name = |suffix: &str| format!("{}-{suffix}", cluster_name.cluster);
     let all = ["ca", "peer-ca", "server", "peer", "client"].map(name);
@@ -180,7 +181,7 @@ pub fn own(
 pub fn renewed(
     cluster_name: ClusterName<'_>,
     secrets: &Secrets,
-    now: OffsetDateTime,
+    now: DateTime,
 ) -> Result<Vec<SecretUpdate>, CertificateError> {
     let name = |suffix: &str| format!("{}-{suffix}", cluster_name.cluster);
     let Some(ca) = secrets.get(&name("ca")).filter(|ca| !ca.is_managed) else {
@@ -240,7 +241,7 @@ impl Leaf {
         cluster: &str,
         ca: &Entries,
         found: Option<&ExistingSecret>,
-        now: OffsetDateTime,
+        now: DateTime,
     ) -> Result<Entries, CertificateError> {
         let trusted = certificates(&self.ca, ca, CERTIFICATE)?;
         let bundle = entry(&self.ca, ca, CERTIFICATE)?;
@@ -292,7 +293,7 @@ impl Leaf {
         Ok(entries)
     }
 
-    fn is_good(&self, old: &Pair, trusted: &[Certificate], now: OffsetDateTime) -> bool {
+    fn is_good(&self, old: &Pair, trusted: &[Certificate], now: DateTime) -> bool {
         let set = |hosts: &[Host]| hosts.iter().cloned().collect::<BTreeSet<_>>();
         let has_hosts = |hosts: &Vec<Host>| set(hosts) == set(&old.certificate.hosts);
         let issuer = trusted.iter().find(|ca| old.certificate.is_issued_by(ca));
@@ -345,8 +346,8 @@ fn certificates(secret: &str, entries: &Entries, name: &'static str) -> Result<V
 pub fn check(
     secret: &str,
     found: Option<&ExistingSecret>,
-    now: OffsetDateTime,
-) -> Result<OffsetDateTime, CertificateError> {
+    now: DateTime,
+) -> Result<DateTime, CertificateError> {
     let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
     certificates(secret, &found.entries, CA)?;
     let pair = Pair::read(secret, &found.entries)?;

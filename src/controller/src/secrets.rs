@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use jiff::civil::DateTime;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use kube::api::ObjectMeta;
 use quorate_pki::lifetime::Lifetime;
+use quorate_pki::utc;
 use serde_json::json;
-use time::OffsetDateTime;
 
 use crate::certificates::{self, CertificateError, ClusterName, ExistingSecret, SecretUpdate, Secrets};
 use crate::crd::TlsMode;
@@ -29,7 +30,7 @@ pub enum Error {
 pub struct SecretStatus {
     pub credentials: Option<Credentials>,
     /// When the first certificate of the members and of the controller expires.
-    pub expires: Option<OffsetDateTime>,
+    pub expires: Option<DateTime>,
     /// An error that the user has to fix. The cluster goes on with what its members have.
     pub fault: Option<CertificateError>,
 }
@@ -62,7 +63,7 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
                 domain: cluster.domain,
             };
             let lifetime = cluster.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR);
-            let now = OffsetDateTime::now_utc();
+            let now = utc::now();
             let found = found(&read, |secret| ownership::is_managed(secret, &cluster.name));
             let changes = certificates::own(cluster_name, lifetime, endpoints, &found, now)?;
             for change in changes {
@@ -88,7 +89,7 @@ pub async fn renew(namespace: &Namespace, cluster: &str, domain: &str) -> Result
         domain,
     };
     let found = found(&read, |secret| ownership::is_part_of(secret, cluster));
-    for change in certificates::renewed(cluster_name, &found, OffsetDateTime::now_utc())? {
+    for change in certificates::renewed(cluster_name, &found, utc::now())? {
         write(namespace, change, &read, ObjectMeta::default()).await?;
     }
     Ok(())
@@ -99,7 +100,7 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
     let mut names = secrets.members.clone();
     names.push(secrets.client.clone());
     let mut found = found(&read(namespace, &names).await?, |_| false);
-    let now = OffsetDateTime::now_utc();
+    let now = utc::now();
     let mut status = SecretStatus {
         credentials: None,
         expires: None,

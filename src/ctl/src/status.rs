@@ -10,7 +10,6 @@ use quorate_client::{Client, ClientTls, endpoint, http};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
-use time::OffsetDateTime;
 
 use crate::dialect::Dialect;
 use crate::etcdctl::{Failure, Global};
@@ -164,7 +163,7 @@ impl Arguments {
             .ok()??;
         let (_, certificate) = x509_parser::parse_x509_certificate(&found).ok()?;
         let end = certificate.validity().not_after.timestamp();
-        Some((end - OffsetDateTime::now_utc().unix_timestamp()) / (24 * 60 * 60))
+        Some((end - jiff::Timestamp::now().as_second()) / (24 * 60 * 60))
     }
 }
 

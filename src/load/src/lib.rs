@@ -3,8 +3,7 @@
 //! * [`grpc`], [`deframe`] — a client that needs little CPU, because it often shares the cores with the server;
 //! * [`v2`] — requests of the v2 API;
 //! * [`closed_loop`] — closed-loop clients; [`paced`] — clients at a fixed rate, with the time of each operation;
-//! * [`data`] — keys and values;
-//! * [`procfs`] — CPU time and resident memory of a process.
+//! * [`data`] — keys and values.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -13,5 +12,4 @@ pub mod data;
 pub mod deframe;
 pub mod grpc;
 pub mod paced;
-pub mod procfs;
 pub mod v2;

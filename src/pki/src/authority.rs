@@ -1,5 +1,6 @@
 //! The CA: its certificate and key, and what it issues.
 
+use jiff::SignedDuration;
 pub use rcgen::KeyPair;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -7,13 +8,12 @@ use rcgen::{
 };
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use time::{Duration, OffsetDateTime};
 use x509_parser::asn1_rs::Tag;
 use x509_parser::prelude::{FromDer, X509Name};
 
-use crate::Error;
 use crate::certificate::{BACKDATED, Certificate};
 use crate::names::{self, Host};
+use crate::{Error, utc};
 
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ pub struct Issued {
 impl Authority {
     /// Makes a CA certificate for `key`. Each one has its own name, so that old and new CA can be told apart during a
     /// rotation, by people and by programs that search an issuer by name.
-    pub fn create(key: KeyPair, lifetime: Duration) -> Result<Self, Error> {
+    pub fn create(key: KeyPair, lifetime: SignedDuration) -> Result<Self, Error> {
         let [a, b, c, d, ..]: [u8; 16] = rand::random();
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -49,9 +49,9 @@ impl Authority {
         // The CA signs leaves only, and no other CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let now = OffsetDateTime::now_utc();
-        params.not_before = now - BACKDATED;
-        params.not_after = now + lifetime;
+        let now = utc::now();
+        params.not_before = utc::to_system_time(now - BACKDATED).into();
+        params.not_after = utc::to_system_time(now + lifetime).into();
         params.serial_number = Some(serial());
         let made = params.self_signed(&key).map_err(Error::Create)?;
         Ok(Self {
@@ -83,16 +83,16 @@ impl Authority {
         role: Role,
         owner: &str,
         hosts: &[Host],
-        lifetime: Duration,
+        lifetime: SignedDuration,
         key: &impl PublicKeyData,
     ) -> Result<Issued, Error> {
-        let now = OffsetDateTime::now_utc();
+        let now = utc::now();
         if self.certificate.is_expired(now) {
             return Err(Error::Expired(self.certificate.not_after.date()));
         }
         let mut params = leaf_params(role, owner, hosts).map_err(Error::Issue)?;
-        params.not_before = now - BACKDATED;
-        params.not_after = (now + lifetime).min(self.certificate.not_after);
+        params.not_before = utc::to_system_time(now - BACKDATED).into();
+        params.not_after = utc::to_system_time((now + lifetime).min(self.certificate.not_after)).into();
         params.use_authority_key_identifier_extension = self.certificate.key_id.is_some();
         let made = params.signed_by(key, &self.issuer).map_err(Error::Issue)?;
         let certificate = Certificate::parse(made.der().clone())?;

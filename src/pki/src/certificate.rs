@@ -2,22 +2,23 @@
 
 use std::net::IpAddr;
 
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use rcgen::{
     PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256, PublicKeyData, SignatureAlgorithm,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use time::{Duration, OffsetDateTime};
 use x509_parser::error::X509Error;
 use x509_parser::prelude::{ExtendedKeyUsage, FromDer, GeneralName, KeyUsage, ParsedExtension, X509Certificate};
 
-use crate::Error;
 use crate::lifetime::Lifetime;
 use crate::names::Host;
 use crate::text::printable;
+use crate::{Error, utc};
 
 /// Certificates are valid from this long before their issue, for machines whose clock is behind.
-pub const BACKDATED: Duration = Duration::hours(1);
+pub const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Clone, Debug)]
 pub struct Certificate {
@@ -34,8 +35,8 @@ pub struct Certificate {
     /// Names of other kinds, as printable text.
     pub other_names: Vec<String>,
     pub usages: Vec<String>,
-    pub not_before: OffsetDateTime,
-    pub not_after: OffsetDateTime,
+    pub not_before: DateTime,
+    pub not_after: DateTime,
     /// The whole public key, with its kind.
     pub public_key: Vec<u8>,
     public_key_bits: Vec<u8>,
@@ -60,8 +61,8 @@ impl Certificate {
             hosts: Vec::new(),
             other_names: Vec::new(),
             usages: Vec::new(),
-            not_before: parsed.validity().not_before.to_datetime(),
-            not_after: parsed.validity().not_after.to_datetime(),
+            not_before: utc::from_asn1(parsed.validity().not_before),
+            not_after: utc::from_asn1(parsed.validity().not_after),
             public_key: parsed.public_key().raw.to_vec(),
             public_key_bits: parsed.public_key().subject_public_key.data.to_vec(),
             key_id: None,
@@ -109,13 +110,13 @@ impl Certificate {
         self.issuer_der == ca.subject_der && has_same_key
     }
 
-    pub fn is_expired(&self, now: OffsetDateTime) -> bool {
+    pub fn is_expired(&self, now: DateTime) -> bool {
         self.not_after <= now
     }
 
     /// The period for which the certificate was issued.
-    pub fn lifetime(&self) -> Duration {
-        let whole = self.not_after - self.not_before;
+    pub fn lifetime(&self) -> SignedDuration {
+        let whole = self.not_after.duration_since(self.not_before);
         if whole > BACKDATED { whole - BACKDATED } else { whole }
     }
 
@@ -126,12 +127,12 @@ impl Certificate {
     }
 
     /// Whether less than a third of its lifetime is left.
-    pub fn is_due(&self, now: OffsetDateTime) -> bool {
-        self.not_after - now <= self.lifetime() / 3
+    pub fn is_due(&self, now: DateTime) -> bool {
+        self.not_after.duration_since(now) <= self.lifetime() / 3
     }
 
     /// The lifetime of a certificate that replaces this one.
-    pub fn next_lifetime(&self, trusted: &[Self]) -> Duration {
+    pub fn next_lifetime(&self, trusted: &[Self]) -> SignedDuration {
         let issuer = trusted.iter().find(|ca| self.is_issued_by(ca));
         // The end of the CA has shortened this one, so its lifetime says nothing.
         match issuer {

@@ -4,6 +4,7 @@
 //! * [`authority`] — the CA and what its certificates contain;
 //! * [`certificate`], [`bundle`] — read and write certificates;
 //! * [`names`], [`lifetime`] — what users may give;
+//! * [`utc`] — times in certificates;
 //! * [`text`] — makes text from certificates safe to print.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -14,6 +15,7 @@ pub mod certificate;
 pub mod lifetime;
 pub mod names;
 pub mod text;
+pub mod utc;
 
 pub use authority::{Authority, Issued, KeyPair, Role};
 pub use certificate::Certificate;
@@ -42,7 +44,7 @@ pub enum Error {
     #[error("its certificate is not one of a CA")]
     NoCa,
     #[error("the CA expired on {0}")]
-    Expired(time::Date),
+    Expired(jiff::civil::Date),
     #[error("the name of the CA, {0}, has a form that is not supported")]
     CaName(String),
 }

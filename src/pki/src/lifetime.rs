@@ -2,19 +2,19 @@
 
 use std::str::FromStr;
 
-use time::Duration;
+use jiff::SignedDuration;
 
 const UNITS: [(char, i64); 5] = [('y', 365 * 86_400), ('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
 
 /// A certificate can't name a year after 9999.
-const LONGEST: Duration = Duration::days(1000 * 365);
+const LONGEST: SignedDuration = SignedDuration::from_hours(1000 * 365 * 24);
 
 /// A period of at least one second and at most 1000 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lifetime(pub Duration);
+pub struct Lifetime(pub SignedDuration);
 
 impl Lifetime {
-    pub const YEAR: Self = Self(Duration::days(365));
+    pub const YEAR: Self = Self(SignedDuration::from_hours(365 * 24));
 }
 
 impl FromStr for Lifetime {
@@ -40,15 +40,15 @@ impl FromStr for Lifetime {
         match seconds {
             Some(0) if text.is_empty() => Err(malformed()),
             Some(0) => Err("must be longer than 0".to_owned()),
-            Some(seconds) if seconds <= LONGEST.whole_seconds() => Ok(Self(Duration::seconds(seconds))),
+            Some(seconds) if seconds <= LONGEST.as_secs() => Ok(Self(SignedDuration::from_secs(seconds))),
             _ => Err("must not be longer than 1000y".to_owned()),
         }
     }
 }
 
 /// The period in the largest unit of which it has at least two, as in "12 days".
-pub fn rounded(period: Duration) -> String {
-    let seconds = period.whole_seconds().abs();
+pub fn rounded(period: SignedDuration) -> String {
+    let seconds = period.as_secs().abs();
     let names = ["years", "days", "hours", "minutes", "seconds"];
     let units = UNITS.into_iter().zip(names);
     let found = units.into_iter().find(|((_, unit), _)| seconds >= 2 * unit);
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn periods_are_read_as_people_write_them() {
-        let seconds = |text: &str| text.parse().map(|Lifetime(period)| period.whole_seconds());
+        let seconds = |text: &str| text.parse().map(|Lifetime(period)| period.as_secs());
         assert_eq!(seconds("1y"), Ok(31_536_000));
         assert_eq!(seconds("90d"), Ok(7_776_000));
         assert_eq!(seconds("12h30m5s"), Ok(45_005));
@@ -94,7 +94,7 @@ mod tests {
             (366 * 86_400, "366 days"),
             (3650 * 86_400 - 1, "10 years"),
         ] {
-            assert_eq!(rounded(Duration::seconds(seconds)), text);
+            assert_eq!(rounded(SignedDuration::from_secs(seconds)), text);
         }
     }
 }

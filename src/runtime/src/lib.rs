@@ -8,6 +8,7 @@
 //! * [`panics`]: a panic ends the process in every build.
 //! * [`pause`]: detects that the process was frozen or suspended.
 //! * [`bulk`]: low-priority threads for large background work.
+//! * [`rfc3339`]: formats times.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -17,6 +18,7 @@ pub mod memory;
 pub mod metrics;
 pub mod panics;
 pub mod pause;
+pub mod rfc3339;
 pub mod telemetry;
 pub mod tls;
 

@@ -12,10 +12,9 @@
 //! figures hold from 64 MiB on.)
 
 use std::fmt;
-use std::fs;
-use std::path::Path;
 
-mod cgroup;
+use quorate_os::machine;
+pub use quorate_os::process::anonymous_bytes;
 
 const MIB: u64 = 1 << 20;
 
@@ -52,18 +51,17 @@ impl fmt::Display for Source {
 impl Limit {
     /// Returns `setting` if there is one, else the lower of the control groups' limit and the machine's memory.
     pub fn find(setting: Option<u64>) -> Self {
-        Self::find_in(Path::new("/"), setting)
-    }
-
-    fn find_in(root: &Path, setting: Option<u64>) -> Self {
         if let Some(bytes) = setting {
             return Self {
                 bytes,
                 source: Source::Setting,
             };
         }
-        let machine = machine_bytes(root);
-        match (cgroup::limit(root), machine) {
+        Self::lower_of(machine::cgroup_memory_bytes(), machine::memory_bytes())
+    }
+
+    fn lower_of(cgroup: Option<u64>, machine: Option<u64>) -> Self {
+        match (cgroup, machine) {
             // In version 1, "no limit" is a number larger than any machine's memory.
             (Some(bytes), machine) if machine.is_none_or(|machine| bytes < machine) => Self {
                 bytes,
@@ -79,22 +77,6 @@ impl Limit {
             },
         }
     }
-}
-
-fn machine_bytes(root: &Path) -> Option<u64> {
-    read_size(&root.join("proc/meminfo"), "MemTotal:")
-}
-
-/// The resident memory of this process that the kernel can't reclaim.
-pub fn anonymous_bytes() -> Option<u64> {
-    read_size(Path::new("/proc/self/status"), "RssAnon:")
-}
-
-fn read_size(file: &Path, label: &str) -> Option<u64> {
-    let text = fs::read_to_string(file).ok()?;
-    let size = text.lines().find_map(|line| line.strip_prefix(label))?;
-    let kib: u64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kib.checked_mul(1024)
 }
 
 /// How much memory each component may use, in bytes. Each has a maximum, above which measurements showed no benefit.

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -105,10 +104,8 @@ impl Detector {
     }
 }
 
-/// Not `Instant`, whose clock stops during a suspend, and not the wall clock, which can be set.
 fn boot_time_ms() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
+    quorate_os::clock::since_boot().as_millis() as u64
 }
 
 /// The time from the end of one long pause to the end of the next.

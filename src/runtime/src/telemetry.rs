@@ -306,7 +306,7 @@ fn open_output(output: &Output, options: &Options) -> Result<(String, Box<dyn Wr
         Output::Stderr => ("stderr".to_owned(), copy(io::stderr().as_fd().try_clone_to_owned())),
         Output::Stdout => ("stdout".to_owned(), copy(io::stdout().as_fd().try_clone_to_owned())),
         Output::Journal => {
-            let path = journal::SOCKET;
+            let path = quorate_os::systemd::JOURNAL_SOCKET;
             let journal = journal::Journal::open(path, options.format);
             let journal = journal.map_err(|source| Error::Journal { path, source })?;
             return Ok(("systemd/journal".to_owned(), Box::new(journal)));

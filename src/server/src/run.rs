@@ -72,7 +72,7 @@ pub fn main() -> ExitCode {
     };
     notices.iter().for_each(|notice| telemetry.record(notice));
     // Raise the limit first, because the connection limits are computed from it.
-    descriptors::raise_limit();
+    quorate_os::process::raise_open_files_limit();
     let (opening, stop_signal) = (Arc::default(), StopSignal::default());
     let ended = run(&config, &telemetry, &opening, &stop_signal);
     let is_auto = config.initial_cluster_state == ClusterState::Auto;

@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use quorate_load::data;
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_load::procfs;
+use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::paced_writer::PacedWriter;
@@ -42,7 +42,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let caught_up = began.elapsed();
     let meanwhile = writer.take_latencies().await?;
     let (cpu, sent) = (bench.cluster.cpu_time()? - cpu, writer.sent() - sent);
-    let peak = procfs::memory(bench.cluster.nodes()[new].pid())?.high_water();
+    let peak = usage::memory(bench.cluster.nodes()[new].pid())?.high_water();
     count(bench, new, keys).await?;
 
     let completed = meanwhile.len();

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_load::closed_loop::{Limit, Step, Worker, drive};
 use quorate_load::data::{self, Random, Values};
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_load::procfs;
+use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::millis;
@@ -88,8 +88,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 /// Memory of the member that uses most.
-fn largest(bench: &Bench<'_>) -> anyhow::Result<procfs::Memory> {
-    let memories = bench.cluster.pids().into_iter().map(procfs::memory);
+fn largest(bench: &Bench<'_>) -> anyhow::Result<usage::Memory> {
+    let memories = bench.cluster.pids().into_iter().map(usage::memory);
     let memories = memories
         .collect::<std::io::Result<Vec<_>>>()
         .context("read the servers' memory")?;

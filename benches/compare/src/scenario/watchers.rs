@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_load::procfs;
+use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::WatchResponse;
 
 use crate::bench::{Bench, put};
@@ -89,11 +89,11 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 /// Resident memory of all members together, because the watchers may be spread over them.
 fn resident(pids: &[u32]) -> anyhow::Result<u64> {
-    let sizes = pids.iter().map(|pid| Ok(procfs::memory(*pid)?.resident()));
+    let sizes = pids.iter().map(|pid| Ok(usage::memory(*pid)?.resident()));
     sizes.sum::<std::io::Result<u64>>().context("read the servers' memory")
 }
 
 fn peak(pids: &[u32]) -> anyhow::Result<u64> {
-    let sizes = pids.iter().map(|pid| Ok(procfs::memory(*pid)?.peak));
+    let sizes = pids.iter().map(|pid| Ok(usage::memory(*pid)?.peak));
     sizes.sum::<std::io::Result<u64>>().context("read the servers' memory")
 }

@@ -9,11 +9,11 @@ const CLUSTER_NAME: ClusterName<'_> = ClusterName {
 };
 const URLS: &str = "https://kv-0.kv.prod.svc.cluster.local:2379";
 
-fn now() -> OffsetDateTime {
-    OffsetDateTime::now_utc()
+fn now() -> DateTime {
+    quorate_pki::utc::now()
 }
 
-fn step(secrets: &Secrets, now: OffsetDateTime) -> Result<Vec<SecretUpdate>, CertificateError> {
+fn step(secrets: &Secrets, now: DateTime) -> Result<Vec<SecretUpdate>, CertificateError> {
     own(CLUSTER_NAME, "90d".parse().unwrap(), URLS, secrets, now)
 }
 
@@ -67,7 +67,7 @@ fn a_new_cluster_gets_two_cas_and_three_certificates() {
         assert!(certificate.is_issued_by(&parsed(&secrets, ca)) && !certificate.is_issued_by(&parsed(&secrets, other)));
         assert_eq!(secrets[leaf].entries[CA], secrets[ca].entries[CERTIFICATE]);
         assert!(check(leaf, secrets.get(leaf), now()).is_ok());
-        assert_eq!(certificate.lifetime().whole_days(), 90);
+        assert_eq!(certificate.lifetime().as_hours() / 24, 90);
     }
     assert_eq!(secrets["kv-client"].entries[ENDPOINTS], URLS);
     assert_eq!(parsed(&secrets, "kv-client").subject, "CN=root");
@@ -109,8 +109,12 @@ fn a_crash_between_two_secrets_leaves_nothing_that_does_not_fit() {
 #[test]
 fn certificates_are_renewed_in_time_and_keep_their_keys() {
     let mut secrets = made();
-    assert!(step(&secrets, now() + Duration::days(59)).unwrap().is_empty());
-    let later = now() + Duration::days(61);
+    assert!(
+        step(&secrets, now() + SignedDuration::from_hours(59 * 24))
+            .unwrap()
+            .is_empty()
+    );
+    let later = now() + SignedDuration::from_hours(61 * 24);
     let changes = step(&secrets, later).unwrap();
     assert_eq!(names(&changes), ["kv-server", "kv-peer", "kv-client"]);
     for change in &changes {
@@ -159,7 +163,7 @@ fn of_chart() -> Secrets {
     let key = read_key(&secrets["kv-peer"].entries[KEY]).unwrap();
     let hosts = hosts::of(Role::Peer, "kv", "prod", "cluster.local");
     let issued = authority
-        .issue(Role::Peer, "kv", &hosts, Duration::days(90), &key)
+        .issue(Role::Peer, "kv", &hosts, SignedDuration::from_hours(90 * 24), &key)
         .unwrap();
     let peer = &mut secrets.get_mut("kv-peer").unwrap().entries;
     peer.insert(CERTIFICATE.to_owned(), issued.pem);
@@ -173,7 +177,7 @@ fn certificates_of_the_chart_are_renewed_as_they_were() {
     let mut secrets = of_chart();
     assert!(renewed(CLUSTER_NAME, &secrets, now()).unwrap().is_empty());
     let before = parsed(&secrets, "kv-peer");
-    let changes = renewed(CLUSTER_NAME, &secrets, now() + Duration::days(61)).unwrap();
+    let changes = renewed(CLUSTER_NAME, &secrets, now() + SignedDuration::from_hours(61 * 24)).unwrap();
     assert_eq!(names(&changes), ["kv-server", "kv-peer", "kv-client"]);
     write(&mut secrets, changes);
     let after = parsed(&secrets, "kv-peer");
@@ -185,7 +189,7 @@ fn certificates_of_cert_manager_are_left_to_it() {
     let mut secrets = of_chart();
     secrets.get_mut("kv-ca").unwrap().is_managed = true;
     assert!(
-        renewed(CLUSTER_NAME, &secrets, now() + Duration::days(89))
+        renewed(CLUSTER_NAME, &secrets, now() + SignedDuration::from_hours(89 * 24))
             .unwrap()
             .is_empty()
     );
@@ -230,7 +234,7 @@ fn faults_say_what_to_do_and_contain_no_key() {
         assert!(fault.contains(why) && !fault.contains("secret words"), "{fault}");
         assert_eq!(printable(&fault), fault);
     }
-    let late = now() + Duration::days(91);
+    let late = now() + SignedDuration::from_hours(91 * 24);
     assert!(fault(check("mine", secrets.get("kv-server"), late)).contains("expired on"));
 }
 
@@ -245,7 +249,7 @@ fn a_renewal_keeps_what_the_user_has_put_into_the_secrets() {
         .push_str(&other["kv-ca"].entries[CERTIFICATE]);
     secrets.insert("kv-peer".to_owned(), other.remove("kv-peer").unwrap());
     secrets.get_mut("kv-client").unwrap().is_own = false;
-    let changes = renewed(CLUSTER_NAME, &secrets, now() + Duration::days(61)).unwrap();
+    let changes = renewed(CLUSTER_NAME, &secrets, now() + SignedDuration::from_hours(61 * 24)).unwrap();
     assert_eq!(names(&changes), ["kv-server"]);
     assert_eq!(changes[0].entries.keys().collect::<Vec<_>>(), [CERTIFICATE]);
 }

@@ -52,7 +52,7 @@ fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &st
         .parse()
         .unwrap_or(Lifetime::YEAR)
         .0
-        .whole_hours();
+        .as_hours();
     let usages = match role {
         Role::Client => json!(["client auth"]),
         Role::Server | Role::Peer => json!(["server auth", "client auth"]),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use time::OffsetDateTime;
+use jiff::civil::DateTime;
 use tokio::time::Instant;
 
 use super::{Context, RoundError};
@@ -23,7 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Certificates {
     checked_at: Option<Instant>,
     generation: Option<i64>,
-    expires: Option<OffsetDateTime>,
+    expires: Option<DateTime>,
     fault: Option<CertificateError>,
 }
 

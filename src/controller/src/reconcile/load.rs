@@ -154,7 +154,7 @@ impl Reconciler {
             let cluster = [self.namespace.name.as_str(), &self.name];
             self.context
                 .metrics
-                .set_certificate_expiry(cluster, end.unix_timestamp());
+                .set_certificate_expiry(cluster, quorate_pki::utc::unix_secs(end));
         }
         Ok(())
     }

@@ -20,9 +20,9 @@ use quorate_controller::metrics::Metrics;
 use quorate_controller::rbac;
 use quorate_controller::reconcile::Context;
 use quorate_controller::run::lead;
+use quorate_pki::utc;
 use quorate_runtime::metrics::Registry;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 use tokio::task::JoinHandle;
 
 use fake_api::{FakeApi, Fault};
@@ -101,7 +101,7 @@ impl Fixture {
             namespace: "prod",
             domain: "cluster.local",
         };
-        let now = OffsetDateTime::now_utc();
+        let now = utc::now();
         let made = certificates::own(cluster_name, "1y".parse().unwrap(), "", &Secrets::new(), now);
         let Ok(changes) = made else { panic!("no certificates") };
         for change in changes {

@@ -10,8 +10,8 @@ use quorate_client::{Credentials, endpoint};
 use quorate_load::closed_loop::Limit;
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
-use quorate_load::procfs;
 use quorate_load::v2::Connection;
+use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::clients::{Client, Keys, Kind, V2Client};
@@ -76,7 +76,7 @@ impl Target {
             });
         }
         for pid in &pids {
-            procfs::cpu_time(*pid).with_context(|| format!("read the CPU time of process {pid}"))?;
+            usage::cpu_time(*pid).with_context(|| format!("read the CPU time of process {pid}"))?;
         }
         Ok(Self {
             name: listed.join(","),
@@ -193,12 +193,12 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
 async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> Result<Measured> {
     for pid in pids {
         // If the kernel refuses, the peak counts from the start of the process.
-        let _ = procfs::reset_peak(*pid);
+        let _ = usage::reset_peak(*pid);
     }
-    let before = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
+    let before = usage::cpu_time_of(pids).context("read the server's CPU time")?;
     let samples = work.await?;
-    let after = procfs::cpu_time_of(pids).context("read the server's CPU time")?;
-    let memory = pids.iter().map(|pid| Ok(procfs::memory(*pid)?.high_water()));
+    let after = usage::cpu_time_of(pids).context("read the server's CPU time")?;
+    let memory = pids.iter().map(|pid| Ok(usage::memory(*pid)?.high_water()));
     let memory: std::io::Result<u64> = memory.sum();
     let is_known = !pids.is_empty();
     Ok(Measured {

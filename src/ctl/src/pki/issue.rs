@@ -1,18 +1,18 @@
 //! Issues certificates into the folder, new ones and those that replace others.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use jiff::SignedDuration;
 use quorate_pki::authority::{certificate_of, new_key};
 use quorate_pki::names::Host;
 use quorate_pki::{Authority, Certificate, Error, Issued};
 use rcgen::PublicKeyData;
-use time::Duration;
 
 use super::files;
 use super::folder::{Folder, Leaf, Staged};
 
 /// Issues the certificate of `leaf`. It gets the key that is there, so that only one file changes: certificate and key
 /// match at every moment, whenever a node reads them.
-pub fn issue(authority: &Authority, leaf: &Leaf, hosts: &[Host], lifetime: Duration) -> Result<Certificate> {
+pub fn issue(authority: &Authority, leaf: &Leaf, hosts: &[Host], lifetime: SignedDuration) -> Result<Certificate> {
     if leaf.key().exists() {
         let key = files::key(&leaf.key())?;
         return place(leaf, sign(authority, leaf, hosts, lifetime, &key)?);
@@ -28,7 +28,7 @@ fn sign(
     authority: &Authority,
     leaf: &Leaf,
     hosts: &[Host],
-    lifetime: Duration,
+    lifetime: SignedDuration,
     key: &impl PublicKeyData,
 ) -> Result<Issued> {
     match authority.issue(leaf.role, &leaf.owner, hosts, lifetime, key) {
@@ -51,7 +51,7 @@ pub fn issue_with_new_key(
     authority: &Authority,
     leaf: &Leaf,
     hosts: &[Host],
-    lifetime: Duration,
+    lifetime: SignedDuration,
 ) -> Result<Certificate> {
     let key = new_key()?;
     let issued = sign(authority, leaf, hosts, lifetime, &key)?;
@@ -96,7 +96,7 @@ pub fn reissue(
     authority: &Authority,
     leaf: &Leaf,
     old: &Certificate,
-    lifetime: Duration,
+    lifetime: SignedDuration,
     new_key: bool,
 ) -> Result<Certificate> {
     // What this program would issue today for the same names. It differs if another program made the certificate.

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use jiff::civil::DateTime;
 use quorate_pki::lifetime::{Lifetime, rounded};
+use quorate_pki::utc;
 use quorate_pki::{Authority, Certificate};
-use time::OffsetDateTime;
 
 use super::folder::{Folder, Leaf};
 use super::{files, issue, warn_if_cut};
@@ -31,7 +32,7 @@ impl Arguments {
         let folder = Folder::open(dir)?;
         let trusted = files::certificates(&folder.bundle())?;
         let mut authority = None;
-        let mut next: Option<(OffsetDateTime, Leaf)> = None;
+        let mut next: Option<(DateTime, Leaf)> = None;
         let mut failed = Vec::new();
         let mut renewed = 0;
         for leaf in folder.leaves()? {
@@ -53,7 +54,7 @@ impl Arguments {
             Some((until, leaf)) if renewed == 0 => output.line(format_args!(
                 "nothing to renew: {} is the first to expire, in {}",
                 leaf.cert().display(),
-                rounded(until - OffsetDateTime::now_utc())
+                rounded(until.duration_since(utc::now()))
             )),
             None if renewed == 0 => output.line(format_args!("there are no certificates in {}", dir.display())),
             _ => {}
@@ -72,7 +73,7 @@ impl Arguments {
         let Some(old) = leaf.read()? else {
             bail!("the file was removed while the command ran");
         };
-        let left = old.not_after - OffsetDateTime::now_utc();
+        let left = old.not_after.duration_since(utc::now());
         let limit = self.within.map_or(old.lifetime() / 3, |within| within.0);
         let fault = issue::fault(leaf, &old, trusted)?;
         if left > limit && fault.is_none() {
@@ -112,6 +113,6 @@ impl Arguments {
 
 enum Outcome {
     /// Not due; the certificate is valid until this time.
-    Kept(OffsetDateTime),
+    Kept(DateTime),
     Renewed,
 }

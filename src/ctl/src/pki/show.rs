@@ -3,14 +3,13 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use jiff::civil::DateTime;
 use quorate_pki::Certificate;
 use quorate_pki::lifetime::rounded;
 use quorate_pki::names::Host;
 use quorate_pki::text::printable;
+use quorate_pki::utc;
 use serde::Serialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
 
 use super::folder::Folder;
 use super::rotate::State;
@@ -43,7 +42,7 @@ struct Shown {
     /// Why the certificate can't be used.
     problem: Option<String>,
     #[serde(skip)]
-    end: OffsetDateTime,
+    end: DateTime,
 }
 
 impl Arguments {
@@ -52,14 +51,14 @@ impl Arguments {
         let trusted = files::certificates(&folder.bundle())?;
         let mut shown: Vec<Shown> = Vec::new();
         for ca in &trusted {
-            shown.push(Shown::of(&folder.bundle(), ca, None)?);
+            shown.push(Shown::of(&folder.bundle(), ca, None));
         }
         let mut failed = Vec::new();
         for leaf in folder.leaves()? {
             let read = leaf.read().and_then(|read| {
                 let certificate = read.context("the file was removed while the command ran")?;
                 let fault = issue::fault(&leaf, &certificate, &trusted)?;
-                Shown::of(&leaf.cert(), &certificate, fault.map(|fault| fault.text()))
+                Ok(Shown::of(&leaf.cert(), &certificate, fault.map(|fault| fault.text())))
             });
             match read {
                 Ok(one) => shown.push(one),
@@ -85,9 +84,9 @@ impl Arguments {
 }
 
 impl Shown {
-    fn of(file: &Path, certificate: &Certificate, fault: Option<&str>) -> Result<Self> {
-        let now = OffsetDateTime::now_utc();
-        let time = |time: OffsetDateTime| time.format(&Rfc3339).context("write a time");
+    fn of(file: &Path, certificate: &Certificate, fault: Option<&str>) -> Self {
+        let now = utc::now();
+        let time = |time: DateTime| format!("{time}Z");
         let problem = match fault {
             _ if certificate.is_expired(now) => Some("it has expired"),
             _ if certificate.not_before > now => Some("it is not valid yet"),
@@ -97,24 +96,23 @@ impl Shown {
             Host::Dns(name) => printable(name),
             Host::Ip(address) => address.to_string(),
         });
-        Ok(Self {
+        Self {
             file: printable(&file.to_string_lossy()),
             subject: certificate.subject.clone(),
             names: hosts.chain(certificate.other_names.iter().cloned()).collect(),
             usages: certificate.usages.clone(),
             issuer: certificate.issuer.clone(),
             serial: certificate.serial.clone(),
-            not_before: time(certificate.not_before)?,
-            not_after: time(certificate.not_after)?,
+            not_before: time(certificate.not_before),
+            not_after: time(certificate.not_after),
             problem: problem.map(str::to_owned),
             end: certificate.not_after,
-        })
+        }
     }
 
     fn print(&self, output: &mut Output) {
-        let left = self.end - OffsetDateTime::now_utc();
-        let format = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
-        let end = self.end.format(format).unwrap_or_else(|_| self.not_after.clone());
+        let left = self.end.duration_since(utc::now());
+        let end = self.end.strftime("%Y-%m-%d %H:%M UTC");
         let when = match left.is_positive() {
             true => format!("in {}", rounded(left)),
             false => format!("{} ago", rounded(left)),

@@ -111,7 +111,7 @@ fn init_makes_a_ca_and_certificates_for_all() {
     assert_eq!(pki.problems(), Vec::<String>::new());
     let days = |file: &str| {
         let read = files::certificates(&pki.path(file)).unwrap();
-        read[0].lifetime().whole_days()
+        read[0].lifetime().as_hours() / 24
     };
     assert_eq!((days("ca.pem"), days(SERVER)), (3650, 365));
 }
@@ -290,7 +290,11 @@ fn certificates_end_with_their_ca() {
     pki.ok("rotate-ca begin");
     pki.ok("rotate-ca reissue");
     let read = files::certificates(&pki.path(SERVER)).unwrap();
-    assert_eq!(read[0].lifetime().whole_days(), 365, "the old CA has no say any more");
+    assert_eq!(
+        read[0].lifetime().as_hours() / 24,
+        365,
+        "the old CA has no say any more"
+    );
 }
 
 #[test]

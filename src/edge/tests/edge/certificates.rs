@@ -13,7 +13,6 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use time::OffsetDateTime;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -38,14 +37,14 @@ pub struct Leaf {
 impl Authority {
     /// Writes `ca.pem`, `cert.pem` and `key.pem` for `localhost`.
     pub fn new() -> Self {
-        Self::until(date_time_ymd(2100, 1, 1))
+        Self::until(date_time_ymd(2100, 1, 1).into())
     }
 
     /// An authority whose certificate expires at this time.
-    pub fn until(not_after: OffsetDateTime) -> Self {
+    pub fn until(not_after: std::time::SystemTime) -> Self {
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
         params.distinguished_name.push(DnType::CommonName, "test root");
-        params.not_after = not_after;
+        params.not_after = not_after.into();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().unwrap();

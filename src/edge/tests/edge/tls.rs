@@ -207,7 +207,7 @@ async fn revoked_cert_is_refused_on_every_listener() {
 #[tokio::test]
 async fn an_authority_that_has_expired_lets_no_client_in() {
     // Validity periods count whole seconds, so the authority expires up to a second after `end`.
-    let end = time::OffsetDateTime::now_utc() + Duration::from_secs(2);
+    let end = std::time::SystemTime::now() + Duration::from_secs(2);
     let ca = Authority::until(end);
     let edge = https(ca.mutual_options());
     let alice = ca.client("alice");
@@ -219,7 +219,7 @@ async fn an_authority_that_has_expired_lets_no_client_in() {
         Some(rustls::HandshakeKind::Resumed)
     );
     assert_eq!(admitted(edge.addr, Arc::clone(&config)).await.as_deref(), Some("alice"));
-    while time::OffsetDateTime::now_utc() < end + Duration::from_secs(1) {
+    while std::time::SystemTime::now() < end + Duration::from_secs(1) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(admitted(edge.addr, config).await, None);

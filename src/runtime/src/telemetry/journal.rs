@@ -8,9 +8,6 @@ use std::path::Path;
 
 use super::Format;
 
-/// The socket on which journald listens.
-pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
-
 pub(super) struct Journal {
     socket: UnixDatagram,
     format: Format,

@@ -5,8 +5,8 @@ use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::panic::Location;
 
+use jiff::Timestamp;
 use serde_json::Value;
-use time::OffsetDateTime;
 
 use super::{Format, Level};
 
@@ -109,15 +109,10 @@ impl<'a> Line<'a> {
     }
 
     pub fn head(&mut self, caller: fmt::Arguments<'_>, msg: fmt::Arguments<'_>) {
-        let now = OffsetDateTime::now_utc();
+        let now = Timestamp::now();
         match self.format {
             Format::Json => {
-                let _ = write!(
-                    self.out,
-                    r#"{{"level":"{}","ts":"{}""#,
-                    self.level.name(),
-                    Timestamp(now)
-                );
+                let _ = write!(self.out, r#"{{"level":"{}","ts":"{}""#, self.level.name(), LogTime(now));
                 if let Some(logger) = self.logger {
                     let _ = write!(self.out, r#","logger":"{logger}""#);
                 }
@@ -127,7 +122,7 @@ impl<'a> Line<'a> {
                 self.text(msg);
             }
             Format::Console => {
-                let _ = write!(self.out, "{}\t{}\t", Timestamp(now), self.level.name());
+                let _ = write!(self.out, "{}\t{}\t", LogTime(now), self.level.name());
                 if let Some(logger) = self.logger {
                     let _ = write!(self.out, "{logger}\t");
                 }
@@ -207,17 +202,11 @@ impl fmt::Write for Escaped<'_> {
 }
 
 /// UTC with microseconds: `2026-11-20T21:27:00.082868Z`.
-struct Timestamp(OffsetDateTime);
+struct LogTime(Timestamp);
 
-impl fmt::Display for Timestamp {
+impl fmt::Display for LogTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = self.0;
-        let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
-        let (hour, minute, second, micro) = (at.hour(), at.minute(), at.second(), at.microsecond());
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micro:06}Z"
-        )
+        write!(f, "{:.6}", self.0)
     }
 }
 
@@ -258,7 +247,7 @@ mod tests {
 
     #[test]
     fn timestamps_are_utc_microseconds() {
-        let at = OffsetDateTime::from_unix_timestamp_nanos(1_795_210_020_082_868_999).unwrap();
-        assert_eq!(Timestamp(at).to_string(), "2026-11-20T21:27:00.082868Z");
+        let at = Timestamp::from_nanosecond(1_795_210_020_082_868_999).unwrap();
+        assert_eq!(LogTime(at).to_string(), "2026-11-20T21:27:00.082868Z");
     }
 }

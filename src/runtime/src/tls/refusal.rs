@@ -12,9 +12,8 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::io;
 
+use jiff::SignedDuration;
 use rustls::CertificateError;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 tokio::task_local! {
     /// Why the verifier refused a certificate in the handshake that this task drives.
@@ -119,8 +118,5 @@ pub(super) async fn with_reason<T, E>(
 }
 
 pub(super) fn shown(secs: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(secs)
-        .ok()
-        .and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_else(|| format!("{secs} s after 1970"))
+    crate::rfc3339::format(SignedDuration::from_secs(secs)).unwrap_or_else(|| format!("{secs} s after 1970"))
 }

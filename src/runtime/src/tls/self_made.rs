@@ -5,18 +5,18 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P521_SHA512, SerialNumber,
 };
 use rustls::crypto::aws_lc_rs;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tracing::{info, warn};
 
 const SERIAL_BYTES: usize = 16;
-const DAYS_PER_YEAR: i64 = 365;
+const SECS_PER_YEAR: u64 = 365 * 86_400;
 
 /// Why no certificate could be generated.
 #[derive(Debug, thiserror::Error)]
@@ -51,15 +51,11 @@ pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), MakeError>
     if years == 0 {
         return Err(MakeError::NoValidity);
     }
-    let not_after = i64::try_from(years)
-        .ok()
-        .and_then(|years| years.checked_mul(DAYS_PER_YEAR))
-        .filter(|days| *days < 1_000_000_000)
-        .and_then(|days| OffsetDateTime::now_utc().checked_add(time::Duration::days(days)))
-        .ok_or(MakeError::Validity { years })?;
-    let shown = not_after.format(&Rfc3339).unwrap_or_default();
+    let now = Timestamp::now();
+    let validity = Duration::from_secs(years.saturating_mul(SECS_PER_YEAR));
+    let not_after = now.checked_add(validity).map_err(|_| MakeError::Validity { years })?;
     warn!(
-        "certificate-validity-bound-not-after" = shown,
+        "certificate-validity-bound-not-after" = not_after.to_string(),
         "automatically generate certificates"
     );
 
@@ -71,8 +67,8 @@ pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), MakeError>
     params.serial_number = Some(serial()?);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
-    params.not_before = OffsetDateTime::now_utc();
-    params.not_after = not_after;
+    params.not_before = SystemTime::from(now).into();
+    params.not_after = SystemTime::from(not_after).into();
     params.key_usages = vec![
         KeyUsagePurpose::KeyEncipherment,
         KeyUsagePurpose::DigitalSignature,

@@ -3,7 +3,7 @@
 //!
 //! All nodes are in one list and refer to each other by index, so an alias never copies a node.
 
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError};
 
 /// Maximum nesting. No configuration file needs more.
 const DEPTH_MAX: usize = 64;
@@ -86,13 +86,14 @@ struct Open {
 
 impl Builder {
     fn build(mut self, text: &str) -> Result<Document, String> {
-        for event in Parser::new_from_str(text) {
-            let (event, span) = event.map_err(|error| error.to_string())?;
+        let options = granit_parser::options! { emit_comments: false };
+        for event in Parser::new_from_str_with_options(text, options) {
+            let (event, span) = event.map_err(|error| describe(&error))?;
             let line = span.start.line();
             match event {
                 Event::DocumentEnd => break,
                 Event::Scalar(text, style, anchor, tag) => {
-                    let forced = tag.is_some_and(|tag| tag.suffix == "str");
+                    let forced = tag.is_some_and(|tag| tag.suffix() == "str");
                     let plain = style == ScalarStyle::Plain && !forced;
                     let node = if plain && !self.wants_key() {
                         resolve(&text)
@@ -101,8 +102,8 @@ impl Builder {
                     };
                     self.add(node, line, anchor)?;
                 }
-                Event::SequenceStart(anchor, _) => self.start(Node::List(Vec::new()), line, anchor)?,
-                Event::MappingStart(anchor, _) => self.start(Node::Map(Vec::new()), line, anchor)?,
+                Event::SequenceStart(_, anchor, _) => self.start(Node::List(Vec::new()), line, anchor)?,
+                Event::MappingStart(_, anchor, _) => self.start(Node::Map(Vec::new()), line, anchor)?,
                 Event::SequenceEnd | Event::MappingEnd => {
                     if let Some(Open {
                         node,
@@ -121,7 +122,7 @@ impl Builder {
                         .ok_or_else(|| format!("line {line}: unknown alias"))?;
                     self.attach(node, line)?;
                 }
-                Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentStart(_) => {}
+                _ => {}
             }
         }
         Ok(self.document)
@@ -175,6 +176,16 @@ impl Builder {
         }
         Ok(())
     }
+}
+
+fn describe(error: &ScanError) -> String {
+    let (info, at) = (error.info(), error.marker());
+    format!(
+        "{info} at byte {} line {} column {}",
+        at.index(),
+        at.line(),
+        at.col() + 1
+    )
 }
 
 /// Converts an unquoted scalar.

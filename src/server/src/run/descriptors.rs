@@ -1,26 +1,10 @@
 //! How many files and connections the process may have open.
 
 use anyhow::anyhow;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 
 /// File descriptors that connections may not use.
 pub(super) const RESERVED: u64 = 150;
-
-/// Raises the soft limit of open files to the hard limit, as Go's runtime does for etcd. The soft limit is often only
-/// 1024, for old programs that use `select`.
-pub(super) fn raise_limit() {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum {
-        // If the limit can't be raised, the node runs with the lower one.
-        let _ = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: maximum,
-                maximum,
-            },
-        );
-    }
-}
 
 pub(super) fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)

@@ -5,14 +5,12 @@
 
 use super::exit_by_signal;
 use crate::config::Config;
-use nix::sys::signal::{SigSet, Signal};
 use quorate_datadir::DataDir;
+use quorate_os::exec;
 use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
 use std::convert::Infallible;
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::OsString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,7 +36,7 @@ impl StopSignal {
             signal_hook::flag::register_usize(*signal, self.0.clone(), value)?;
         }
         // The start before this one may have left them blocked, see `replace`.
-        stop_signals().thread_unblock()?;
+        exec::unblock_termination_signals()?;
         Ok(())
     }
 
@@ -76,50 +74,28 @@ pub(super) fn as_before(telemetry: &Telemetry, stop_signal: &StopSignal) -> Exit
     replace(None, telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
 }
 
-/// The signals that terminate the process.
-fn stop_signals() -> SigSet {
-    [Signal::SIGTERM, Signal::SIGINT].into_iter().collect()
-}
-
 /// Returns the exit code if the process was signalled to exit, and `None` if it can't be replaced.
 fn replace(corruption: Option<&str>, telemetry: &Telemetry, stop_signal: &StopSignal) -> Option<ExitCode> {
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     // From here on, these signals wait until the new program has its handlers. A container's first process has no
     // default action, so the kernel would drop them.
-    let _ = stop_signals().thread_block();
+    let _ = exec::block_termination_signals();
     if let Some(signal) = stop_signal.signal() {
-        let _ = stop_signals().thread_unblock();
+        let _ = exec::unblock_termination_signals();
         info!(signal, "stopped");
         telemetry.flush(LOG_FLUSH_TIMEOUT);
         return Some(exit_by_signal(signal));
     }
     let Err(error) = execute(corruption);
-    let _ = stop_signals().thread_unblock();
+    let _ = exec::unblock_termination_signals();
     warn!(%error, "this member can't start again by itself; stopping");
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     None
 }
 
-/// Runs this program in place of this process, with the same arguments. [`std::process::Command`] would unblock all
-/// signals.
+/// Runs this program in place of this process, with the same arguments.
 fn execute(corruption: Option<&str>) -> io::Result<Infallible> {
-    // An upgrade may have replaced the file. The link still leads to the program that is running.
-    let program = std::env::current_exe().ok().filter(|path| path.exists());
-    let program = program.unwrap_or_else(|| PathBuf::from("/proc/self/exe"));
-    let args: Vec<CString> = std::env::args_os().map(|arg| text(&arg)).collect::<Result<_, _>>()?;
     let corruption = corruption.map(|corruption| (OsString::from(CORRUPTION_VARIABLE), OsString::from(corruption)));
     let kept = std::env::vars_os().filter(|(name, _)| name != CORRUPTION_VARIABLE);
-    let pairs = kept.chain(corruption).map(|(mut pair, value)| {
-        pair.push("=");
-        pair.push(value);
-        text(&pair)
-    });
-    let variables: Vec<CString> = pairs.collect::<Result<_, _>>()?;
-    Ok(nix::unistd::execve(&text(program.as_os_str())?, &args, &variables)?)
-}
-
-/// Without bytes of zero, which arguments can't have.
-fn text(text: &OsStr) -> io::Result<CString> {
-    let bytes: Vec<u8> = text.as_bytes().iter().copied().filter(|byte| *byte != 0).collect();
-    Ok(CString::new(bytes)?)
+    exec::reexec(kept.chain(corruption))
 }

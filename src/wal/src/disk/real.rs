@@ -6,13 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_files::write_in_place;
-use rustix::fs::{IFlags, ioctl_getflags};
+use quorate_os::fs::write_in_place;
 
 use super::{Disk, File};
-
-/// `f_type` of btrfs, which copies on write unless a file has the flag `NOCOW`.
-const BTRFS: u64 = 0x9123_683E;
 
 /// Files of mode 0600 in directories of mode 0700; `fdatasync` for data, `fsync` for names.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,9 +54,7 @@ impl Disk for RealDisk {
     }
 
     fn is_copied_on_write(&self, path: &Path) -> io::Result<bool> {
-        let file = fs::File::open(path)?;
-        let kind = rustix::fs::fstatfs(&file)?.f_type as u64;
-        Ok(kind & 0xFFFF_FFFF == BTRFS && !ioctl_getflags(&file)?.contains(IFlags::NOCOW))
+        quorate_os::fs::is_copied_on_write(&fs::File::open(path)?)
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
@@ -77,7 +71,7 @@ impl Disk for RealDisk {
     }
 
     fn discard(&self, path: &Path) -> io::Result<()> {
-        quorate_files::discard(path)
+        quorate_os::fs::discard(path)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

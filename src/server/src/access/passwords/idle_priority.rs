@@ -9,7 +9,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use thread_priority::{NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy};
+use quorate_os::thread::{self, Priority};
 
 #[derive(Default)]
 pub struct IdleTime {
@@ -25,13 +25,8 @@ impl IdleTime {
         }
         let ((sender, result), idle_work) = (mpsc::channel(), work.clone());
         let thread = Builder::new().name("password".to_owned()).spawn(move || {
-            let policy = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
             // If a sandbox forbids this, the thread keeps the priority of its parent.
-            let _ = thread_priority::set_thread_priority_and_policy(
-                thread_priority::thread_native_id(),
-                ThreadPriority::Min,
-                policy,
-            );
+            let _ = thread::set_priority(Priority::Idle);
             let _ = sender.send(idle_work());
         });
         result.recv_timeout(timeout).unwrap_or_else(|_| {
@@ -47,7 +42,7 @@ mod tests {
     use std::sync::{Arc, Barrier};
 
     fn is_idle() -> bool {
-        thread_priority::thread_schedule_policy() == Ok(ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle))
+        std::thread::current().name() == Some("password") && matches!(thread::priority(), Some(Priority::Idle) | None)
     }
 
     #[test]

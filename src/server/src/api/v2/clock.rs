@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use jiff::SignedDuration;
+use quorate_runtime::rfc3339;
 
 /// Smaller changes of the difference are not shown, so that a key shows the same expiry in each response.
 const STEP_MILLIS: i64 = 300;
@@ -38,13 +38,10 @@ impl TimeOfDay {
     /// Formats readings of the replicated clock.
     pub fn text(self) -> impl Fn(i64) -> String + Send {
         move |end| {
-            let nanos = i128::from(end.saturating_add(self.difference)) * 1_000_000;
+            let time = SignedDuration::from_millis(end.saturating_add(self.difference));
             // The last second that the format has.
-            let last = 253_402_300_799 * 1_000_000_000_i128;
-            let time = OffsetDateTime::from_unix_timestamp_nanos(nanos.min(last));
-            time.ok()
-                .and_then(|time| time.format(&Rfc3339).ok())
-                .unwrap_or_default()
+            let last = SignedDuration::from_secs(253_402_300_799);
+            rfc3339::format(time.min(last)).unwrap_or_default()
         }
     }
 }

@@ -4,11 +4,10 @@ use std::fmt::Write;
 use std::time::SystemTime;
 
 use axum::response::Response;
+use jiff::Timestamp;
 use quorate_store::tables::v2::json::text;
 use quorate_types::MemberId;
 use quorate_types::go::GoDuration;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{V2, response};
 use crate::member::Member;
@@ -76,5 +75,7 @@ impl V2 {
 }
 
 fn time_of(time: SystemTime) -> String {
-    OffsetDateTime::from(time).format(&Rfc3339).unwrap_or_default()
+    Timestamp::try_from(time)
+        .map(|time| time.to_string())
+        .unwrap_or_default()
 }

@@ -8,9 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use quorate_files::write_in_place;
-use rustix::fs::{FallocateFlags, OFlags, fallocate};
-use rustix::io::{Errno, retry_on_intr};
+use quorate_os::fs::write_in_place;
 
 use super::{Disk, Location, RELEASE_BYTES};
 use crate::backend::Error;
@@ -58,9 +56,7 @@ impl FileDisk {
 
     /// Opens the file for direct writes. On a file system without them, ordinary writes are used.
     fn open_direct(&self, path: &Path) {
-        let flags = OFlags::DIRECT.bits().cast_signed();
-        let open = OpenOptions::new().write(true).custom_flags(flags).open(path);
-        *self.direct.lock() = open.ok();
+        *self.direct.lock() = quorate_os::fs::open_direct(path).ok();
     }
 
     fn open_reserve(&self, path: &Path) -> Result<(), Error> {
@@ -92,7 +88,7 @@ impl Drop for FileDisk {
     /// Frees a file that was replaced, when its last reader has closed it.
     fn drop(&mut self) {
         if let Ok(file) = self.file.try_clone() {
-            quorate_files::free(file);
+            quorate_os::fs::free(file);
         }
     }
 }
@@ -239,13 +235,7 @@ impl Disk for FileDisk {
         if self.size()? < end {
             self.file.set_len(end)?;
         }
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        match retry_on_intr(|| fallocate(&self.file, flags, offset, len)) {
-            Ok(()) => Ok(()),
-            Err(failed @ (Errno::IO | Errno::NOSPC | Errno::DQUOT)) => Err(failed.into()),
-            // The file system has no holes. The error code for that differs, so any other error is taken for it.
-            Err(_) => self.file.write_all_at(&vec![0; len as usize], offset),
-        }
+        quorate_os::fs::zero_range(&self.file, offset, len)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -291,22 +281,7 @@ fn preallocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {
         let len = (to - at).min(RELEASE_BYTES);
-        match fallocate(file, FallocateFlags::empty(), at, len) {
-            // File systems without `fallocate` allocate blocks when they are written.
-            Err(rustix::io::Errno::OPNOTSUPP) => return fill(file, at, to),
-            result => result?,
-        }
-        at += len;
-    }
-    Ok(())
-}
-
-fn fill(file: &File, from: u64, to: u64) -> io::Result<()> {
-    let zeros = [0; 64 << 10];
-    let mut at = from;
-    while at < to {
-        let len = (to - at).min(zeros.len() as u64);
-        file.write_all_at(&zeros[..len as usize], at)?;
+        quorate_os::fs::allocate(file, at, len)?;
         at += len;
     }
     Ok(())
@@ -326,9 +301,7 @@ mod tests {
         let disk = location.incoming().unwrap();
         let file = location.files.lock().incoming.upgrade().unwrap();
         let is_direct = || file.direct.lock().is_some();
-        let flags = OFlags::DIRECT.bits().cast_signed();
-        let (mut open, other) = (OpenOptions::new(), directory.path().join("other"));
-        let has_direct = open.write(true).create(true).custom_flags(flags).open(other).is_ok();
+        let has_direct = quorate_os::fs::open_direct(&location.incoming_path()).is_ok();
         assert_eq!(is_direct(), has_direct);
         let memory = vec![7; 4 * BLOCK];
         let begin = memory.as_ptr().align_offset(BLOCK);

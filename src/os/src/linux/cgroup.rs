@@ -90,3 +90,88 @@ fn unescape(text: &str) -> PathBuf {
     }
     OsString::from_vec(bytes).into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNT_V1: &str = "36 23 0:33 /docker/ab /sys/fs/cgroup/memory rw,relatime master:3 - cgroup cgroup rw,memory";
+    const MOUNT_V2: &str = "30 23 0:27 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate";
+
+    fn limit_with(files: &[(&str, &str)]) -> Option<u64> {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        limit(root.path())
+    }
+
+    #[test]
+    fn version_2_in_a_container() {
+        let group = |max, high| {
+            limit_with(&[
+                ("proc/self/cgroup", "0::/\n"),
+                ("proc/self/mountinfo", MOUNT_V2),
+                ("sys/fs/cgroup/memory.max", max),
+                ("sys/fs/cgroup/memory.high", high),
+            ])
+        };
+        assert_eq!(group("134217728\n", "max\n"), Some(128 << 20));
+        assert_eq!(group("134217728\n", "104857600\n"), Some(100 << 20));
+        assert_eq!(group("max\n", "max\n"), None);
+        assert_eq!(group("99999999999999\n", "max\n"), Some(99_999_999_999_999));
+    }
+
+    #[test]
+    fn the_tightest_of_nested_groups_holds() {
+        let nested = |outer, inner| {
+            limit_with(&[
+                ("proc/self/cgroup", "0::/pod.slice/own.scope\n"),
+                ("proc/self/mountinfo", MOUNT_V2),
+                ("sys/fs/cgroup/pod.slice/memory.max", outer),
+                ("sys/fs/cgroup/pod.slice/own.scope/memory.max", inner),
+            ])
+        };
+        assert_eq!(nested("1000000", "2000000"), Some(1_000_000));
+        assert_eq!(nested("2000000", "1000000"), Some(1_000_000));
+        assert_eq!(nested("1000000", "max"), Some(1_000_000));
+    }
+
+    #[test]
+    fn version_1_in_a_container_that_sees_the_hosts_path() {
+        let group = |path: &str, limit| {
+            limit_with(&[
+                (
+                    "proc/self/cgroup",
+                    &format!("5:cpu,cpuacct:/docker/ab\n4:memory:{path}\n0::/\n"),
+                ),
+                ("proc/self/mountinfo", MOUNT_V1),
+                ("sys/fs/cgroup/memory/memory.limit_in_bytes", limit),
+            ])
+        };
+        assert_eq!(group("/docker/ab", "67108864\n"), Some(64 << 20));
+        assert_eq!(group("/elsewhere", "67108864\n"), Some(64 << 20));
+        assert_eq!(
+            group("/docker/ab", "9223372036854771712\n"),
+            Some(9_223_372_036_854_771_712)
+        );
+    }
+
+    #[test]
+    fn both_versions_at_once() {
+        let unified = "42 32 0:39 / /sys/fs/cgroup/uni\\040fied rw - cgroup2 cgroup2 rw";
+        let files = |name| {
+            limit_with(&[
+                ("proc/self/cgroup", "4:memory:/docker/ab/own\n0::/own\n"),
+                ("proc/self/mountinfo", &format!("{MOUNT_V1}\n{unified}\n")),
+                (name, "67108864"),
+            ])
+        };
+        let limited = Some(64 << 20);
+        assert_eq!(files("sys/fs/cgroup/memory/own/memory.limit_in_bytes"), limited);
+        assert_eq!(files("sys/fs/cgroup/uni fied/own/memory.max"), limited);
+        assert_eq!(files("sys/fs/cgroup/memory/other/memory.limit_in_bytes"), None);
+    }
+}

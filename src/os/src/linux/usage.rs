@@ -1,32 +1,12 @@
-//! CPU time of all threads and resident memory of a process, read from `/proc`. The CPU time of a cluster is the sum
-//! over its processes.
+//! Reads the CPU time and the resident memory of a process from `/proc`.
 
 use std::fs;
 use std::io;
 use std::time::Duration;
 
-/// Resident memory in bytes: `anon` is the process's own memory, `file` that of mapped files.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Memory {
-    pub anon: u64,
-    pub file: u64,
-    /// Highest resident size (anonymous, file and shared) since the process started or since [`reset_peak`].
-    pub peak: u64,
-}
+use super::stats::{size_field, stat_field};
+use crate::usage::Memory;
 
-impl Memory {
-    pub fn resident(self) -> u64 {
-        self.anon + self.file
-    }
-
-    /// The highest resident size that we know of.
-    pub fn high_water(self) -> u64 {
-        self.peak.max(self.resident())
-    }
-}
-
-/// User plus system time of all threads, including exited ones. Its resolution is the kernel's clock tick, usually 10
-/// ms.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let ticks = stat_ticks(&text).ok_or_else(|| io::Error::other(format!("unexpected /proc/{pid}/stat: {text}")))?;
@@ -35,42 +15,22 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     ))
 }
 
-/// The sum of [`cpu_time`] over several processes.
-pub fn cpu_time_of(pids: &[u32]) -> io::Result<Duration> {
-    pids.iter().map(|pid| cpu_time(*pid)).sum()
-}
-
 pub fn memory(pid: u32) -> io::Result<Memory> {
     let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
     status_memory(&text).ok_or_else(|| io::Error::other(format!("no resident sizes in /proc/{pid}/status")))
 }
 
-/// Resets [`Memory::peak`] to the current size. The kernel may refuse; then the peak still counts from the process's
-/// start.
 pub fn reset_peak(pid: u32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/clear_refs"), "5")
 }
 
 fn stat_ticks(text: &str) -> Option<u64> {
-    // The command name may contain spaces and brackets, so count the fields after its last bracket.
-    let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
+    let (user, system) = (stat_field(text, 14)?, stat_field(text, 15)?);
     Some(user + system)
 }
 
 fn status_memory(text: &str) -> Option<Memory> {
-    let bytes = |name: &str| {
-        let line = text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-        line.trim()
-            .strip_suffix("kB")?
-            .trim()
-            .parse::<u64>()
-            .ok()
-            .map(|kib| kib * 1024)
-    };
+    let bytes = |name| size_field(text, name);
     Some(Memory {
         anon: bytes("RssAnon")?,
         file: bytes("RssFile")?,
@@ -96,7 +56,7 @@ mod tests {
         let memory = memory(pid).unwrap();
         assert!(memory.anon >= block.len() as u64, "{memory:?}");
         assert!(memory.peak >= memory.anon, "{memory:?}");
-        let (once, twice) = (cpu_time(pid).unwrap(), cpu_time_of(&[pid, pid]).unwrap());
+        let (once, twice) = (cpu_time(pid).unwrap(), crate::usage::cpu_time_of(&[pid, pid]).unwrap());
         assert!(twice >= once * 2, "{}", block.len());
     }
 

@@ -1,0 +1,44 @@
+//! All calls and files that only Linux has, each with a portable fallback. No other package depends on the target system.
+//!
+//! * [`fs`]: copy-on-write, direct I/O, holes, preallocation, gradual freeing of removed files.
+//! * [`clock`]: a monotonic clock that counts suspends.
+//! * [`thread`]: scheduling priorities.
+//! * [`machine`]: memory limits, and the description of the machine.
+//! * [`process`]: statistics and limits of this process.
+//! * [`usage`]: CPU time and memory of any process.
+//! * [`exec`]: replaces this process without losing a signal.
+//! * [`systemd`]: the sockets for notifications and for the journal.
+//!
+//! These modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
+//! them. On Linux the tests run against both.
+//!
+//! Syncs need no fallback: on macOS, `File::sync_all` and `File::sync_data` use `F_FULLFSYNC`. Never call `fsync`
+//! directly, because there it leaves the data in the drive's cache.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod clock;
+pub mod exec;
+pub mod fs;
+pub mod machine;
+pub mod process;
+pub mod systemd;
+pub mod thread;
+pub mod usage;
+
+#[cfg(target_os = "linux")]
+#[cfg_attr(feature = "portable", allow(dead_code, unused_imports))]
+mod linux;
+#[cfg_attr(
+    target_os = "linux",
+    allow(dead_code, reason = "Linux needs only some of the fallbacks")
+)]
+mod portable;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use linux as sys;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use portable as sys;
+
+#[cfg(test)]
+mod conformance;

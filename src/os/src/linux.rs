@@ -1,0 +1,158 @@
+//! The implementation for Linux.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Advice, FallocateFlags, IFlags, OFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::process::{getpriority_process, setpriority_process};
+use rustix::thread::gettid;
+use rustix::time::ClockId;
+
+use crate::machine::Description;
+use crate::portable;
+use crate::thread::Priority;
+
+mod cgroup;
+mod stats;
+mod usage;
+
+pub use stats::process_stats;
+pub use usage::{cpu_time, memory, reset_peak};
+
+pub const BOOT_CLOCK: ClockId = ClockId::Boottime;
+
+/// The compression flags `FS_COMPR_FL` and `FS_NOCOMP_FL`.
+const COMPRESSION: IFlags = IFlags::from_bits_retain(0x4 | 0x400);
+
+/// Values of `f_type`.
+const BTRFS: u32 = 0x9123_683E;
+const TMPFS: u32 = 0x0102_1994;
+
+pub fn disable_copy_on_write(file: &File) -> io::Result<()> {
+    // Compression inherited from the directory excludes NOCOW and must be switched off first.
+    let flags = ioctl_getflags(file)? - COMPRESSION;
+    ioctl_setflags(file, flags)?;
+    Ok(ioctl_setflags(file, flags | IFlags::NOCOW)?)
+}
+
+pub fn is_copied_on_write(file: &File) -> io::Result<bool> {
+    Ok(rustix::fs::fstatfs(file)?.f_type as u32 == BTRFS && !ioctl_getflags(file)?.contains(IFlags::NOCOW))
+}
+
+pub fn open_direct(path: &Path) -> io::Result<File> {
+    let flags = OFlags::DIRECT.bits().cast_signed();
+    OpenOptions::new().write(true).custom_flags(flags).open(path)
+}
+
+pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    match retry_on_intr(|| fallocate(file, flags, offset, len)) {
+        Ok(()) => Ok(()),
+        Err(error @ (Errno::IO | Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
+        // File systems without holes return various error codes.
+        Err(_) => portable::zero_range(file, offset, len),
+    }
+}
+
+pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), offset, len) {
+        Err(Errno::OPNOTSUPP) => portable::allocate(file, offset, len),
+        result => Ok(result?),
+    }
+}
+
+pub fn evict_from_cache(file: &File) -> io::Result<()> {
+    Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+pub fn is_tmpfs(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|fs| fs.f_type as u32 == TMPFS)
+}
+
+#[allow(unsafe_code, reason = "rustix has no scheduling policies")]
+pub fn set_thread_priority(priority: Priority) -> io::Result<()> {
+    if let Priority::Nice(nice) = priority {
+        return Ok(setpriority_process(Some(gettid()), nice)?);
+    }
+    // Not `sched_setscheduler`, because musl does not implement it.
+    // SAFETY: the calling thread is alive, and `sched_param` consists of integers, for which zero is valid.
+    match unsafe { libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_IDLE, &std::mem::zeroed()) } {
+        0 => Ok(()),
+        code => Err(io::Error::from_raw_os_error(code)),
+    }
+}
+
+pub fn thread_priority() -> Option<Priority> {
+    const POLICY: usize = 41;
+    let stat = fs::read_to_string("/proc/thread-self/stat").ok()?;
+    if stats::stat_field(&stat, POLICY)? == libc::SCHED_IDLE as u64 {
+        return Some(Priority::Idle);
+    }
+    getpriority_process(Some(gettid())).ok().map(Priority::Nice)
+}
+
+pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(name)
+}
+
+pub fn current_program() -> io::Result<PathBuf> {
+    // An upgrade may have replaced the file. The link still leads to the program that is running.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    Ok(program.unwrap_or_else(|| PathBuf::from("/proc/self/exe")))
+}
+
+pub fn open_files_max(hard_limit: Option<u64>) -> Option<u64> {
+    hard_limit
+}
+
+pub fn memory_bytes() -> Option<u64> {
+    stats::size_field(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal")
+}
+
+pub fn cgroup_memory_bytes() -> Option<u64> {
+    cgroup::limit(Path::new("/"))
+}
+
+pub fn anonymous_bytes() -> Option<u64> {
+    stats::size_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon")
+}
+
+pub fn describe_machine() -> Description {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let cpus = read("/proc/cpuinfo");
+    let model = cpus
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    Description {
+        system: format!("Linux {}", read("/proc/sys/kernel/osrelease").trim()),
+        cpu_model: model.map(|(_, model)| model.trim().to_owned()),
+        load_average: read("/proc/loadavg").split_whitespace().next().map(str::to_owned),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    crate::conformance::suite!();
+
+    #[test]
+    fn a_priority_applies_to_one_thread() {
+        let before = thread_priority().unwrap();
+        for priority in [Priority::Nice(19), Priority::Idle] {
+            let thread = std::thread::spawn(move || set_thread_priority(priority).map(|()| thread_priority()));
+            assert_eq!(thread.join().unwrap().unwrap(), Some(priority));
+            assert_eq!(thread_priority(), Some(before));
+        }
+    }
+
+    #[test]
+    fn the_fallback_finds_the_same_limits() {
+        assert_eq!(portable::process_stats().limits, process_stats().limits);
+    }
+}
