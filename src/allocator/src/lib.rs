@@ -1,7 +1,7 @@
 //! The allocator of the node's process: mimalloc, which takes less CPU per call than the system's.
 //!
 //! By default mimalloc keeps freed memory for a second before it returns it to the kernel. Under load that doubles the
-//! node's memory, so [`give_back_soon`] shortens the time.
+//! node's memory, so [`shorten_purge_delay`] shortens the time.
 
 pub use mimalloc::MiMalloc;
 
@@ -9,20 +9,20 @@ pub use mimalloc::MiMalloc;
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 /// Long enough for the next call to reuse a buffer, and without a measurable cost.
-const MILLIS: std::ffi::c_long = 50;
+const PURGE_DELAY_MS: std::ffi::c_long = 50;
 
 /// Makes mimalloc return freed memory sooner. Call this before the process starts other threads. `MIMALLOC_PURGE_DELAY`
 /// in the environment takes precedence.
-pub fn give_back_soon() {
+pub fn shorten_purge_delay() {
     // SAFETY: the call only stores a number. mimalloc reads its settings without a lock, and no other thread runs yet.
     #[allow(unsafe_code)]
     unsafe {
-        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, MILLIS);
+        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS);
     }
 }
 
-/// Returns the free memory of the calling thread to the kernel, including what other threads have freed. Otherwise mimalloc
-/// does that only after thousands of further allocations.
+/// Returns the free memory of the calling thread to the kernel, including what other threads have freed. Otherwise
+/// mimalloc does that only after thousands of further allocations.
 pub fn collect() {
     // SAFETY: the call has no preconditions, and releases only free memory.
     #[allow(unsafe_code)]
@@ -46,9 +46,9 @@ mod tests {
 
     /// A later version of mimalloc may use this number for another setting.
     #[test]
-    fn the_setting_is_the_one_that_is_meant() {
+    fn the_option_number_is_the_purge_delay() {
         assert_eq!(delay(), 1000, "mimalloc's default");
-        give_back_soon();
-        assert_eq!(delay(), MILLIS);
+        shorten_purge_delay();
+        assert_eq!(delay(), PURGE_DELAY_MS);
     }
 }

@@ -79,8 +79,8 @@ impl Limits {
             process_bytes: plan.limit.bytes,
             overhead_bytes: plan.connection_bytes(),
             body_bytes: plan.requests,
-            response_bytes: plan.answers / 2,
-            elements_max: plan.answers / decoded_size::ELEMENT_BYTES,
+            response_bytes: plan.responses / 2,
+            elements_max: plan.responses / decoded_size::ELEMENT_BYTES,
             body_deadline: Duration::from_secs(60),
         }
     }

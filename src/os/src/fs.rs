@@ -1,5 +1,5 @@
-//! File operations of the log and the store: overwriting in place, direct I/O, holes, preallocation, and freeing removed
-//! files gradually.
+//! File operations of the log and the store: overwriting in place, direct I/O, holes, preallocation, and freeing
+//! removed files gradually.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -15,7 +15,8 @@ pub fn write_in_place(file: &File) {
     let _ = sys::disable_copy_on_write(file);
 }
 
-/// Whether the file is copied on write although [`write_in_place`] could have prevented that. Only btrfs has such files.
+/// Whether the file is copied on write although [`write_in_place`] could have prevented that. Only btrfs has such
+/// files.
 pub fn is_copied_on_write(file: &File) -> io::Result<bool> {
     sys::is_copied_on_write(file)
 }
@@ -30,8 +31,8 @@ pub fn zero_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     sys::zero_range(file, offset, len)
 }
 
-/// Allocates blocks for a range, and extends the file if needed. The range must hold no data, because the fallback writes
-/// zeros.
+/// Allocates blocks for a range, and extends the file if needed. The range must hold no data, because the fallback
+/// writes zeros.
 pub fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     sys::allocate(file, offset, len)
 }

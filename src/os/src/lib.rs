@@ -1,4 +1,5 @@
-//! All calls and files that only Linux has, each with a portable fallback. No other package depends on the target system.
+//! All calls and files that only Linux has, each with a portable fallback. No other package depends on the target
+//! system.
 //!
 //! * [`fs`]: copy-on-write, direct I/O, holes, preallocation, gradual freeing of removed files.
 //! * [`clock`]: a monotonic clock that counts suspends.

@@ -1,5 +1,5 @@
-//! CPU time and resident memory of any process, for benchmarks. The fallback knows only the CPU time of this process, and
-//! otherwise returns [`io::ErrorKind::Unsupported`].
+//! CPU time and resident memory of any process, for benchmarks. The fallback knows only the CPU time of this process,
+//! and otherwise returns [`io::ErrorKind::Unsupported`].
 
 use std::io;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use crate::certificate::{BACKDATED, Certificate};
 use crate::names::{self, Host};
 use crate::{Error, utc};
 
-/// What a certificate is for.
+/// The purpose of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// The client port of a member.
@@ -38,7 +38,7 @@ pub struct Issued {
 }
 
 impl Authority {
-    /// Makes a CA certificate for `key`. Each one has its own name, so that old and new CA can be told apart during a
+    /// Creates a CA certificate for `key`. Each one has its own name, so that old and new CA can be told apart during a
     /// rotation, by people and by programs that search an issuer by name.
     pub fn create(key: KeyPair, lifetime: SignedDuration) -> Result<Self, Error> {
         let [a, b, c, d, ..]: [u8; 16] = rand::random();
@@ -53,14 +53,14 @@ impl Authority {
         params.not_before = utc::to_system_time(now - BACKDATED).into();
         params.not_after = utc::to_system_time(now + lifetime).into();
         params.serial_number = Some(serial());
-        let made = params.self_signed(&key).map_err(Error::Create)?;
+        let signed = params.self_signed(&key).map_err(Error::Create)?;
         Ok(Self {
-            certificate: Certificate::parse(made.der().clone())?,
+            certificate: Certificate::parse(signed.der().clone())?,
             issuer: Issuer::new(params, key),
         })
     }
 
-    /// The CA among `bundle` to which `key` belongs. It may also have been made by another program.
+    /// The CA among `bundle` to which `key` belongs. It may also have been created by another program.
     pub fn new(bundle: &[Certificate], key: KeyPair) -> Result<Self, Error> {
         let certificate = certificate_of(&key, bundle).ok_or(Error::OtherKey)?;
         if !certificate.is_ca {
@@ -94,13 +94,13 @@ impl Authority {
         params.not_before = utc::to_system_time(now - BACKDATED).into();
         params.not_after = utc::to_system_time((now + lifetime).min(self.certificate.not_after)).into();
         params.use_authority_key_identifier_extension = self.certificate.key_id.is_some();
-        let made = params.signed_by(key, &self.issuer).map_err(Error::Issue)?;
-        let certificate = Certificate::parse(made.der().clone())?;
+        let signed = params.signed_by(key, &self.issuer).map_err(Error::Issue)?;
+        let certificate = Certificate::parse(signed.der().clone())?;
         // Some encodings of names change when the library writes them again. Clients would then refuse the certificate.
         match certificate.is_issued_by(&self.certificate) {
             true => Ok(Issued {
                 certificate,
-                pem: made.pem(),
+                pem: signed.pem(),
             }),
             false => Err(Error::CaName(self.certificate.subject.clone())),
         }
@@ -163,7 +163,7 @@ fn leaf_params(role: Role, owner: &str, hosts: &[Host]) -> Result<CertificatePar
     Ok(params)
 }
 
-/// The subject of a CA that another program may have made, in the form that the library needs.
+/// The subject of a CA that another program may have created, in the form that the library needs.
 fn distinguished_name(ca: &Certificate) -> Result<DistinguishedName, Error> {
     let unsupported = || Error::CaName(ca.subject.clone());
     let (_, subject) = X509Name::from_der(&ca.subject_der).map_err(|_| unsupported())?;

@@ -72,7 +72,7 @@ impl Certificate {
         for extension in parsed.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectAlternativeName(names) => {
-                    names.general_names.iter().for_each(|name| certificate.take_name(name));
+                    names.general_names.iter().for_each(|name| certificate.add_name(name));
                 }
                 ParsedExtension::KeyUsage(usage) => certificate.usages.extend(key_usages(usage)),
                 ParsedExtension::ExtendedKeyUsage(usage) => certificate.usages.extend(extended_usages(usage)),
@@ -87,7 +87,7 @@ impl Certificate {
         Ok(certificate)
     }
 
-    fn take_name(&mut self, name: &GeneralName<'_>) {
+    fn add_name(&mut self, name: &GeneralName<'_>) {
         let address = |bytes: &[u8]| {
             let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
             v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
@@ -101,7 +101,7 @@ impl Certificate {
         }
     }
 
-    /// Whether `ca` issued this certificate, judged by names and key ids.
+    /// Whether `ca` issued this certificate, according to names and key ids.
     pub fn is_issued_by(&self, ca: &Self) -> bool {
         let has_same_key = match (&self.issuer_key_id, &ca.key_id) {
             (Some(own), Some(its)) => own == its,
@@ -121,7 +121,7 @@ impl Certificate {
     }
 
     /// Whether this certificate can take the place of `old`: it has the same subject and usages, and `old` has no names
-    /// that this package can't write. If not, another program made `old`.
+    /// that this package can't write. If not, another program created `old`.
     pub fn replaces(&self, old: &Self) -> bool {
         self.subject_der == old.subject_der && self.usages == old.usages && old.other_names.is_empty()
     }
@@ -150,7 +150,7 @@ impl Certificate {
             &PKCS_ED25519,
         ];
         let bits = &self.public_key_bits;
-        let keys = kinds.into_iter().map(|kind| KeptKey {
+        let keys = kinds.into_iter().map(|kind| PublicKey {
             kind,
             bits: bits.clone(),
         });
@@ -160,12 +160,12 @@ impl Certificate {
 }
 
 /// A public key whose private key need not be there.
-struct KeptKey {
+struct PublicKey {
     kind: &'static SignatureAlgorithm,
     bits: Vec<u8>,
 }
 
-impl PublicKeyData for KeptKey {
+impl PublicKeyData for PublicKey {
     fn der_bytes(&self) -> &[u8] {
         &self.bits
     }
@@ -182,7 +182,7 @@ fn key_usages(usage: &KeyUsage) -> Vec<String> {
         (usage.key_cert_sign(), "certificate signing"),
         (usage.crl_sign(), "revocation list signing"),
     ];
-    chosen(&named)
+    names_of_set_flags(&named)
 }
 
 fn extended_usages(usage: &ExtendedKeyUsage<'_>) -> Vec<String> {
@@ -195,12 +195,12 @@ fn extended_usages(usage: &ExtendedKeyUsage<'_>) -> Vec<String> {
         (usage.time_stamping, "time stamping"),
         (usage.ocsp_signing, "OCSP signing"),
     ];
-    let mut usages = chosen(&named);
+    let mut usages = names_of_set_flags(&named);
     usages.extend(usage.other.iter().map(ToString::to_string));
     usages
 }
 
-fn chosen(named: &[(bool, &str)]) -> Vec<String> {
+fn names_of_set_flags(named: &[(bool, &str)]) -> Vec<String> {
     let set = named.iter().filter(|(is_set, _)| *is_set);
     set.map(|(_, name)| (*name).to_owned()).collect()
 }

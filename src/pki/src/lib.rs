@@ -1,5 +1,5 @@
-//! Certificates for the members and clients of a cluster. `quoratectl` keeps them in files, and the controller in Secrets.
-//! This package has no I/O.
+//! Certificates for the members and clients of a cluster. `quoratectl` keeps them in files, and the controller in
+//! Secrets. This package has no I/O.
 //!
 //! * [`authority`] — the CA and what its certificates contain;
 //! * [`certificate`], [`bundle`] — read and write certificates;
@@ -20,7 +20,7 @@ pub mod utc;
 pub use authority::{Authority, Issued, KeyPair, Role};
 pub use certificate::Certificate;
 
-/// Why a certificate or key can't be read, made or used.
+/// Why a certificate or key can't be read, created or used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("it can't be parsed as a certificate")]

@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 const UNITS: [(char, i64); 5] = [('y', 365 * 86_400), ('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
 
 /// A certificate can't name a year after 9999.
-const LONGEST: SignedDuration = SignedDuration::from_hours(1000 * 365 * 24);
+const LIFETIME_MAX: SignedDuration = SignedDuration::from_hours(1000 * 365 * 24);
 
 /// A period of at least one second and at most 1000 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,31 +17,40 @@ impl Lifetime {
     pub const YEAR: Self = Self(SignedDuration::from_hours(365 * 24));
 }
 
-impl FromStr for Lifetime {
-    type Err = String;
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LifetimeError {
+    #[error("expected numbers with the units y, d, h, m or s, for example 90d or 12h30m")]
+    Malformed,
+    #[error("must be longer than 0")]
+    Zero,
+    #[error("must not be longer than 1000y")]
+    TooLong,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let malformed = || "expected numbers with the units y, d, h, m or s, for example 90d or 12h30m".to_owned();
+impl FromStr for Lifetime {
+    type Err = LifetimeError;
+
+    fn from_str(text: &str) -> Result<Self, LifetimeError> {
         let mut seconds = Some(0i64);
         let mut rest = text;
         while !rest.is_empty() {
             let end = rest
                 .find(|letter: char| !letter.is_ascii_digit())
-                .ok_or_else(malformed)?;
+                .ok_or(LifetimeError::Malformed)?;
             let (number, after) = rest.split_at(end);
             let mut after = after.chars();
             let unit = UNITS.into_iter().find(|(unit, _)| after.clone().next() == Some(*unit));
-            let (_, unit) = unit.filter(|_| !number.is_empty()).ok_or_else(malformed)?;
+            let (_, unit) = unit.filter(|_| !number.is_empty()).ok_or(LifetimeError::Malformed)?;
             let part = number.parse().ok().and_then(|number: i64| number.checked_mul(unit));
             seconds = seconds.zip(part).and_then(|(sum, part)| sum.checked_add(part));
             after.next();
             rest = after.as_str();
         }
         match seconds {
-            Some(0) if text.is_empty() => Err(malformed()),
-            Some(0) => Err("must be longer than 0".to_owned()),
-            Some(seconds) if seconds <= LONGEST.as_secs() => Ok(Self(SignedDuration::from_secs(seconds))),
-            _ => Err("must not be longer than 1000y".to_owned()),
+            Some(0) if text.is_empty() => Err(LifetimeError::Malformed),
+            Some(0) => Err(LifetimeError::Zero),
+            Some(seconds) if seconds <= LIFETIME_MAX.as_secs() => Ok(Self(SignedDuration::from_secs(seconds))),
+            _ => Err(LifetimeError::TooLong),
         }
     }
 }
@@ -79,7 +88,7 @@ mod tests {
             ("9223372036854775807y", "1000y"),
             ("99999999999999999999s", "1000y"),
         ] {
-            let error = seconds(text).unwrap_err();
+            let error = seconds(text).unwrap_err().to_string();
             assert!(error.contains(why), "{text:?}: {error}");
         }
     }

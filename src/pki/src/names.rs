@@ -14,7 +14,20 @@ const NAME_CHARS_MAX: usize = 64;
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// The name of a member or client. It is also the name of a folder.
+/// An invalid name, host, member or service.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameError {
+    #[error("{0}")]
+    Name(&'static str),
+    #[error("{text:?} can't be in a certificate: {why}")]
+    Host { text: String, why: &'static str },
+    #[error("it names no host: write {0}=HOST[,HOST…] with all names and addresses that others use for this member")]
+    NoHosts(Name),
+    #[error("expected SERVICE.NAMESPACE, each of lowercase letters, digits and '-', for example etcd.default")]
+    Service,
+}
+
+/// The name of a member or client. It is also the name of a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name(String);
 
@@ -25,9 +38,9 @@ impl Name {
 }
 
 impl FromStr for Name {
-    type Err = String;
+    type Err = NameError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, NameError> {
         let why = match text {
             "" => "a name must not be empty",
             _ if text.contains(['/', '\\']) => {
@@ -41,7 +54,7 @@ impl FromStr for Name {
             SERVER | PEER => "this name is reserved for the certificates of members",
             _ => return Ok(Self(text.to_owned())),
         };
-        Err(why.to_owned())
+        Err(NameError::Name(why))
     }
 }
 
@@ -51,7 +64,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// What a certificate is valid for.
+/// A subject alternative name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host {
     Dns(String),
@@ -59,15 +72,20 @@ pub enum Host {
 }
 
 impl FromStr for Host {
-    type Err = String;
+    type Err = NameError;
 
     /// Accepts an address, also in brackets as in URLs, a DNS name, or a DNS name with a wildcard as its first label.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, NameError> {
         let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if let Ok(address) = unbracketed.unwrap_or(text).parse() {
             return Ok(Self::Ip(address));
         }
-        let refused = |why: &str| Err(format!("{text:?} can't be in a certificate: {why}"));
+        let refused = |why| {
+            Err(NameError::Host {
+                text: text.to_owned(),
+                why,
+            })
+        };
         if text.contains("://") || text.contains('/') {
             return refused("give only the host name or address, without scheme and path");
         }
@@ -126,9 +144,9 @@ pub struct Member {
 }
 
 impl FromStr for Member {
-    type Err = String;
+    type Err = NameError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, NameError> {
         let (name, hosts) = text.split_once('=').unwrap_or((text, ""));
         let name: Name = name.parse()?;
         let hosts = hosts
@@ -138,9 +156,7 @@ impl FromStr for Member {
             .map(str::parse)
             .collect::<Result<Vec<Host>, _>>()?;
         if hosts.is_empty() {
-            return Err(format!(
-                "it names no host: write {name}=HOST[,HOST…] with all names and addresses that others use for this member"
-            ));
+            return Err(NameError::NoHosts(name));
         }
         Ok(Self { name, hosts })
     }
@@ -154,18 +170,15 @@ pub struct Service {
 }
 
 impl FromStr for Service {
-    type Err = String;
+    type Err = NameError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, NameError> {
         match text.split('.').collect::<Vec<_>>().as_slice() {
             [name, namespace] if is_kubernetes_name(name) && is_kubernetes_name(namespace) => Ok(Self {
                 name: name.parse()?,
                 namespace: (*namespace).to_owned(),
             }),
-            _ => Err(
-                "expected SERVICE.NAMESPACE, each of lowercase letters, digits and '-', for example etcd.default"
-                    .to_owned(),
-            ),
+            _ => Err(NameError::Service),
         }
     }
 }
@@ -242,7 +255,7 @@ mod tests {
             (&"a".repeat(64), "neither"),
             (&"a.".repeat(140), "neither"),
         ] {
-            let error = shown(text).unwrap_err();
+            let error = shown(text).unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");
             assert!(!error.contains('\u{1b}'), "{error:?}");
         }
@@ -266,7 +279,7 @@ mod tests {
             ("quorate-peer=10.0.0.1", "reserved"),
             ("m0=10.0.0.1,m 0", "neither"),
         ] {
-            let error = text.parse::<Member>().unwrap_err();
+            let error = text.parse::<Member>().unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
         assert!("ü".repeat(64).parse::<Name>().is_ok());

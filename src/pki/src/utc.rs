@@ -1,5 +1,5 @@
-//! Times in certificates. They are civil times in UTC, because [`Timestamp`] ends a day before 9999-12-31T23:59:59Z, which
-//! RFC 5280 prescribes for a certificate that never expires.
+//! Times in certificates. They are civil times in UTC, because [`Timestamp`] ends a day before 9999-12-31T23:59:59Z,
+//! which RFC 5280 prescribes for a certificate that never expires.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const UNIT_BYTES: usize = 1024;
 
 /// How long a request waits for memory before it is refused.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A budget in bytes. Clones share it.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct Budget {
     units: Arc<Semaphore>,
     /// In units.
     total: usize,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// A reservation; dropping it gives the bytes back.
@@ -30,15 +30,15 @@ pub struct Reserved {
 impl Budget {
     /// Counts in KiB, and rounds reservations up.
     pub fn new(bytes: usize) -> Self {
-        Self::with(bytes, PATIENCE)
+        Self::with(bytes, RESERVE_TIMEOUT)
     }
 
-    fn with(bytes: usize, patience: Duration) -> Self {
+    fn with(bytes: usize, timeout: Duration) -> Self {
         let total = (bytes / UNIT_BYTES).clamp(1, u32::MAX as usize);
         Self {
             units: Arc::new(Semaphore::new(total)),
             total,
-            patience,
+            timeout,
         }
     }
 
@@ -48,13 +48,13 @@ impl Budget {
     }
 
     /// Reserves `bytes`, and waits while others hold them. Returns ResourceExhausted at once if `bytes` exceeds the
-    /// whole budget, and after `PATIENCE` if the memory did not become free.
+    /// whole budget, and after `RESERVE_TIMEOUT` if the memory did not become free.
     pub async fn reserve(&self, bytes: usize) -> Result<Reserved, Status> {
         if bytes.div_ceil(UNIT_BYTES) > self.total {
             return Err(self.exhausted(bytes));
         }
         let permit = self.units.clone().acquire_many_owned(self.permits(bytes));
-        match tokio::time::timeout(self.patience, permit).await {
+        match tokio::time::timeout(self.timeout, permit).await {
             Ok(Ok(permit)) => Ok(Reserved { _permit: permit }),
             _ => Err(self.exhausted(bytes)),
         }

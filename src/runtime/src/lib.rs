@@ -5,7 +5,7 @@
 //! * [`budget`]: a limit on memory that many requests share.
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
-//! * [`panics`]: a panic ends the process in every build.
+//! * [`panics`]: a panic aborts the process in every build.
 //! * [`pause`]: detects that the process was frozen or suspended.
 //! * [`bulk`]: low-priority threads for large background work.
 //! * [`rfc3339`]: formats times.

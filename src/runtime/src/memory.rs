@@ -82,7 +82,7 @@ impl Limit {
 /// How much memory each component may use, in bytes. Each has a maximum, above which measurements showed no benefit.
 /// With less memory, all shares shrink in proportion, down to a minimum.
 ///
-/// Caches fill up in normal operation. Queues and answers stay small while disk, peers and clients keep up.
+/// Caches fill up in normal operation. Queues and responses stay small while disk, peers and clients keep up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub limit: Limit,
@@ -107,12 +107,12 @@ pub struct Plan {
     /// Size of the pieces in which entries are read from the log. Up to 16 pieces are in flight to each follower that
     /// is behind.
     pub entries: usize,
-    /// Writes that have arrived and are not answered yet. At this limit, further writes wait before they are proposed.
+    /// Writes that have arrived and have no response yet. At this limit, further writes wait before they are proposed.
     pub writes: usize,
     /// Bodies of requests, from their first byte to their response.
     pub requests: usize,
-    /// Answers that are being built.
-    pub answers: usize,
+    /// Responses that are being built.
+    pub responses: usize,
     /// Watch events queued for all clients together. The watch hub's own input queue has the same limit.
     pub events: usize,
     /// Number of connections with one request each, not bytes.
@@ -148,7 +148,7 @@ impl Plan {
             entries: usize::try_from((limit.bytes / 1024).clamp(MIB / 16, MIB)).unwrap_or(usize::MAX),
             writes: share(16, 4, 256),
             requests: share(16, 4, 256),
-            answers: share(8, 8, 256),
+            responses: share(8, 8, 256),
             events: share(16, 4, 64),
             // Idle connections may take three quarters of the memory, because a member may have many clients and little
             // else.

@@ -1,4 +1,4 @@
-//! A panic ends the process in every build.
+//! A panic aborts the process in every build.
 //!
 //! The release profile has `panic = "abort"`. A debug build would unwind one task and go on, so a test could pass on a
 //! panic that kills the released program.

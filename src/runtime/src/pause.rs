@@ -8,7 +8,8 @@
 //! epoch       ───── 0 ─────────────────────────────►├──── 1 ────►
 //! ```
 //!
-//! A task runs in the [`scope`] of the epoch in which its connection was opened, and asks [`is_stale`] before it acts.
+//! A task runs in the [`scope`] of the epoch in which its connection was opened, and checks [`is_stale`] before it
+//! acts.
 //!
 //! Invariant: every check after a long pause sees it, whichever thread resumes first. A check compares the clock with
 //! the last heartbeat itself, and the epoch advances before the heartbeat does.
@@ -42,8 +43,8 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// Detects every pause that is longer than `limit`. The heartbeats have a thread of their own, because a busy runtime
-    /// is no pause. The thread exits after the detector is dropped.
+    /// Detects every pause that is longer than `limit`. The heartbeats have a thread of their own, because a busy
+    /// runtime is no pause. The thread exits after the detector is dropped.
     pub fn start(limit: Duration) -> io::Result<Arc<Self>> {
         let detector = Self::new(limit, boot_time_ms);
         let weak = Arc::downgrade(&detector);

@@ -40,7 +40,7 @@ use tracing_subscriber::layer::SubscriberExt;
 
 pub use layer::LogLayer;
 pub use record::Record;
-pub use rotation::Rotation;
+pub use rotation::{Rotation, RotationError};
 use sink::Sink;
 
 /// How long an exiting process waits until its last lines are written.
@@ -260,9 +260,9 @@ impl Telemetry {
         self.push(&line);
     }
 
-    /// Waits until all lines logged so far are written, at most for `patience`. Returns whether all were written.
-    pub fn flush(&self, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    /// Waits until all lines logged so far are written, at most for `timeout`. Returns whether all were written.
+    pub fn flush(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         // The outputs are written in parallel, so all share one deadline.
         self.shared.sinks.iter().all(|sink| sink.wait_drained(deadline))
     }
@@ -289,8 +289,8 @@ impl Telemetry {
         let mut record = Record::new(Level::Panic, "panicked")
             .field("error", text)
             .field("thread", std::thread::current().name().unwrap_or("unnamed"));
-        if let Some(place) = panic.location() {
-            record = record.at(place.file(), place.line());
+        if let Some(location) = panic.location() {
+            record = record.at(location.file(), location.line());
         }
         self.record(&record);
         // The process aborts when this hook returns, so wait until the line is written.
@@ -313,7 +313,7 @@ fn open_output(output: &Output, options: &Options) -> Result<(String, Box<dyn Wr
         }
         Output::File(path) => {
             let file = match &options.rotation {
-                Some(rules) => rotation::Rotated::open(path, rules, options.format),
+                Some(rules) => rotation::RotatingFile::open(path, rules, options.format),
                 None => copy(
                     OpenOptions::new()
                         .append(true)

@@ -14,9 +14,9 @@
 //! * [`suites`] — cipher suites and versions by the names that etcd's flags use;
 //! * [`address`] — whether a certificate may be used from the address that its owner connects from;
 //! * [`identity`] — what a verified certificate says about its owner;
-//! * [`self_made`] — the certificates that a member generates for `--auto-tls` and `--peer-auto-tls`;
-//! * [`explain`] — the text that says why a handshake failed;
-//! * `follow` — rebuilds a configuration when its files change;
+//! * [`self_signed`] — the certificates that a member generates for `--auto-tls` and `--peer-auto-tls`;
+//! * [`handshake_error`] — the text that says why a handshake failed;
+//! * `reload` — rebuilds a configuration when its files change;
 //! * `credentials` — this node's own certificate and key;
 //! * `verify` — whether a peer's or client's certificate is accepted; it combines the modules below;
 //! * `chain` — whether a certificate leads to a trusted one, by Go's rules: `certificate` parses certificates,
@@ -37,16 +37,16 @@ mod constraints;
 mod credentials;
 mod der;
 mod distinguished_name;
-pub mod explain;
 pub mod files;
-mod follow;
+pub mod handshake_error;
 pub mod identity;
 mod names;
 mod policies;
 #[cfg(any(test, feature = "testing"))]
 pub mod properties;
 mod refusal;
-pub mod self_made;
+mod reload;
+pub mod self_signed;
 pub mod server;
 mod signature;
 pub mod suites;
@@ -57,10 +57,10 @@ use std::path::PathBuf;
 
 pub use address::AddressError;
 pub use client::{Alpn, ClientPem, ClientTls, ClientTlsOptions, Trust};
-pub use explain::explain;
 pub use files::FileError;
-pub use follow::ReloadStatus;
+pub use handshake_error::explain;
 pub use identity::CertificateIdentity;
+pub use reload::ReloadStatus;
 pub use server::{Generation, ServerTls, ServerTlsOptions};
 pub use suites::{TlsVersion, UnknownSuite, UnknownVersion};
 pub use verify::is_in_domain;

@@ -109,7 +109,7 @@ impl Member {
             limits,
             users,
             counts,
-            memory: Budget::new(plan.answers),
+            memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
             large_reads,
             defragmentation: Arc::default(),

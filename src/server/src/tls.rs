@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use quorate_runtime::tls::{ClientTlsOptions, ServerTls, ServerTlsOptions, Trust, self_made};
+use quorate_runtime::tls::{ClientTlsOptions, ServerTls, ServerTlsOptions, Trust, self_signed};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
@@ -157,7 +157,7 @@ fn server_options(files: &TlsFiles, config: &Config) -> ServerTlsOptions {
 /// The paths of certificate and key, if there are any. `whose`: the directory of a generated certificate.
 fn served(files: &TlsFiles, data_dir: &Path, whose: &str) -> Option<(PathBuf, PathBuf)> {
     if files.is_self_signed() {
-        return Some(self_made::files(&fixtures(data_dir, whose)));
+        return Some(self_signed::files(&fixtures(data_dir, whose)));
     }
     files.cert_file.clone().zip(files.key_file.clone())
 }
@@ -178,7 +178,7 @@ fn generate_certificate(files: &TlsFiles, config: &Config, whose: &str, urls: &[
         }
     }
     let dir = fixtures(&config.data_dir, whose);
-    self_made::ensure(&dir, &hosts, config.self_signed_cert_validity_years)
+    self_signed::ensure(&dir, &hosts, config.self_signed_cert_validity_years)
         .with_context(|| format!("failed to get {whose} self-signed certs"))
 }
 

@@ -1,4 +1,4 @@
-//! Measures the cost of a durable batch. One sweep answers each question:
+//! Measures the cost of a durable batch. Each sweep varies one parameter:
 //!
 //! - How much faster does a file sync that is filled in advance, compared with one that grows?
 //! - How long does one client wait, compared with one write and one sync?
@@ -100,13 +100,13 @@ fn one_client(root: &Path) {
         let payload = bytes::Bytes::from(vec![7; bytes]);
         let (mut index, mut times, start) = (0, Vec::new(), Instant::now());
         while start.elapsed() < RUN {
-            let (tell, told) = mpsc::sync_channel(1);
+            let (sender, receiver) = mpsc::sync_channel(1);
             let one = Instant::now();
             wal.append(
                 vec![entry(index, &payload)],
-                Box::new(move |outcome| tell.send(outcome).expect("told")),
+                Box::new(move |outcome| sender.send(outcome).expect("send")),
             );
-            told.recv().expect("answer").expect("durable");
+            receiver.recv().expect("receive").expect("durable");
             times.push(one.elapsed());
             index += 1;
         }
@@ -121,32 +121,32 @@ fn one_client(root: &Path) {
     }
 }
 
-/// Keeps a fixed number of entries in flight: each answer triggers the next append.
+/// Keeps a fixed number of entries in flight: each result triggers the next append.
 fn many_clients(root: &Path) {
     println!("\nentries of 256 B in flight");
     let payload = bytes::Bytes::from(vec![7; 256]);
     for in_flight in [1, 10, 100, 1000, 10_000] {
         let (dir, count) = (root.join("many"), Arc::new(Count::default()));
         let wal = open(&dir, &count);
-        let (tell, told) = mpsc::channel();
-        let (mut next, mut answered, start, cpu) = (0u64, 0u64, Instant::now(), cpu_time());
+        let (sender, receiver) = mpsc::channel();
+        let (mut next, mut completed, start, cpu) = (0u64, 0u64, Instant::now(), cpu_time());
         let send = |next: &mut u64| {
-            let tell = tell.clone();
+            let sender = sender.clone();
             wal.append(
                 vec![entry(*next, &payload)],
-                Box::new(move |outcome| drop(tell.send(outcome))),
+                Box::new(move |outcome| drop(sender.send(outcome))),
             );
             *next += 1;
         };
         (0..in_flight).for_each(|_| send(&mut next));
         while start.elapsed() < RUN {
-            told.recv().expect("answer").expect("durable");
-            answered += 1;
+            receiver.recv().expect("receive").expect("durable");
+            completed += 1;
             send(&mut next);
             if next.is_multiple_of(100_000) {
                 let upto = LogPos {
                     term: 1,
-                    index: answered - 1,
+                    index: completed - 1,
                 };
                 wal.purge(upto, Box::new(|outcome| outcome.expect("purged")));
             }
@@ -155,10 +155,10 @@ fn many_clients(root: &Path) {
         let batches = count.batches.load(Ordering::Relaxed);
         println!(
             "  {in_flight:>6}  {:>8.0} entries/s  {:>7.1} entries/sync  {:>5.0} syncs/s  {:>5.2} µs CPU/entry (bench's own included)",
-            answered as f64 / took.as_secs_f64(),
-            answered as f64 / batches as f64,
+            completed as f64 / took.as_secs_f64(),
+            completed as f64 / batches as f64,
             batches as f64 / took.as_secs_f64(),
-            cpu.as_secs_f64() * 1e6 / answered as f64,
+            cpu.as_secs_f64() * 1e6 / completed as f64,
         );
         wal.close().expect("close");
         std::fs::remove_dir_all(&dir).expect("remove");
@@ -189,9 +189,9 @@ fn replay(root: &Path) {
         let entries = mib * 256;
         for first in (0..entries).step_by(256) {
             let batch = (first..first + 256).map(|index| entry(index, &payload)).collect();
-            let (tell, told) = mpsc::sync_channel(1);
-            wal.append(batch, Box::new(move |outcome| tell.send(outcome).expect("told")));
-            told.recv().expect("answer").expect("durable");
+            let (sender, receiver) = mpsc::sync_channel(1);
+            wal.append(batch, Box::new(move |outcome| sender.send(outcome).expect("send")));
+            receiver.recv().expect("receive").expect("durable");
         }
         drop(wal);
         let start = Instant::now();

@@ -55,7 +55,7 @@ pub fn owners(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<u64>, Error> {
     salvage::owners(&recover::segments(disk, dir)?)
 }
 
-/// All entries of `owner` from index `from` on that can still be read, in order. Damage leaves gaps between them.
+/// All entries of `owner` from index `from` on that can still be read, in order. Corruption leaves gaps between them.
 pub fn salvage(disk: &dyn Disk, dir: &Path, owner: u64, from: u64) -> Result<Vec<Entry>, Error> {
     salvage::entries(&recover::segments(disk, dir)?, owner, from)
 }

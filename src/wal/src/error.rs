@@ -17,7 +17,7 @@ pub enum Error {
          restore this member from its peers (remove it, wipe its data directory, add it again). If it has none, run \
          `quoratectl repair` or restore it from a backup"
     )]
-    Damage {
+    Corrupt {
         segment: SegmentId,
         offset: u64,
         what: String,
@@ -117,8 +117,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn damage(segment: SegmentId, offset: u64, what: impl Into<String>) -> Self {
-        Self::Damage {
+    pub(crate) fn corruption(segment: SegmentId, offset: u64, what: impl Into<String>) -> Self {
+        Self::Corrupt {
             segment,
             offset,
             what: what.into(),

@@ -1,7 +1,7 @@
 //! Encoding and decoding of segments and records, version 1. `FORMAT.md` describes the layout.
 //!
-//! A record's checksum covers its place (segment number and offset) as well as its contents. So an old record in a
-//! recycled segment, or one that the disk read from the wrong place, never passes for the record at this place.
+//! A record's checksum covers its location (segment number and offset) as well as its contents. So an old record in a
+//! recycled segment, or one that the disk read from the wrong location, never passes for the record at this location.
 
 use crate::LogPos;
 use crate::segment::{Location, SegmentId};
@@ -126,12 +126,12 @@ pub(crate) fn encode_header(segment: SegmentId, bytes: u64, owner: u64) -> [u8; 
 /// number and length are not checked.
 pub(crate) fn header_owner(header: &[u8; HEADER]) -> Option<u64> {
     let ours = header[..8] == MAGIC && get_u32(header, 8) == VERSION;
-    (ours && is_header_sound(header)).then(|| get_u64(header, 32))
+    (ours && has_valid_header_checksum(header)).then(|| get_u64(header, 32))
 }
 
 /// Checks the header's checksum. Its offset is the same in every version, so that a flipped bit in the version field is
 /// never taken for a newer version.
-fn is_header_sound(header: &[u8; HEADER]) -> bool {
+fn has_valid_header_checksum(header: &[u8; HEADER]) -> bool {
     crc32c::crc32c(&header[..60]) == get_u32(header, 60)
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn check_header(header: &[u8; HEADER], segment: SegmentId, bytes: u64
     if header[..8] != MAGIC {
         return Err(HeaderFault::Magic);
     }
-    if !is_header_sound(header) {
+    if !has_valid_header_checksum(header) {
         return Err(HeaderFault::Checksum);
     }
     let version = get_u32(header, 8);
@@ -186,8 +186,8 @@ impl Head {
     }
 }
 
-/// Whether `record` (head and body, no padding) has the right checksum for this place.
-pub(crate) fn is_sound(record: &[u8], at: Location) -> bool {
+/// Whether `record` (head and body, no padding) has the right checksum for this location.
+pub(crate) fn has_valid_checksum(record: &[u8], at: Location) -> bool {
     checksum(at, &[&record[4..]]) == get_u32(record, 0)
 }
 
@@ -240,7 +240,7 @@ pub(crate) enum Record<'a> {
 /// First record of each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// Everything before this place was durable when the batch was written.
+    /// Everything before this location was durable when the batch was written.
     pub synced: Location,
     /// Length of the batch, including this record.
     pub bytes: u32,
@@ -316,7 +316,7 @@ impl Record<'_> {
         }
     }
 
-    /// Appends the whole record to `out`, with the checksum for place `at`.
+    /// Appends the whole record to `out`, with the checksum for location `at`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, at: Location, session: u32) {
         let mut put = |parts: &[&[u8]]| encode_record(out, at, self.kind(), session, parts);
         match self {

@@ -16,8 +16,8 @@
 //! - A [`Done`] callback gets `Ok` only after a sync that covers its operation.
 //! - After a failed write or sync this [`Wal`] acknowledges no further operation. Reads still work.
 //! - Recovery may drop the latest operations that were not acknowledged. It keeps every acknowledged one and all before
-//!   it, or reports [`Error::Damage`]. It never repairs silently.
-//! - Every entry read back from disk is checked against a checksum that covers its place as well as its bytes.
+//!   it, or reports [`Error::Corrupt`]. It never repairs silently.
+//! - Every entry read back from disk is checked against a checksum that covers its location as well as its bytes.
 //!
 //! This package stores bytes. It uses no async code and none of raft's types.
 //!
@@ -34,7 +34,8 @@ mod format;
 mod log;
 mod options;
 mod owner;
-mod prepare;
+mod preallocate;
+mod queue;
 mod read;
 mod recover;
 mod scan;

@@ -1,4 +1,4 @@
-//! The log in memory: the place of each entry on disk, and a cache of the recent payloads.
+//! The log in memory: the location of each entry on disk, and a cache of the recent payloads.
 //!
 //! ```text
 //!   purged │ first ……………………………… unwritten ………… next
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use crate::entry::{Entry, LogPos};
 use crate::segment::{Location, SegmentId};
 
-/// Term, size and place of an entry. The place is valid only once the entry is written.
+/// Term, size and location of an entry. The location is valid only once the entry is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub term: u64,
@@ -29,17 +29,17 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub(crate) fn new(term: u64, len: usize, place: Location) -> Self {
+    pub(crate) fn new(term: u64, len: usize, location: Location) -> Self {
         // Segments are smaller than 4 GiB, so both numbers fit.
         Self {
             term,
-            segment: place.segment,
-            offset: place.offset as u32,
+            segment: location.segment,
+            offset: location.offset as u32,
             len: len as u32,
         }
     }
 
-    pub(crate) fn place(&self) -> Location {
+    pub(crate) fn location(&self) -> Location {
         Location {
             segment: self.segment,
             offset: u64::from(self.offset),
@@ -47,8 +47,8 @@ impl Slot {
     }
 }
 
-/// Stands for the place of an entry that is not written yet.
-const NOWHERE: Location = Location {
+/// Stands for the location of an entry that is not written yet.
+const UNWRITTEN: Location = Location {
     segment: SegmentId(0),
     offset: 0,
 };
@@ -69,7 +69,7 @@ pub(crate) struct Log {
 }
 
 /// Result of [`Log::find`].
-pub(crate) enum Found {
+pub(crate) enum Lookup {
     Recent(Entry),
     OnDisk(u64, Slot),
 }
@@ -168,14 +168,14 @@ impl Log {
     }
 
     /// Adds an entry that recovery found on disk. The caller has checked that it [`follows`](Self::follows).
-    pub(crate) fn push_written(&mut self, pos: LogPos, len: usize, place: Location) {
-        self.push_slot(pos, Slot::new(pos.term, len, place));
+    pub(crate) fn push_written(&mut self, pos: LogPos, len: usize, location: Location) {
+        self.push_slot(pos, Slot::new(pos.term, len, location));
         self.unwritten = self.next();
     }
 
     /// Adds an entry that is not written yet. The caller has checked that it [`follows`](Self::follows).
     pub(crate) fn push(&mut self, entry: Entry) {
-        self.push_slot(entry.pos, Slot::new(entry.pos.term, entry.payload.len(), NOWHERE));
+        self.push_slot(entry.pos, Slot::new(entry.pos.term, entry.payload.len(), UNWRITTEN));
         self.cache_bytes += entry.payload.len();
         self.cache.push_back(entry.payload);
         self.evict();
@@ -183,13 +183,13 @@ impl Log {
 
     /// Records where an entry was written. Callers pass indexes in rising order. Entries that were removed meanwhile
     /// are ignored.
-    pub(crate) fn locate(&mut self, index: u64, place: Location) {
+    pub(crate) fn locate(&mut self, index: u64, location: Location) {
         let Some(at) = index.checked_sub(self.first) else {
             return;
         };
         if let Some(slot) = self.slots.get_mut(at as usize) {
-            slot.segment = place.segment;
-            slot.offset = place.offset as u32;
+            slot.segment = location.segment;
+            slot.offset = location.offset as u32;
             self.unwritten = self.unwritten.max(index + 1);
         }
     }
@@ -270,7 +270,7 @@ impl Log {
         };
     }
 
-    pub(crate) fn find(&self, index: u64) -> Option<Found> {
+    pub(crate) fn find(&self, index: u64) -> Option<Lookup> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         let slot = self.slots.get(at)?;
         let pos = LogPos { term: slot.term, index };
@@ -279,11 +279,11 @@ impl Log {
                 .checked_sub(self.cached_from())
                 .and_then(|at| self.cache.get(at as usize))
             {
-                Some(payload) => Found::Recent(Entry {
+                Some(payload) => Lookup::Recent(Entry {
                     pos,
                     payload: payload.clone(),
                 }),
-                None => Found::OnDisk(index, *slot),
+                None => Lookup::OnDisk(index, *slot),
             },
         )
     }
@@ -306,7 +306,7 @@ mod tests {
         }
     }
 
-    fn place(offset: u64) -> Location {
+    fn location(offset: u64) -> Location {
         Location {
             segment: SegmentId(1),
             offset,
@@ -314,7 +314,7 @@ mod tests {
     }
 
     fn recent(log: &Log, index: u64) -> bool {
-        matches!(log.find(index), Some(Found::Recent(_)))
+        matches!(log.find(index), Some(Lookup::Recent(_)))
     }
 
     #[test]
@@ -322,8 +322,8 @@ mod tests {
         let mut log = Log::new(0);
         (0..4).for_each(|i| log.push(entry(1, i, 100)));
         assert!((0..4).all(|i| recent(&log, i)));
-        log.locate(0, place(64));
-        log.locate(1, place(200));
+        log.locate(0, location(64));
+        log.locate(1, location(200));
         log.evict();
         assert!(!recent(&log, 0) && !recent(&log, 1) && recent(&log, 2) && recent(&log, 3));
     }
@@ -332,7 +332,7 @@ mod tests {
     fn an_entry_appended_over_a_truncated_one_is_unwritten_again() {
         let mut log = Log::new(0);
         (5..9).for_each(|i| log.push(entry(1, i, 10)));
-        (5..9).for_each(|i| log.locate(i, place(i * 64)));
+        (5..9).for_each(|i| log.locate(i, location(i * 64)));
         log.evict();
         log.truncate(Some(6));
         log.push(entry(2, 7, 10));

@@ -86,7 +86,7 @@ impl Options {
     }
 }
 
-/// What [`crate::Wal::open`] found.
+/// The state that [`crate::Wal::open`] recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The last saved vote.

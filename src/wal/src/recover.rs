@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::disk::{Disk, File};
 use crate::format::HEADER;
 use crate::owner::Owner;
-use crate::prepare::{Fresh, Preparer, Spare, is_copied_on_write};
-use crate::scan::{self, Live, Scan, Segment};
+use crate::preallocate::{PreparedSegment, Preparer, Spare, is_copied_on_write};
+use crate::scan::{self, LiveSegment, Scan, Segment};
 use crate::segment::{self, Name, SegmentId};
 use crate::{Error, LogPos, Options};
 
@@ -64,7 +64,7 @@ pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Segment>, Erro
     Ok(list_existing(disk, dir)?.segments)
 }
 
-/// Makes the checks of [`recover`] without changing anything.
+/// Runs the checks of [`recover`] without changing anything.
 pub(crate) fn dry_run(disk: &dyn Disk, dir: &Path, owner: u64, applied: Option<LogPos>) -> Result<Option<Scan>, Error> {
     let files = list_existing(disk, dir)?;
     let mut owner = Owner::new(dir, owner);
@@ -80,7 +80,7 @@ pub(crate) fn dry_run(disk: &dyn Disk, dir: &Path, owner: u64, applied: Option<L
 /// A log may be new only if no entry has been applied.
 fn check_new(applied: Option<LogPos>) -> Result<(), Error> {
     scan::check_reaches(&Default::default(), applied, "applied")
-        .map_err(|what| Error::damage(SegmentId::FIRST, 0, what))
+        .map_err(|what| Error::corruption(SegmentId::FIRST, 0, what))
 }
 
 /// Recovers the log, or creates one if there is none. Afterwards its file names are durable, leftovers are removed, and
@@ -90,7 +90,7 @@ fn check_new(applied: Option<LogPos>) -> Result<(), Error> {
 /// [`Writer::open`](crate::writer::Writer::open) makes it durable and then releases them.
 pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Preparer) -> Result<Scan, Error> {
     let dir = &options.dir;
-    make_dir(disk.as_ref(), dir)?;
+    create_dir(disk.as_ref(), dir)?;
     let files = list(disk.as_ref(), dir, |disk, path| disk.open(path))?;
     let mut owner = Owner::new(dir, options.owner);
     let found = scan::scan(files.segments, &mut owner, options.applied)?;
@@ -124,7 +124,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Prepar
         disk.sync_dir(dir)
             .map_err(|e| Error::io("sync log directory", dir, e))?;
         preparer.adopt(Vec::new(), None, owner.number());
-        let fresh = preparer.make_first()?;
+        let fresh = preparer.create_first()?;
         return Ok(Scan::of_new_log(fresh.into()));
     };
     for unused in scan.unused.drain(..) {
@@ -135,13 +135,13 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, options: &Options, preparer: &Prepar
     let ready = scan
         .next
         .take()
-        .map(|Segment { id, bytes, file }| Fresh { id, bytes, file });
+        .map(|Segment { id, bytes, file }| PreparedSegment { id, bytes, file });
     preparer.adopt(spares, ready, owner.number());
     Ok(scan)
 }
 
 /// Creates the directory, and makes it and all parents created for it durable.
-fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     let parents = || dir.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty());
     let missing = |dir: &Path| matches!(disk.list(dir), Err(e) if e.kind() == io::ErrorKind::NotFound);
     // Sync the parent even if the directory exists: an earlier start may have created it and ended before the sync.
@@ -168,8 +168,8 @@ fn spare_bytes(disk: &dyn Disk, path: &Path, id: SegmentId, owner: &mut Owner<'_
     Ok(owner.check(id, &header)?.then_some(bytes))
 }
 
-impl From<Fresh> for Live {
-    fn from(Fresh { id, bytes, file }: Fresh) -> Self {
+impl From<PreparedSegment> for LiveSegment {
+    fn from(PreparedSegment { id, bytes, file }: PreparedSegment) -> Self {
         Self {
             segment: Segment { id, bytes, file },
             max_index: None,

@@ -1,8 +1,8 @@
-//! Reads a whole log: restores its state, finds its end, and decides whether that end is a torn batch or damage.
+//! Reads a whole log: restores its state, finds its end, and decides whether that end is a torn batch or corruption.
 //!
 //! A scan only reads. It replays the records in order. The first invalid one is either the torn end of a batch that was
-//! never acknowledged, or damage. It is damage if later data shows that this place had been synced: a later batch that
-//! says so, a later segment, the committed position, or the position that the backend has applied.
+//! never acknowledged, or corruption. It is corruption if later data shows that this location had been synced: a later
+//! batch that says so, a later segment, the committed position, or the position that the backend has applied.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) struct Segment {
 
 /// A segment that the log uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Live {
+pub(crate) struct LiveSegment {
     pub segment: Segment,
     /// Largest index of an entry in this segment. Once the log is purged up to it, the segment is no longer needed.
     pub max_index: Option<u64>,
@@ -47,8 +47,8 @@ pub(crate) struct Scan {
     pub vote: Option<Bytes>,
     pub committed: Option<LogPos>,
     /// Segments in use, oldest first. The writer continues in the last one.
-    pub live: Vec<Live>,
-    /// Segments that were purged but not yet released when the process ended.
+    pub live: Vec<LiveSegment>,
+    /// Segments that were purged but not yet released when the process exited.
     pub retired: Vec<Segment>,
     /// The prepared next segment, which was never written to.
     pub next: Option<Segment>,
@@ -67,7 +67,7 @@ pub(crate) struct Scan {
 
 impl Scan {
     /// The scan of a new log, with one empty segment.
-    pub(crate) fn of_new_log(first: Live) -> Self {
+    pub(crate) fn of_new_log(first: LiveSegment) -> Self {
         let start = Location {
             segment: first.segment.id,
             offset: HEADER as u64,
@@ -91,28 +91,28 @@ impl Scan {
 }
 
 /// Bytes per disk read during replay.
-const STEP: u64 = 1 << 20;
+const READ_BYTES: u64 = 1 << 20;
 /// Bytes per disk read when only the first two records of a segment are needed.
-const OPENING_STEP: u64 = 4 << 10;
+const START_READ_BYTES: u64 = 4 << 10;
 /// No batch begins in zeros, because its length is never zero. Most space after the end of a log is zeros, so the
 /// search for later batches skips them in blocks of this size.
 static BLANK: [u8; 4 << 10] = [0; 4 << 10];
 
 /// Facts from the first two records of a segment in use.
-struct Opening {
+struct SegmentStart {
     /// Where the segment before it ends.
     previous_end: Location,
     session: u32,
     oldest: SegmentId,
 }
 
-fn opening(segment: &Segment) -> Result<Option<Opening>, Error> {
+fn opening(segment: &Segment) -> Result<Option<SegmentStart>, Error> {
     if segment.bytes < (HEADER + BATCH + RECORD) as u64 {
         return Ok(None);
     }
-    let mut window = Window::new(segment, OPENING_STEP);
-    // A record with a valid checksum was written at this place, so a wrong kind is damage.
-    let wrong = |offset: usize, what: String| Error::damage(segment.id, offset as u64, what);
+    let mut window = Window::new(segment, START_READ_BYTES);
+    // A record with a valid checksum was written at this location, so a wrong kind is corruption.
+    let wrong = |offset: usize, what: String| Error::corruption(segment.id, offset as u64, what);
     let Ok((head, body)) = window.record(HEADER as u64)? else {
         return Ok(None);
     };
@@ -125,7 +125,7 @@ fn opening(segment: &Segment) -> Result<Option<Opening>, Error> {
         return Ok(None);
     };
     match format::decode(head.kind, body).map_err(|what| wrong(second, what))? {
-        Record::State(state) => Ok(Some(Opening {
+        Record::State(state) => Ok(Some(SegmentStart {
             previous_end: batch.synced,
             session,
             oldest: SegmentId(state.oldest),
@@ -166,7 +166,7 @@ pub(crate) fn scan(
             {
                 Ok(None)
             }
-            Some(last) => Err(Error::damage(
+            Some(last) => Err(Error::corruption(
                 last.id,
                 HEADER as u64,
                 "no segment has a readable first batch",
@@ -177,7 +177,7 @@ pub(crate) fn scan(
     let start = (run..used).find(|&at| Some(segments[at].id) >= oldest).unwrap_or(used);
     for (at, segment) in segments.iter().enumerate().skip(start) {
         if at <= used && openings[at].is_none() {
-            return Err(Error::damage(
+            return Err(Error::corruption(
                 segment.id,
                 HEADER as u64,
                 "its first batch is unreadable and later segments exist",
@@ -185,7 +185,7 @@ pub(crate) fn scan(
         }
         // A segment gets its name only after its full length is synced. If it is shorter now, data was lost.
         if let Some(Fault { what, .. }) = faults[at].as_ref().filter(|fault| at <= used || fault.short) {
-            return Err(Error::damage(segment.id, 0, format!("its header is wrong: {what}")));
+            return Err(Error::corruption(segment.id, 0, format!("its header is wrong: {what}")));
         }
     }
     let mut replay = Replay::new(segments[start].id);
@@ -196,7 +196,7 @@ pub(crate) fn scan(
     // The State records may name an older segment as needed, if a later purge has released it. Only a purge may do
     // that.
     if replay.oldest < segments[start].id {
-        return Err(Error::damage(replay.oldest, 0, "the file is missing"));
+        return Err(Error::corruption(replay.oldest, 0, "the file is missing"));
     }
     let mut scan = replay.finish(applied)?;
     for (at, segment) in segments.into_iter().enumerate() {
@@ -217,7 +217,7 @@ pub(crate) fn scan(
     Ok(Some(scan))
 }
 
-/// What is wrong with a segment's header.
+/// A fault in a segment's header.
 struct Fault {
     what: String,
     /// The file does not have its original length.
@@ -257,17 +257,22 @@ fn header_fault(segment: &Segment, owner: &mut Owner<'_>) -> Result<Option<Fault
 }
 
 /// A batch found after an invalid record, which proves that the record had been synced.
-struct Later {
+struct LaterBatch {
     at: Location,
     synced: Location,
 }
 
-/// Searches after `(segment, offset)` for a batch that was written when that place was already synced. Ignores batches
-/// of sessions before `session`.
-fn later_batch(segments: &[Segment], segment: SegmentId, offset: u64, session: u32) -> Result<Option<Later>, Error> {
+/// Searches after `(segment, offset)` for a batch that was written when that location was already synced. Ignores
+/// batches of sessions before `session`.
+fn later_batch(
+    segments: &[Segment],
+    segment: SegmentId,
+    offset: u64,
+    session: u32,
+) -> Result<Option<LaterBatch>, Error> {
     let bad = Location { segment, offset };
     for segment in segments.iter().filter(|s| s.id >= bad.segment) {
-        let mut window = Window::new(segment, STEP);
+        let mut window = Window::new(segment, READ_BYTES);
         let mut at = if segment.id == bad.segment {
             (offset + 8).max(HEADER as u64)
         } else {
@@ -288,7 +293,7 @@ fn later_batch(segments: &[Segment], segment: SegmentId, offset: u64, session: u
                 && let Ok(Record::Batch(batch)) = format::decode(head.kind, body)
                 && batch.synced > bad
             {
-                return Ok(Some(Later {
+                return Ok(Some(LaterBatch {
                     at: Location {
                         segment: segment.id,
                         offset: at,

@@ -31,14 +31,14 @@ pub(crate) struct Location {
     pub offset: u64,
 }
 
-/// What a file in the log's directory is, by its name.
+/// The kind of a file in the log's directory, by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     /// Part of the log, or prepared to become the next part.
     Segment(SegmentId),
     /// A purged segment kept for reuse. The number only makes the name unique.
     Spare(SegmentId),
-    /// A new segment that was not complete when the process ended.
+    /// A new segment that was not complete when the process exited.
     Unfinished,
     /// Not a file of the log. It is ignored.
     Foreign,

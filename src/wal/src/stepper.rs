@@ -1,10 +1,10 @@
 //! A log without threads: the caller decides when the writer handles the next batch.
 //!
 //! ```text
-//!  append, vote, … ──► queue ──► on_work ··► the caller's task ──► Stepper::step: one batch, written, synced, answered
+//!  append, vote, … ──► queue ──► on_work ··► the caller's task ──► Stepper::step: one batch, written, synced, completed
 //! ```
 //!
-//! Simulations run a whole cluster on one thread, and each run of a seed must be the same. Batches, faults and answers
+//! Simulations run a whole cluster on one thread, and each run of a seed must be the same. Batches, faults and results
 //! come from the code that the writer thread runs, too. But nothing waits here: `close` and the drop of the last handle
 //! write what is still queued on their caller's thread.
 
@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::wal::Shared;
+use crate::queue::Shared;
 use crate::writer::Writer;
 
-/// The writer, shared by the stepper and the handles of the log. `writer` is `None` once it has ended.
+/// The writer, shared by the stepper and the handles of the log. `writer` is `None` once it has exited.
 #[derive(Clone)]
 pub(crate) struct SharedWriter {
     shared: Arc<Shared>,
@@ -41,7 +41,7 @@ impl SharedWriter {
             running.idle_work(); // retries the next segment: the disk may have space again
             return Some(false);
         };
-        if !running.turn(taken) {
+        if !running.run_task(taken) {
             *writer = None;
         }
         Some(true)
@@ -64,24 +64,24 @@ impl SharedWriter {
 /// Use the log and its stepper on one thread. If the stepper is dropped, queued operations wait until the log is closed
 /// or dropped.
 pub struct Stepper {
-    turns: SharedWriter,
+    shared_writer: SharedWriter,
 }
 
 impl Stepper {
-    pub(crate) fn new(turns: SharedWriter) -> Self {
-        Self { turns }
+    pub(crate) fn new(shared_writer: SharedWriter) -> Self {
+        Self { shared_writer }
     }
 
-    /// Writes, syncs and answers one batch of the queued operations. Returns true if there is more to do. Does nothing
-    /// when called from a [`Done`](crate::Done) callback.
+    /// Writes, syncs and completes one batch of the queued operations. Returns true if there is more to do. Does
+    /// nothing when called from a [`Done`](crate::Done) callback.
     pub fn step(&mut self) -> bool {
-        self.turns.take().is_some() && self.turns.shared.has_work()
+        self.shared_writer.take().is_some() && self.shared_writer.shared.has_work()
     }
 
-    /// Simulates a killed process: queued operations are neither written nor answered, and the log is closed. The disk
+    /// Simulates a killed process: queued operations are neither written nor completed, and the log is closed. The disk
     /// keeps what was written; a test may also cut its power, before or after this.
     pub fn kill(&mut self) {
-        self.turns.shared.kill();
-        self.turns.finish();
+        self.shared_writer.shared.kill();
+        self.shared_writer.finish();
     }
 }

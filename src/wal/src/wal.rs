@@ -1,6 +1,6 @@
-//! [`Wal`], the handle that callers use, and the state that it shares with the writer thread.
+//! [`Wal`], the handle that callers use.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,22 +10,21 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use crate::Error;
-use crate::disk::{Disk, File};
+use crate::disk::Disk;
 use crate::entry::{Done, Entry, LogPos};
 use crate::format::{PAYLOAD_MAX, VOTE_MAX};
-use crate::log::{Found, Log};
+use crate::log::{Log, Lookup};
 use crate::options::{Options, Recovered};
-use crate::prepare::{Preparer, Spare};
-use crate::read::{self, Wanted};
+use crate::preallocate::Preparer;
+use crate::queue::{Core, OnWork, Operation, QueuedOperation, Room, Shared, Stop};
+use crate::read::{self, EntryRead};
 use crate::recover;
 use crate::scan::{self, Scan};
-use crate::segment::{Location, SegmentId};
+use crate::segment::SegmentId;
 #[cfg(any(test, feature = "testing"))]
 use crate::stepper::{SharedWriter, Stepper};
-use crate::writer::{Op, Operation, Room, Task, Writer};
+use crate::writer::Writer;
 
-/// Limit for one batch. It bounds the buffer, and the time until the batch's first caller gets an answer.
-const BATCH_BYTES: usize = 4 << 20;
 /// Added to each entry's payload bytes when [`Wal::read`] counts towards `max_bytes`.
 const ENTRY_COST: usize = 32;
 
@@ -49,51 +48,6 @@ enum Worker {
     /// The owner of the [`Stepper`], and finally the caller that closes the log.
     #[cfg(any(test, feature = "testing"))]
     Stepped(SharedWriter),
-}
-
-/// Why the writer must end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    Close,
-    Drop,
-    /// Simulates a killed process: queued operations are neither written nor answered.
-    #[cfg(any(test, feature = "testing"))]
-    Kill,
-}
-
-/// Called when a writer without a thread has work.
-pub(crate) type OnWork = Box<dyn Fn() + Send + Sync>;
-
-/// State shared by the handles, the writer and the readers.
-pub(crate) struct Shared {
-    core: Mutex<Core>,
-    /// Notified when the queue is no longer empty, or when the writer must stop.
-    wake: Condvar,
-    on_work: Option<OnWork>,
-    pub(crate) preparer: Arc<Preparer>,
-}
-
-struct Core {
-    log: Log,
-    vote: Option<Bytes>,
-    committed: Option<LogPos>,
-    /// The committed position, until it is written to disk.
-    unsaved: Option<LogPos>,
-    queue: VecDeque<Op>,
-    /// Approximate size on disk of the queued operations.
-    queued_bytes: usize,
-    /// Approximate size on disk of the operations that the writer has taken from the queue and not finished yet.
-    writing_bytes: usize,
-    /// Bytes left for entries in the current segment; `writing_bytes` are not deducted yet.
-    writable_bytes: u64,
-    files: BTreeMap<SegmentId, Arc<dyn File>>,
-    /// A truncation or reset that is still queued has removed the entries from this index on. The batch that is being
-    /// written may contain older entries with these indexes; readers must not be sent to them.
-    publish_below: u64,
-    poisoned: bool,
-    stop: Option<Stop>,
-    /// The result of the writer, once it has ended.
-    ended: Option<Result<(), Error>>,
 }
 
 /// Recovers the log and builds the shared state. Does not write to the end of the log yet.
@@ -173,9 +127,9 @@ impl Wal {
         Ok((Self(Arc::new(Handle { shared, worker })), recovered))
     }
 
-    /// Opens the log without threads, for simulations. Operations are queued until [`Stepper::step`] writes and answers
-    /// them on its caller's thread. `on_work` is called on the thread of the operation whenever the queue is no longer
-    /// empty; it must only wake the task that calls the stepper.
+    /// Opens the log without threads, for simulations. Operations are queued until [`Stepper::step`] writes and
+    /// completes them on its caller's thread. `on_work` is called on the thread of the operation whenever the queue is
+    /// no longer empty; it must only wake the task that calls the stepper.
     ///
     /// [`Options::prepare_ahead`] is ignored: segments are prepared between the steps, so that the same calls always
     /// lead to the same disk calls. [`close`](Self::close) and the drop of the last handle write what is still queued.
@@ -192,9 +146,9 @@ impl Wal {
         let (shared, scan, recovered) = prepare(&options, disk, Some(Box::new(on_work)))?;
         let mut writer = Writer::new(shared.clone(), options, scan, &recovered);
         writer.open()?;
-        let turns = SharedWriter::new(shared.clone(), writer);
-        let stepper = Stepper::new(turns.clone());
-        let worker = Worker::Stepped(turns);
+        let shared_writer = SharedWriter::new(shared.clone(), writer);
+        let stepper = Stepper::new(shared_writer.clone());
+        let worker = Worker::Stepped(shared_writer);
         Ok((Self(Arc::new(Handle { shared, worker })), recovered, stepper))
     }
 
@@ -303,7 +257,7 @@ impl Wal {
     }
 
     /// Applies an operation in memory and queues it for the writer. A refused operation is queued as well, with its
-    /// error, so that answers keep the order of the calls.
+    /// error, so that results keep the order of the calls.
     fn submit(&self, done: Done, accept: impl FnOnce(&mut Core) -> Result<Operation, Error>) {
         let shared = &self.0.shared;
         let mut core = shared.core.lock();
@@ -316,10 +270,10 @@ impl Wal {
         } else {
             accept(&mut core)
         };
-        let what = accepted.unwrap_or_else(|refused| Operation::Answer(Err(refused)));
+        let operation = accepted.unwrap_or_else(|refused| Operation::Reply(Err(refused)));
         let idle = core.queue.is_empty();
-        core.queued_bytes += what.bytes();
-        core.queue.push_back(Op { what, done });
+        core.queued_bytes += operation.bytes();
+        core.queue.push_back(QueuedOperation { operation, done });
         drop(core);
         if idle {
             shared.wake();
@@ -329,19 +283,19 @@ impl Wal {
     /// Returns the entries of `range`, in order, up to about `max_bytes`, but at least one if the log has any of them.
     /// Indexes that are purged or not appended yet are left out.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, Error> {
-        let (wanted, recent) = self.find(range, max_bytes);
-        if wanted.is_empty() {
+        let (requested, recent) = self.find(range, max_bytes);
+        if requested.is_empty() {
             return Ok(recent);
         }
-        let mut entries = Vec::with_capacity(wanted.len() + recent.len());
-        if let Err(error) = read::read(&wanted, &mut entries) {
+        let mut entries = Vec::with_capacity(requested.len() + recent.len());
+        if let Err(error) = read::read(&requested, &mut entries) {
             // The lock is not held while reading. If the entries were purged meanwhile, their segment may be recycled:
-            // then the error is no damage. Read again from the first entry that still exists.
+            // then the error does not mean corruption. Read again from the first entry that still exists.
             let first = self.0.shared.core.lock().log.first();
-            if wanted[0].index >= first {
+            if requested[0].index >= first {
                 return Err(error);
             }
-            return match wanted.last().and_then(|last| still_kept(last.index, first)) {
+            return match requested.last().and_then(|last| still_kept(last.index, first)) {
                 Some(range) => self.read(range, max_bytes),
                 None => Ok(recent),
             };
@@ -350,20 +304,20 @@ impl Wal {
         Ok(entries)
     }
 
-    fn find(&self, range: Range<u64>, max_bytes: usize) -> (Vec<Wanted>, Vec<Entry>) {
+    fn find(&self, range: Range<u64>, max_bytes: usize) -> (Vec<EntryRead>, Vec<Entry>) {
         let core = self.0.shared.core.lock();
-        let (mut wanted, mut recent) = (Vec::new(), Vec::new());
+        let (mut requested, mut recent) = (Vec::new(), Vec::new());
         let mut bytes = 0usize;
         for index in range.start.max(core.log.first())..range.end.min(core.log.next()) {
             let len = core.log.len_of(index).unwrap_or(0);
             bytes = bytes.saturating_add(len + ENTRY_COST);
-            if bytes > max_bytes && !(wanted.is_empty() && recent.is_empty()) {
+            if bytes > max_bytes && !(requested.is_empty() && recent.is_empty()) {
                 break;
             }
             match core.log.find(index) {
-                Some(Found::Recent(entry)) => recent.push(entry),
-                Some(Found::OnDisk(index, slot)) => match core.files.get(&slot.place().segment) {
-                    Some(file) => wanted.push(Wanted {
+                Some(Lookup::Recent(entry)) => recent.push(entry),
+                Some(Lookup::OnDisk(index, slot)) => match core.files.get(&slot.location().segment) {
+                    Some(file) => requested.push(EntryRead {
                         index,
                         slot,
                         file: file.clone(),
@@ -373,7 +327,7 @@ impl Wal {
                 None => break,
             }
         }
-        (wanted, recent)
+        (requested, recent)
     }
 
     /// The purged position, and that of the last entry (the purged position if the log is empty). Either may not be
@@ -398,7 +352,7 @@ impl Wal {
     pub fn check_against(&self, applied: LogPos) -> Result<(), Error> {
         let core = self.0.shared.core.lock();
         let segment = core.files.last_key_value().map_or(SegmentId::FIRST, |(id, _)| *id);
-        scan::check_reaches(&core.log, Some(applied), "applied").map_err(|what| Error::damage(segment, 0, what))
+        scan::check_reaches(&core.log, Some(applied), "applied").map_err(|what| Error::corruption(segment, 0, what))
     }
 
     /// True while the disk has space for another segment. When it turns false, the existing segments still take
@@ -424,7 +378,7 @@ impl Wal {
         self.0.shared.preparer.is_preparing()
     }
 
-    /// Writes the queued operations and an End record, and ends the log's threads. Other handles can still read, but
+    /// Writes the queued operations and an End record, and stops the log's threads. Other handles can still read, but
     /// their writes get [`Error::Closed`].
     pub fn close(self) -> Result<(), Error> {
         self.0.stop(Stop::Close);
@@ -441,14 +395,14 @@ impl Handle {
                 join(std::mem::take(&mut *threads.lock()));
             }
             #[cfg(any(test, feature = "testing"))]
-            Worker::Stepped(turns) => turns.finish(),
+            Worker::Stepped(shared_writer) => shared_writer.finish(),
         }
     }
 }
 
 fn join(threads: Vec<JoinHandle<()>>) {
     // A callback may drop the last handle, on the writer thread. That thread cannot join itself, nor the preparing
-    // thread, which ends after it. Both end once the callback has returned.
+    // thread, which exits after it. Both exit once the callback has returned.
     if threads
         .iter()
         .any(|thread| thread.thread().id() == thread::current().id())
@@ -471,165 +425,6 @@ fn check_index(pos: LogPos) -> Result<LogPos, Error> {
     match pos.index {
         u64::MAX => Err(Error::OutOfRange { pos }),
         _ => Ok(pos),
-    }
-}
-
-impl Core {
-    /// Takes the committed position if it is not written yet and the log has that entry. Returns `None` while a
-    /// truncation is still queued: the disk may then hold another entry at that index, and recovery would refuse a log
-    /// whose committed entry has the wrong term.
-    fn take_unsaved(&mut self) -> Option<LogPos> {
-        let same = self.publish_below == u64::MAX;
-        self.unsaved.take_if(|pos| same && self.log.holds(*pos))
-    }
-
-    /// Takes the next batch from the queue. If the queue is empty, returns [`Task::End`] if the log is stopping, else
-    /// `None`.
-    fn take(&mut self) -> Option<Task> {
-        if self.queue.is_empty() {
-            let stop = self.stop?;
-            let committed = self.take_unsaved();
-            return Some(Task::End { stop, committed });
-        }
-        let mut bytes = 0;
-        let full = |op: &Op| {
-            bytes += op.what.bytes();
-            bytes > BATCH_BYTES
-        };
-        let take = self
-            .queue
-            .iter()
-            .position(full)
-            .map_or(self.queue.len(), |at| at.max(1));
-        let ops: Vec<Op> = self.queue.drain(..take).collect();
-        self.writing_bytes = ops.iter().map(|op| op.what.bytes()).sum();
-        self.queued_bytes -= self.writing_bytes;
-        // Operations that stay queued have already changed the log in memory. Readers must not be sent to entries of
-        // this batch that a queued truncation has removed.
-        self.publish_below = self
-            .queue
-            .iter()
-            .map(|op| ends_below(&op.what, u64::MAX))
-            .min()
-            .unwrap_or(u64::MAX);
-        let committed = self.take_unsaved();
-        Some(Task::Batch { ops, committed })
-    }
-}
-
-/// The writer's side.
-impl Shared {
-    /// Wakes the writer.
-    pub(crate) fn wake(&self) {
-        self.wake.notify_one();
-        if let Some(on_work) = &self.on_work {
-            on_work();
-        }
-    }
-
-    /// False for a log without threads: its runs must be reproducible, so it reads no clock.
-    pub(crate) fn is_timed(&self) -> bool {
-        self.on_work.is_none()
-    }
-
-    /// Waits for the next batch, or for the end.
-    pub(crate) fn next(&self) -> Task {
-        let mut core = self.core.lock();
-        loop {
-            if let Some(taken) = core.take() {
-                return taken;
-            }
-            self.wake.wait(&mut core);
-        }
-    }
-
-    /// Like [`next`](Self::next), but returns `None` instead of waiting.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn try_next(&self) -> Option<Task> {
-        self.core.lock().take()
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn has_work(&self) -> bool {
-        let core = self.core.lock();
-        core.ended.is_none() && (!core.queue.is_empty() || core.stop.is_some())
-    }
-
-    /// Discards the queue without answers, and prevents further writes.
-    #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn kill(&self) {
-        let mut core = self.core.lock();
-        core.stop = Some(Stop::Kill);
-        core.queued_bytes = 0;
-        let queue = std::mem::take(&mut core.queue);
-        drop(core);
-        drop(queue); // after the lock is released: a callback may own a handle, whose drop takes the lock
-    }
-
-    pub(crate) fn add_file(&self, id: SegmentId, file: Arc<dyn File>) {
-        self.core.lock().files.insert(id, file);
-    }
-
-    /// Records where the entries of a durable batch lie, so that they can be read from disk and evicted from the cache.
-    pub(crate) fn publish(&self, staged: &mut Vec<(u64, Location)>, unsaved: Option<LogPos>, retired: &[Spare]) {
-        let mut core = self.core.lock();
-        for (index, place) in staged.drain(..) {
-            if index < core.publish_below {
-                core.log.locate(index, place);
-            }
-        }
-        core.log.evict();
-        core.unsaved = core.unsaved.or(unsaved);
-        for spare in retired {
-            core.files.remove(&spare.id);
-        }
-    }
-
-    /// After [`Error::NoSpace`]: removes everything after `last` from memory, and all appends from the queue. Returns
-    /// their callbacks.
-    pub(crate) fn refuse_appends(&self, last: Option<LogPos>) -> Vec<Done> {
-        let mut core = self.core.lock();
-        let mut end = last.map_or(0, |last| last.index + 1);
-        let (mut refused, mut kept) = (Vec::new(), VecDeque::new());
-        for op in std::mem::take(&mut core.queue) {
-            match op.what {
-                Operation::Append(..) => refused.push(op.done),
-                _ => {
-                    end = ends_below(&op.what, end);
-                    kept.push_back(op);
-                }
-            }
-        }
-        core.queued_bytes = kept.iter().map(|op| op.what.bytes()).sum();
-        core.queue = kept;
-        core.log.truncate(end.checked_sub(1));
-        refused
-    }
-
-    pub(crate) fn poison(&self) {
-        let mut core = self.core.lock();
-        core.poisoned = true;
-        core.writable_bytes = 0;
-    }
-
-    /// Sets the bytes left in the current segment after a batch was written.
-    pub(crate) fn set_writable(&self, bytes: u64) {
-        let mut core = self.core.lock();
-        core.writable_bytes = bytes;
-        core.writing_bytes = 0;
-    }
-
-    pub(crate) fn ended(&self, outcome: Result<(), Error>) {
-        self.core.lock().ended = Some(outcome);
-    }
-}
-
-/// One past the last index of the log after `what`, if it was `end` before.
-fn ends_below(what: &Operation, end: u64) -> u64 {
-    match what {
-        Operation::Truncate { after, .. } => end.min(after.map_or(0, |after| after.saturating_add(1))),
-        Operation::Reset(_) => 0,
-        _ => end,
     }
 }
 

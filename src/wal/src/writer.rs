@@ -1,10 +1,10 @@
-//! The writer thread: takes the queued operations, writes them as one batch, syncs it, and answers the callers.
+//! The writer thread: takes the queued operations, writes them as one batch, syncs it, and replies to the callers.
 //!
 //! While a batch is written and synced, the next one gathers in the queue. So a single client waits for one sync, and a
 //! thousand clients share one; there is no timer. A batch is appended to the current segment in one write. If it does
 //! not fit, the part that fits is written and synced, and the rest begins the next segment.
 //!
-//! [`Writer::turn`] handles one batch and does not depend on the thread, so a simulation can call it directly.
+//! [`Writer::run_task`] handles one batch and does not depend on the thread, so a simulation can call it directly.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,51 +14,11 @@ use bytes::Bytes;
 use crate::batch::{BatchBuffer, Mark};
 use crate::entry::{Done, Entry, LogPos};
 use crate::format::{self, BATCH, HEADER, Record, STATE_MAX, State, record_bytes};
-use crate::prepare::Spare;
-use crate::scan::{Live, Scan, Segment};
+use crate::preallocate::Spare;
+use crate::queue::{Operation, QueuedOperation, Room, Shared, Stop, Task};
+use crate::scan::{LiveSegment, Scan, Segment};
 use crate::segment::Location;
-use crate::wal::{Shared, Stop};
 use crate::{Error, Options, Recovered, SLOW_SYNC};
-
-/// An operation in the queue.
-pub(crate) struct Op {
-    pub what: Operation,
-    pub done: Done,
-}
-
-pub(crate) enum Operation {
-    Append(Vec<Entry>, Room),
-    Vote(Bytes),
-    /// `last` is the last position of the log afterwards.
-    Truncate {
-        after: Option<u64>,
-        last: Option<LogPos>,
-    },
-    Purge(LogPos),
-    Reset(LogPos),
-    /// Writes nothing. Queued so that answers keep the order of the calls.
-    Answer(Result<(), Error>),
-}
-
-impl Operation {
-    /// Approximate size on disk.
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Self::Append(entries, _) => entries
-                .iter()
-                .map(|e| record_bytes(format::ENTRY_BODY + e.payload.len()))
-                .sum(),
-            Self::Answer(_) => 0,
-            _ => 64,
-        }
-    }
-}
-
-/// The next task of the writer.
-pub(crate) enum Task {
-    Batch { ops: Vec<Op>, committed: Option<LogPos> },
-    End { stop: Stop, committed: Option<LogPos> },
-}
 
 /// Why a record could not be added to the batch.
 enum Halt {
@@ -83,7 +43,7 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     options: Options,
     /// Oldest first. The last one is the current segment, which is written to.
-    live: Vec<Live>,
+    live: Vec<LiveSegment>,
     batch: BatchBuffer,
     /// Where the batch will be written: the end of the log on disk.
     end: Location,
@@ -97,7 +57,7 @@ pub(crate) struct Writer {
     committed: Option<LogPos>,
     purged: Option<LogPos>,
     last: Option<LogPos>,
-    /// Index and place of each entry in this batch. Readers get them once the batch is durable.
+    /// Index and location of each entry in this batch. Readers get them once the batch is durable.
     staged: Vec<(u64, Location)>,
     /// Purged segments, to be released once the purge in this batch is durable.
     retiring: Vec<Spare>,
@@ -143,7 +103,7 @@ impl Writer {
     pub(crate) fn open(&mut self) -> Result<(), Error> {
         let new = self.session == 0;
         let Some(session) = self.session.checked_add(1) else {
-            return Err(Error::damage(
+            return Err(Error::corruption(
                 self.end.segment,
                 self.end.offset,
                 "the session number has reached its maximum",
@@ -165,7 +125,7 @@ impl Writer {
             })?;
         let current = self.current();
         let (next, bytes) = (current.id.next(), self.shared.preparer.bytes_after(Some(current.bytes)));
-        self.shared.preparer.want(next, bytes);
+        self.shared.preparer.request(next, bytes);
         self.idle_work();
         self.update_writable_bytes();
         Ok(())
@@ -203,11 +163,11 @@ impl Writer {
     }
 
     pub(crate) fn run(mut self) {
-        while self.turn(self.shared.next()) {}
+        while self.run_task(self.shared.next()) {}
     }
 
-    /// Writes and answers one batch, or ends the writer. Returns false once it has ended.
-    pub(crate) fn turn(&mut self, taken: Task) -> bool {
+    /// Writes and completes one batch, or stops the writer. Returns false once it has exited.
+    pub(crate) fn run_task(&mut self, taken: Task) -> bool {
         let (stop, committed) = match taken {
             Task::Batch { ops, committed } => {
                 self.process(ops, committed);
@@ -250,20 +210,20 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs one batch, then answers its callers.
-    fn process(&mut self, ops: Vec<Op>, committed: Option<LogPos>) {
-        let mut answers = Vec::with_capacity(ops.len());
+    /// Writes and syncs one batch, then replies to its callers.
+    fn process(&mut self, ops: Vec<QueuedOperation>, committed: Option<LogPos>) {
+        let mut results = Vec::with_capacity(ops.len());
         let mut full = false;
         let mut fatal = None;
-        for Op { what, done } in ops {
-            let answer = match what {
-                Operation::Answer(answer) => answer,
+        for QueuedOperation { operation, done } in ops {
+            let result = match operation {
+                Operation::Reply(result) => result,
                 _ if self.poisoned || fatal.is_some() => Err(Error::Poisoned),
                 // These entries follow an append that was refused.
                 Operation::Append(..) if full => Err(Error::NoSpace),
-                what => match self.encode(&what) {
+                operation => match self.encode(&operation) {
                     Ok(()) => Ok(()),
-                    Err(Halt::NoSpace) if matches!(what, Operation::Append(..)) => {
+                    Err(Halt::NoSpace) if matches!(operation, Operation::Append(..)) => {
                         full = true;
                         Err(Error::NoSpace)
                     }
@@ -273,10 +233,10 @@ impl Writer {
                     Err(Halt::Fatal(error)) => Err(fatal.insert(error).clone()),
                 },
             };
-            answers.push((done, answer));
+            results.push((done, result));
         }
         if full {
-            answers.extend(
+            results.extend(
                 self.shared
                     .refuse_appends(self.last)
                     .into_iter()
@@ -298,7 +258,7 @@ impl Writer {
             fatal = self.flush().err();
         }
         if let Some(error) = fatal {
-            self.poison(&error, &mut answers);
+            self.poison(&error, &mut results);
         } else {
             self.shared.publish(&mut self.staged, unsaved, &self.retiring);
             if !self.retiring.is_empty() {
@@ -306,22 +266,22 @@ impl Writer {
             }
             self.update_writable_bytes();
         }
-        for (done, answer) in answers {
-            done(answer);
+        for (done, result) in results {
+            done(result);
         }
     }
 
     /// Ends all acknowledgements. After a failed write or sync the contents of the disk are unknown until the next
     /// start reads them.
-    fn poison(&mut self, error: &Error, answers: &mut [(Done, Result<(), Error>)]) {
+    fn poison(&mut self, error: &Error, results: &mut [(Done, Result<(), Error>)]) {
         self.poisoned = true;
         self.batch.clear();
         self.staged.clear();
         self.retiring.clear();
         self.shared.poison();
         (self.options.on_fatal)(error);
-        for (_, answer) in answers.iter_mut().filter(|(_, answer)| answer.is_ok()) {
-            *answer = Err(error.clone());
+        for (_, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
+            *result = Err(error.clone());
         }
     }
 
@@ -345,9 +305,9 @@ impl Writer {
         Ok(())
     }
 
-    fn encode(&mut self, what: &Operation) -> Result<(), Halt> {
-        match what {
-            Operation::Answer(_) => {}
+    fn encode(&mut self, operation: &Operation) -> Result<(), Halt> {
+        match operation {
+            Operation::Reply(_) => {}
             Operation::Append(entries, room) => self.append(entries, *room)?,
             Operation::Vote(vote) => {
                 self.put(&Record::Vote(vote), Room::Reserve)?;
@@ -367,7 +327,7 @@ impl Writer {
                 if self.purged.is_some_and(|purged| purged.index >= upto.index) {
                     return Ok(());
                 }
-                let needed = |live: &Live| live.max_index.is_some_and(|max| max > upto.index);
+                let needed = |live: &LiveSegment| live.max_index.is_some_and(|max| max > upto.index);
                 let dead = self
                     .live
                     .iter()
@@ -402,9 +362,9 @@ impl Writer {
                 self.last
             );
             match self.put(&Record::Entry { pos: *pos, payload }, room) {
-                Ok(place) => {
+                Ok(location) => {
                     self.last = Some(*pos);
-                    self.staged.push((pos.index, place));
+                    self.staged.push((pos.index, location));
                     if let Some(live) = self.live.last_mut() {
                         live.max_index = live.max_index.max(Some(pos.index));
                     }
@@ -490,7 +450,7 @@ impl Writer {
         self.shared.add_file(fresh.id, fresh.file.clone());
         self.shared
             .preparer
-            .want(fresh.id.next(), self.shared.preparer.bytes_after(Some(fresh.bytes)));
+            .request(fresh.id.next(), self.shared.preparer.bytes_after(Some(fresh.bytes)));
         self.live.push(fresh.into());
         self.push_state();
         Ok(())
@@ -575,13 +535,4 @@ impl Writer {
         self.shared
             .set_writable((bytes - format::reserve(bytes)).saturating_sub(self.end.offset));
     }
-}
-
-/// Which part of a segment a record may use.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Room {
-    /// All but the reserve at its end.
-    Entries,
-    /// All of it, for small records that must be written even when the disk is full.
-    Reserve,
 }

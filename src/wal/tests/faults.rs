@@ -29,27 +29,28 @@ fn open_counting(disk: &FaultyDisk) -> (Wal, Arc<AtomicUsize>) {
 
 /// After a failed sync the kernel marks the lost pages clean, so a later sync that succeeds proves nothing.
 #[test]
-fn failed_sync_ends_acknowledging() {
+fn a_failed_sync_stops_acknowledgements() {
     let disk = FaultyDisk::new();
     let (wal, fatal) = open_counting(&disk);
     wait(|done| wal.append(vec![entry(1, 0, 10)], done)).unwrap();
     // Three operations are queued behind the one that fails.
     disk.hold_syncs(true);
     disk.fail_sync(1);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     for i in 1..5 {
-        let tell = tell.clone();
+        let sender = sender.clone();
         wal.append(
             vec![entry(1, i, 10)],
-            Box::new(move |outcome| tell.send((i, outcome)).unwrap()),
+            Box::new(move |outcome| sender.send((i, outcome)).unwrap()),
         );
     }
     disk.hold_syncs(false);
-    let told: Vec<_> = (1..5).map(|_| told.recv().unwrap()).collect();
-    assert!(told.iter().map(|(i, _)| *i).eq(1..5), "answers keep their order");
-    assert!(matches!(told[0].1, Err(Error::Sync { .. })), "{:?}", told[0]);
+    let results: Vec<_> = (1..5).map(|_| receiver.recv().unwrap()).collect();
+    assert!(results.iter().map(|(i, _)| *i).eq(1..5), "results keep their order");
+    assert!(matches!(results[0].1, Err(Error::Sync { .. })), "{:?}", results[0]);
     assert!(
-        told.iter()
+        results
+            .iter()
             .all(|(_, outcome)| matches!(outcome, Err(Error::Sync { .. } | Error::Poisoned)))
     );
     for _ in 0..3 {
@@ -65,13 +66,13 @@ fn failed_sync_ends_acknowledging() {
 }
 
 #[test]
-fn a_failed_write_ends_acknowledging() {
+fn a_failed_write_stops_acknowledgements() {
     let disk = FaultyDisk::new();
     let (wal, fatal) = open_counting(&disk);
     wait(|done| wal.append(vec![entry(1, 0, 10)], done)).unwrap();
     disk.fail_write(1);
-    let told = wait(|done| wal.append(vec![entry(1, 1, 600)], done));
-    assert!(matches!(told, Err(Error::Write { .. })), "{told:?}");
+    let result = wait(|done| wal.append(vec![entry(1, 1, 600)], done));
+    assert!(matches!(result, Err(Error::Write { .. })), "{result:?}");
     assert!(matches!(
         wait(|done| wal.save_vote(Bytes::new(), done)),
         Err(Error::Poisoned)
@@ -85,7 +86,7 @@ fn a_failed_write_ends_acknowledging() {
 /// After a failed sync the page cache has bytes that the disk does not have. The next start may read them from there,
 /// but must make them durable before it reports them.
 #[test]
-fn what_a_restart_after_a_failed_sync_reports_is_durable() {
+fn entries_recovered_after_a_failed_sync_are_durable() {
     let disk = FaultyDisk::new();
     let (wal, _) = open(&disk).unwrap();
     wait(|done| wal.append(vec![entry(1, 0, 900)], done)).unwrap();
@@ -203,7 +204,7 @@ fn purging_makes_space_on_a_full_disk() {
 }
 
 #[test]
-fn a_log_that_finds_no_space_for_its_first_segment_says_so() {
+fn no_space_for_the_first_segment_is_reported() {
     let disk = FaultyDisk::new();
     disk.set_capacity(Some(100));
     assert!(matches!(open(&disk).map(|(_, found)| found), Err(Error::NoSpace)));
@@ -212,17 +213,17 @@ fn a_log_that_finds_no_space_for_its_first_segment_says_so() {
 }
 
 #[test]
-fn what_gathers_during_a_sync_shares_the_next_one() {
+fn appends_during_a_sync_share_the_next_one() {
     let disk = FaultyDisk::new();
     let (wal, _) = open(&disk).unwrap();
     let syncs = disk.syncs();
     disk.hold_syncs(true);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     for i in 0..60 {
-        let tell = tell.clone();
+        let sender = sender.clone();
         wal.append(
             vec![entry(1, i, 1)],
-            Box::new(move |outcome| tell.send(outcome.map(|()| i)).unwrap()),
+            Box::new(move |outcome| sender.send(outcome.map(|()| i)).unwrap()),
         );
     }
     assert_eq!(
@@ -230,9 +231,9 @@ fn what_gathers_during_a_sync_shares_the_next_one() {
         60,
         "unsynced entries can be read"
     );
-    assert!(told.try_recv().is_err(), "nothing is acknowledged before its sync");
+    assert!(receiver.try_recv().is_err(), "nothing is acknowledged before its sync");
     disk.hold_syncs(false);
-    assert!((0..60).all(|i| told.recv().unwrap().unwrap() == i));
+    assert!((0..60).all(|i| receiver.recv().unwrap().unwrap() == i));
     let syncs = disk.syncs() - syncs;
     assert!(
         syncs <= 4,
@@ -249,20 +250,20 @@ fn an_entry_truncated_while_it_is_written_is_not_found_on_disk() {
         ..options()
     };
     let (wal, _) = Wal::open(options, Arc::new(disk.clone())).unwrap();
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let before = disk.contents(&segment(1)).unwrap();
     disk.hold_syncs(true);
     let reader = wal.clone();
     wal.append(
         (0..3).map(|i| entry(1, i, 20)).collect(),
-        Box::new(move |_| tell.send(reader.read(0..9, usize::MAX)).unwrap()),
+        Box::new(move |_| sender.send(reader.read(0..9, usize::MAX)).unwrap()),
     );
     until("the batch is written", || disk.contents(&segment(1)).unwrap() != before);
     wal.truncate_after(Some(0), Box::new(|_| {}));
     wal.append((1..3).map(|i| entry(2, i, 30)).collect(), Box::new(|_| {}));
     disk.hold_syncs(false);
     let expect = [entry(1, 0, 20), entry(2, 1, 30), entry(2, 2, 30)];
-    assert_eq!(told.recv().unwrap().unwrap(), expect);
+    assert_eq!(receiver.recv().unwrap().unwrap(), expect);
     wait(|done| wal.append(vec![], done)).unwrap();
     assert_eq!(all(&wal), expect);
 }
@@ -302,19 +303,19 @@ fn the_last_handle_may_go_in_a_callback() {
             ..options()
         };
         let (wal, _) = Wal::open(options, used.clone()).unwrap();
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         disk.hold_syncs(true);
         let held = wal.clone();
         wal.append(
             vec![entry(1, 0, 10)],
             Box::new(move |outcome| {
                 drop(held);
-                tell.send(outcome).unwrap();
+                sender.send(outcome).unwrap();
             }),
         );
         drop(wal);
         disk.hold_syncs(false);
-        told.recv_timeout(Duration::from_secs(30)).unwrap().unwrap();
+        receiver.recv_timeout(Duration::from_secs(30)).unwrap().unwrap();
         until("the threads end", || Arc::strong_count(&used) == 1);
     }
 }
@@ -398,7 +399,7 @@ fn purged_segments_stay_until_a_restart_has_made_their_purge_durable() {
     assert!(failures > 100, "{failures}");
 }
 
-/// If the process ended after a purge but before the segments were released, the next start releases them.
+/// If the process exited after a purge but before the segments were released, the next start releases them.
 #[test]
 fn segments_purged_before_a_restart_are_put_to_use() {
     let disk = FaultyDisk::new();
@@ -433,14 +434,14 @@ fn a_committed_position_waits_for_the_truncation_before_its_entry() {
     wal.save_vote(Bytes::new(), Box::new(|_| {}));
     until("the batch is written", || disk.contents(&segment(1)).unwrap() != before);
     // These entries exceed the limit of a batch, so the truncation is written in a later batch.
-    let (cut, (tell, told)) = (disk.clone(), mpsc::channel());
+    let (cut, (sender, receiver)) = (disk.clone(), mpsc::channel());
     wal.append(vec![entry(1, 1, 1 << 20)], Box::new(|_| {}));
     wal.append(vec![entry(3, 2, 1 << 20)], Box::new(|_| {}));
     wal.append(
         vec![entry(3, 3, 1 << 20)],
         Box::new(move |outcome| {
             cut.cut_power_after(0);
-            tell.send(outcome).unwrap();
+            sender.send(outcome).unwrap();
         }),
     );
     wal.append(vec![entry(3, 4, 3 << 20)], Box::new(|_| {}));
@@ -448,7 +449,7 @@ fn a_committed_position_waits_for_the_truncation_before_its_entry() {
     wal.append(vec![entry(2, 1, 10)], Box::new(|_| {}));
     wal.save_committed(pos(2, 1));
     disk.hold_syncs(false);
-    told.recv().unwrap().unwrap();
+    receiver.recv().unwrap().unwrap();
     drop(wal);
     disk.power_loss(Tear::Lose);
     let (_, found) = Wal::open(options(), Arc::new(disk.clone())).unwrap();
@@ -475,7 +476,7 @@ fn a_committed_position_of_another_term_is_not_written() {
     assert_eq!(open(&disk).unwrap().1.committed, Some(pos(2, 1)));
 }
 
-/// The log asks for the free space, so it writes nothing to find out that the disk is full.
+/// The log queries the free space, so it writes nothing to find out that the disk is full.
 #[test]
 fn a_full_disk_is_not_filled_further_to_find_out() {
     let disk = FaultyDisk::new();
@@ -493,7 +494,7 @@ fn a_full_disk_is_not_filled_further_to_find_out() {
     assert!(matches!(refused, Some((Error::NoSpace, 0))), "{refused:?}");
 }
 
-/// If the disk has no space for a whole segment, the log makes a smaller one.
+/// If the disk has no space for a whole segment, the log creates a smaller one.
 #[test]
 fn a_nearly_full_disk_gets_smaller_segments() {
     for prepare_ahead in [false, true] {
@@ -531,8 +532,8 @@ fn an_exceeded_quota_is_tried_seldom() {
         next += 1;
     }
     for _ in 0..200 {
-        let told = wait(|done| wal.append(vec![entry(1, next, 300)], done));
-        assert!(matches!(told, Err(Error::NoSpace)), "{told:?}");
+        let result = wait(|done| wal.append(vec![entry(1, next, 300)], done));
+        assert!(matches!(result, Err(Error::NoSpace)), "{result:?}");
     }
     assert!(disk.over_quota() < 20, "{} tries", disk.over_quota());
     disk.set_quota(None);
@@ -565,8 +566,8 @@ fn a_restart_on_a_full_disk_takes_what_an_election_needs() {
             wait(|done| wal.save_vote(Bytes::from_static(b"myself"), done)).unwrap();
             wait(|done| wal.append_reserved(vec![entry(term, next, 10)], done)).unwrap();
             next += 1;
-            let told = wait(|done| wal.append(vec![entry(term, next, 10)], done));
-            assert!(matches!(told, Err(Error::NoSpace)), "{told:?}");
+            let result = wait(|done| wal.append(vec![entry(term, next, 10)], done));
+            assert!(matches!(result, Err(Error::NoSpace)), "{result:?}");
         }
         // Then a purge frees space.
         let (wal, _) = Wal::open(options(), Arc::new(disk.clone())).unwrap();
@@ -578,7 +579,7 @@ fn a_restart_on_a_full_disk_takes_what_an_election_needs() {
 }
 
 #[test]
-fn what_is_queued_counts_as_written() {
+fn queued_bytes_count_as_written() {
     let disk = FaultyDisk::new();
     let options = Options {
         segment_bytes: 64 << 10,
@@ -587,13 +588,13 @@ fn what_is_queued_counts_as_written() {
     let (wal, _) = Wal::open(options, Arc::new(disk.clone())).unwrap();
     let (before, blank) = (wal.writable_bytes(), disk.contents(&segment(1)).unwrap());
     disk.hold_syncs(true);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let mut left = Vec::new();
     for i in 0..5 {
-        let tell = tell.clone();
+        let sender = sender.clone();
         wal.append(
             vec![entry(1, i, 1000)],
-            Box::new(move |outcome| tell.send(outcome).unwrap()),
+            Box::new(move |outcome| sender.send(outcome).unwrap()),
         );
         if i == 0 {
             // The writer has taken this entry; the others stay queued.
@@ -604,7 +605,7 @@ fn what_is_queued_counts_as_written() {
     // No assertion runs while syncs are blocked: a panic drops the log, which would wait for the blocked writer
     // forever.
     disk.hold_syncs(false);
-    (0..5).for_each(|_| told.recv().unwrap().unwrap());
+    (0..5).for_each(|_| receiver.recv().unwrap().unwrap());
     for (i, left) in left.iter().enumerate() {
         let most = before - 1000 * (i as u64 + 1);
         assert!(*left <= most, "{left} bytes are left with {} entries", i + 1);
@@ -619,7 +620,7 @@ fn what_is_queued_counts_as_written() {
     );
 }
 
-/// If preparing a spare fails, it must be kept for another attempt: on a full disk no other segment can be made.
+/// If preparing a spare fails, it must be kept for another attempt: on a full disk no other segment can be created.
 #[test]
 fn a_spare_survives_an_error_of_the_disk() {
     let disk = FaultyDisk::new();
@@ -657,7 +658,7 @@ fn a_spare_survives_an_error_of_the_disk() {
 
 /// A segment whose file is copied on write cannot be written to on a full disk, so it is not kept for reuse.
 #[test]
-fn what_is_copied_on_write_becomes_no_spare() {
+fn a_copy_on_write_segment_is_not_recycled() {
     let disk = FaultyDisk::new();
     let is_spare = |path: &std::path::PathBuf| path.extension().is_some_and(|ext| ext == "spare");
     let spares = || disk.paths().into_iter().filter(is_spare).count();

@@ -32,11 +32,11 @@ fn open(dir: &Path) -> (Wal, Recovered) {
     Wal::open(options(dir), Arc::new(RealDisk)).unwrap()
 }
 
-/// Makes a call and waits for its answer.
+/// Makes a call and waits for its result.
 fn wait(call: impl FnOnce(Done)) -> Result<(), Error> {
-    let (tell, told) = mpsc::channel();
-    call(Box::new(move |outcome| tell.send(outcome).unwrap()));
-    told.recv().unwrap()
+    let (sender, receiver) = mpsc::channel();
+    call(Box::new(move |outcome| sender.send(outcome).unwrap()));
+    receiver.recv().unwrap()
 }
 
 fn append(wal: &Wal, entries: Vec<Entry>) {
@@ -148,7 +148,7 @@ fn an_entry_larger_than_a_segment_gets_one_of_its_own() {
 
 /// In etcd's raft, an append could panic with slice bounds out of range.
 #[test]
-fn a_caller_that_leaves_a_gap_is_told_and_nothing_is_kept() {
+fn an_append_with_a_gap_fails_and_nothing_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
     append(&wal, vec![entry(2, 0)]);
@@ -158,8 +158,8 @@ fn a_caller_that_leaves_a_gap_is_told_and_nothing_is_kept() {
         vec![entry(2, 1), entry(2, 3)],
         vec![entry(2, 0)],
     ] {
-        let told = wait(|done| wal.append(bad, done));
-        assert!(matches!(told, Err(Error::NotNext { .. })), "{told:?}");
+        let result = wait(|done| wal.append(bad, done));
+        assert!(matches!(result, Err(Error::NotNext { .. })), "{result:?}");
     }
     assert_eq!(read(&wal), [entry(2, 0)]);
 }
@@ -170,14 +170,14 @@ fn committed_entries_can_not_be_truncated() {
     let (wal, _) = open(dir.path());
     append(&wal, (0..20).map(|i| entry(1, i)).collect());
     wal.save_committed(pos(1, 10));
-    let told = wait(|done| wal.truncate_after(Some(9), done));
-    assert!(matches!(told, Err(Error::TruncatesCommitted { .. })), "{told:?}");
+    let result = wait(|done| wal.truncate_after(Some(9), done));
+    assert!(matches!(result, Err(Error::TruncatesCommitted { .. })), "{result:?}");
     wait(|done| wal.truncate_after(Some(10), done)).unwrap();
     assert_eq!(read(&wal).len(), 11);
 }
 
 #[test]
-fn writing_to_a_closed_log_is_answered() {
+fn writing_to_a_closed_log_fails() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
     let other = wal.clone();
@@ -189,7 +189,7 @@ fn writing_to_a_closed_log_is_answered() {
 }
 
 #[test]
-fn the_bytes_of_an_answer_are_bounded_but_for_its_first_entry() {
+fn a_read_is_bounded_except_for_its_first_entry() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
     let entries: Vec<_> = (0..10)

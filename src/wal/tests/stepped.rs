@@ -57,8 +57,8 @@ fn picture(disk: &FaultyDisk) -> Vec<(std::path::PathBuf, Option<Vec<u8>>)> {
     paths.map(|path| (path.clone(), disk.contents(&path))).collect()
 }
 
-/// Runs `steps`. Returns a hash of all that a run shows (answers in order, results of recovery, files and their names
-/// after every step), and the answers and results themselves.
+/// Runs `steps`. Returns a hash of all that a run shows (results in order, results of recovery, files and their names
+/// after every step), and the results themselves.
 fn run(seed: u64, runs: Runs, settles: bool, steps: impl IntoIterator<Item = Step>) -> (u64, Vec<String>) {
     let mut world = World::new(FaultyDisk::new(), runs);
     let mut hasher = DefaultHasher::new();
@@ -79,9 +79,9 @@ fn run(seed: u64, runs: Runs, settles: bool, steps: impl IntoIterator<Item = Ste
     }
     world.settle();
     picture(&world.disk).hash(&mut hasher);
-    let heard = world.heard.lock().unwrap().clone();
-    heard.hash(&mut hasher);
-    (hasher.finish(), heard)
+    let results = world.results.lock().unwrap().clone();
+    results.hash(&mut hasher);
+    (hasher.finish(), results)
 }
 
 #[test]
@@ -126,11 +126,11 @@ fn open(disk: &FaultyDisk) -> (Wal, Recovered, Stepper) {
     Wal::open_stepped(options(), Arc::new(disk.clone()), || {}).unwrap()
 }
 
-type Heard = Arc<Mutex<VecDeque<Result<(), Error>>>>;
+type Results = Arc<Mutex<VecDeque<Result<(), Error>>>>;
 
-fn hear(heard: &Heard) -> Done {
-    let heard = heard.clone();
-    Box::new(move |outcome| heard.lock().unwrap().push_back(outcome))
+fn collect_into(results: &Results) -> Done {
+    let results = results.clone();
+    Box::new(move |outcome| results.lock().unwrap().push_back(outcome))
 }
 
 /// Operations that are queued while a batch is written form the next batch, with and without a thread.
@@ -139,19 +139,19 @@ fn batches_are_cut_alike() {
     let threaded = FaultyDisk::new();
     let (wal, _) = Wal::open(options(), Arc::new(threaded.clone())).unwrap();
     threaded.hold_syncs(true);
-    let (before, heard) = (threaded.writes(), Heard::default());
-    wal.append(vec![entry(1, 0, 10)], hear(&heard));
+    let (before, results) = (threaded.writes(), Results::default());
+    wal.append(vec![entry(1, 0, 10)], collect_into(&results));
     until("the first batch is being written", || threaded.writes() > before);
-    (1..30).for_each(|i| wal.append(vec![entry(1, i, 10)], hear(&heard)));
+    (1..30).for_each(|i| wal.append(vec![entry(1, i, 10)], collect_into(&results)));
     threaded.hold_syncs(false);
     wal.close().unwrap();
 
     let stepped = FaultyDisk::new();
     let (wal, _, mut stepper) = open(&stepped);
-    let heard = Heard::default();
-    wal.append(vec![entry(1, 0, 10)], hear(&heard));
+    let results = Results::default();
+    wal.append(vec![entry(1, 0, 10)], collect_into(&results));
     assert!(!stepper.step());
-    (1..30).for_each(|i| wal.append(vec![entry(1, i, 10)], hear(&heard)));
+    (1..30).for_each(|i| wal.append(vec![entry(1, i, 10)], collect_into(&results)));
     let syncs = stepped.syncs();
     assert!(!stepper.step());
     assert_eq!(stepped.syncs(), syncs + 1, "one sync for all that were queued");
@@ -161,28 +161,28 @@ fn batches_are_cut_alike() {
 }
 
 #[test]
-fn nothing_is_answered_before_a_turn_and_the_hook_asks_for_it() {
+fn nothing_completes_before_a_step_and_the_hook_requests_one() {
     let disk = FaultyDisk::new();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = asked.clone();
+    let wakeups = Arc::new(AtomicUsize::new(0));
+    let count = wakeups.clone();
     let hook = move || {
         count.fetch_add(1, Ordering::Relaxed);
     };
     let (wal, _, mut stepper) = Wal::open_stepped(options(), Arc::new(disk.clone()), hook).unwrap();
     assert!(!stepper.step(), "a log that was just opened has nothing to do");
-    assert_eq!(asked.load(Ordering::Relaxed), 0);
-    let heard = Heard::default();
+    assert_eq!(wakeups.load(Ordering::Relaxed), 0);
+    let results = Results::default();
     let calls = disk.calls();
-    wal.append(vec![entry(1, 0, 100)], hear(&heard));
-    wal.save_vote("vote".into(), hear(&heard));
-    assert_eq!(asked.load(Ordering::Relaxed), 1, "one call until the queue is empty");
-    assert!(heard.lock().unwrap().is_empty() && disk.calls() == calls);
+    wal.append(vec![entry(1, 0, 100)], collect_into(&results));
+    wal.save_vote("vote".into(), collect_into(&results));
+    assert_eq!(wakeups.load(Ordering::Relaxed), 1, "one call until the queue is empty");
+    assert!(results.lock().unwrap().is_empty() && disk.calls() == calls);
     assert_eq!(all(&wal).len(), 1, "readers see the entry at once");
     assert!(!wal.is_preparing() && wal.space().load(Ordering::Relaxed) && wal.writable_bytes() > 0);
     assert!(!stepper.step());
-    assert_eq!(heard.lock().unwrap().len(), 2);
-    wal.truncate_after(None, hear(&heard));
-    assert_eq!(asked.load(Ordering::Relaxed), 2);
+    assert_eq!(results.lock().unwrap().len(), 2);
+    wal.truncate_after(None, collect_into(&results));
+    assert_eq!(wakeups.load(Ordering::Relaxed), 2);
 }
 
 #[test]
@@ -190,17 +190,17 @@ fn what_is_queued_is_written_on_close_and_on_drop() {
     for close in [true, false] {
         let disk = FaultyDisk::new();
         let (wal, _, mut stepper) = open(&disk);
-        let heard = Heard::default();
-        wal.append(vec![entry(1, 0, 100)], hear(&heard));
+        let results = Results::default();
+        wal.append(vec![entry(1, 0, 100)], collect_into(&results));
         if close {
             let other = wal.clone();
             wal.close().unwrap();
-            other.save_vote("late".into(), hear(&heard));
-            assert!(matches!(heard.lock().unwrap().pop_back(), Some(Err(Error::Closed))));
+            other.save_vote("late".into(), collect_into(&results));
+            assert!(matches!(results.lock().unwrap().pop_back(), Some(Err(Error::Closed))));
         } else {
             drop(wal);
         }
-        assert!(matches!(heard.lock().unwrap().pop_front(), Some(Ok(()))));
+        assert!(matches!(results.lock().unwrap().pop_front(), Some(Ok(()))));
         assert!(!stepper.step(), "the writer has ended");
         let (wal, found, _stepper) = open(&disk);
         assert_eq!((found.clean_stop, found.last), (close, Some(pos(1, 0))));
@@ -222,30 +222,30 @@ fn a_callback_may_close_the_log_or_hold_its_last_handle() {
                 false => drop(last),
             }),
         );
-        let heard = Heard::default();
-        wal.append(vec![entry(1, 1, 10)], hear(&heard));
+        let results = Results::default();
+        wal.append(vec![entry(1, 1, 10)], collect_into(&results));
         drop(wal);
         while stepper.step() {}
-        assert!(matches!(heard.lock().unwrap().pop_front(), Some(Ok(()))));
+        assert!(matches!(results.lock().unwrap().pop_front(), Some(Ok(()))));
         let (_wal, found, _stepper) = open(&disk);
         assert_eq!((found.clean_stop, found.last), (close, Some(pos(1, 1))));
     }
 }
 
 #[test]
-fn killing_loses_what_is_queued_and_answers_nobody() {
+fn a_kill_drops_the_queue_without_callbacks() {
     let disk = FaultyDisk::new();
     let (wal, _, mut stepper) = open(&disk);
-    let heard = Heard::default();
-    wal.append(vec![entry(1, 0, 10)], hear(&heard));
+    let results = Results::default();
+    wal.append(vec![entry(1, 0, 10)], collect_into(&results));
     stepper.step();
     let calls = disk.calls();
-    wal.append(vec![entry(1, 1, 10)], hear(&heard));
+    wal.append(vec![entry(1, 1, 10)], collect_into(&results));
     stepper.kill();
-    assert_eq!(Arc::strong_count(&heard), 1, "the callback is dropped");
-    assert_eq!((heard.lock().unwrap().len(), disk.calls()), (1, calls));
-    wal.append(vec![entry(1, 2, 10)], hear(&heard));
-    assert!(matches!(heard.lock().unwrap().pop_back(), Some(Err(Error::Closed))));
+    assert_eq!(Arc::strong_count(&results), 1, "the callback is dropped");
+    assert_eq!((results.lock().unwrap().len(), disk.calls()), (1, calls));
+    wal.append(vec![entry(1, 2, 10)], collect_into(&results));
+    assert!(matches!(results.lock().unwrap().pop_back(), Some(Err(Error::Closed))));
     assert!(matches!(wal.close(), Err(Error::Closed)));
     assert_eq!(disk.calls(), calls);
     let (_wal, found, _stepper) = open(&disk);
@@ -257,10 +257,10 @@ fn a_log_that_found_no_space_looks_again_at_every_turn() {
     let disk = FaultyDisk::new();
     let (wal, _, mut stepper) = open(&disk);
     disk.set_capacity(Some(disk.used()));
-    let heard = Heard::default();
+    let results = Results::default();
     let mut index = 0;
     while wal.space().load(Ordering::Relaxed) {
-        wal.append(vec![entry(1, index, 900)], hear(&heard));
+        wal.append(vec![entry(1, index, 900)], collect_into(&results));
         stepper.step();
         index += 1;
         assert!(index < 100);

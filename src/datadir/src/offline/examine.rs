@@ -100,7 +100,7 @@ fn read_log(paths: &Paths, record: &Record, store: Option<&Store>) -> anyhow::Re
         Err(error) => error,
     };
     let what = match &error {
-        quorate_wal::Error::Damage { segment, offset, what } => {
+        quorate_wal::Error::Corrupt { segment, offset, what } => {
             format!(
                 "{}: segment {segment} is damaged at offset {offset}: {what}",
                 paths.wal.display()

@@ -90,7 +90,7 @@ impl OpenError {
 
     pub(crate) fn of_log(source: quorate_wal::Error, path: &Path, root: &Path) -> Self {
         let is_corrupt = match &source {
-            quorate_wal::Error::Damage { .. } => true,
+            quorate_wal::Error::Corrupt { .. } => true,
             // Elsewhere, `--wal-dir` may name the log of another member.
             quorate_wal::Error::Owner { dir, .. } => dir.starts_with(root),
             _ => false,

@@ -49,12 +49,12 @@ fn the_shares_leave_room_for_the_rest() {
             entries,
             writes,
             requests,
-            answers,
+            responses,
             events,
             connections,
         } = Plan::new(limit);
         let caches = (values + pages + log) as u64;
-        let all = caches + (commit + pending + writes + requests + answers + 2 * events) as u64;
+        let all = caches + (commit + pending + writes + requests + responses + 2 * events) as u64;
         assert!(caches <= limit.bytes * 15 / 100, "{caches} of {mib} MiB");
         assert!(all <= limit.bytes * 6 / 10, "{all} of {mib} MiB");
         assert!(caches + (state + v2_history) as u64 <= limit.bytes * 6 / 10);

@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn each_line_is_a_datagram_with_its_priority() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
         assert!(Journal::open(&path, Format::Json).is_err());
         let journald = UnixDatagram::bind(&path).unwrap();
         for format in [Format::Json, Format::Console] {

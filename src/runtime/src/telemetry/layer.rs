@@ -102,7 +102,7 @@ where
     S: Subscriber + for<'lookup> LookupSpan<'lookup>,
 {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // The level never changes at run time, so `tracing` can cache the answer and a disabled call site costs one
+        // The level never changes at run time, so `tracing` can cache the result and a disabled call site costs one
         // load.
         if self.wants(metadata) {
             Interest::always()

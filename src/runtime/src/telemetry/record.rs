@@ -74,7 +74,7 @@ impl Record {
     }
 }
 
-/// Prints the last folder and the file name of a source path. If the folder is `src`, prints its parent instead.
+/// Prints the last directory and the file name of a source path. If the directory is `src`, prints its parent instead.
 pub(super) struct Caller<'a>(pub &'a str);
 
 impl fmt::Display for Caller<'_> {
@@ -82,7 +82,7 @@ impl fmt::Display for Caller<'_> {
         let mut parts = self.0.rsplit(['/', '\\']);
         let file = parts.next().unwrap_or_default();
         match parts.find(|part| *part != "src") {
-            Some(folder) if !folder.is_empty() => write!(f, "{folder}/{file}"),
+            Some(dir) if !dir.is_empty() => write!(f, "{dir}/{file}"),
             _ => f.write_str(file),
         }
     }
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_are_a_folder_and_a_file() {
+    fn callers_are_a_directory_and_a_file() {
         for (path, shown) in [
             ("src/server/src/config/load.rs", "config/load.rs"),
             ("src/server/src/listen.rs", "server/listen.rs"),

@@ -8,8 +8,8 @@
 //! The writer never waits for work on old files. If a full file cannot be renamed, the writer logs that and continues
 //! in it, because a log that is too long is better than none.
 
-mod old_files;
-mod rules;
+mod config;
+mod retention;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -21,12 +21,12 @@ use jiff::Timestamp;
 
 use super::{Format, Level, Record, plain_io_error};
 use crate::bulk;
-pub use rules::Rotation;
+pub use config::{Rotation, RotationError};
 
 /// The current log file.
-pub(super) struct Rotated {
+pub(super) struct RotatingFile {
     path: PathBuf,
-    rules: Rotation,
+    config: Rotation,
     format: Format,
     file: File,
     bytes: u64,
@@ -34,14 +34,14 @@ pub(super) struct Rotated {
     full_at: u64,
     /// The last write ended inside a line.
     inside_line: bool,
-    tidy: SyncSender<()>,
+    clean_up: SyncSender<()>,
 }
 
-impl Rotated {
-    /// Opens the file at `path` to append to it. Creates the file and its folder if they don't exist.
-    pub fn open(path: &Path, rules: &Rotation, format: Format) -> io::Result<Box<dyn Write + Send>> {
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+impl RotatingFile {
+    /// Opens the file at `path` to append to it. Creates the file and its directory if they don't exist.
+    pub fn open(path: &Path, config: &Rotation, format: Format) -> io::Result<Box<dyn Write + Send>> {
+        if let Some(dir) = path.parent() {
+            fs::create_dir_all(dir)?;
         }
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
         let metadata = file.metadata()?;
@@ -49,43 +49,43 @@ impl Rotated {
             return Ok(Box::new(file)); // a pipe or a terminal is never full
         }
         // A capacity of 1 is enough, because each run of the thread checks all old files.
-        let (tidy, wanted) = sync_channel(1);
-        let (at, told) = (path.to_owned(), rules.clone());
+        let (clean_up, wanted) = sync_channel(1);
+        let (at, thread_config) = (path.to_owned(), config.clone());
         drop(bulk::spawn("log-tidy", move || {
             for () in wanted {
                 // A file that can't be removed or compressed now is tried again after the next rotation.
-                let _ = old_files::tidy(&at, &told, Timestamp::now());
+                let _ = retention::clean_up(&at, &thread_config, Timestamp::now());
             }
         }));
         let rotated = Self {
             path: path.to_owned(),
-            rules: rules.clone(),
+            config: config.clone(),
             format,
             file,
             bytes: metadata.len(),
-            full_at: rules.bytes_max(),
+            full_at: config.bytes_max(),
             inside_line: false,
-            tidy,
+            clean_up,
         };
-        rotated.tidy();
+        rotated.clean_up();
         Ok(Box::new(rotated))
     }
 
-    fn tidy(&self) {
+    fn clean_up(&self) {
         // If the channel is full, the thread is about to run anyway.
-        let _ = self.tidy.try_send(());
+        let _ = self.clean_up.try_send(());
     }
 
     fn rotate(&mut self) {
-        match self.renew() {
+        match self.replace_file() {
             Ok(file) => {
                 self.file = file;
                 self.bytes = 0;
-                self.full_at = self.rules.bytes_max();
-                self.tidy();
+                self.full_at = self.config.bytes_max();
+                self.clean_up();
             }
             Err(error) => {
-                self.full_at = self.bytes + self.rules.bytes_max();
+                self.full_at = self.bytes + self.config.bytes_max();
                 let mut line = Vec::new();
                 Record::new(
                     Level::Warn,
@@ -101,13 +101,13 @@ impl Rotated {
     }
 
     /// Renames the full file and creates a new one with the same mode and owner.
-    fn renew(&self) -> io::Result<File> {
+    fn replace_file(&self) -> io::Result<File> {
         let before = match fs::metadata(&self.path) {
             Ok(before) => Some(before),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let aside = old_files::rotated_name(&self.path, &self.rules, Timestamp::now());
+        let aside = retention::rotated_name(&self.path, &self.config, Timestamp::now());
         if before.is_some() {
             fs::rename(&self.path, &aside)?;
         }
@@ -129,7 +129,7 @@ impl Rotated {
     }
 }
 
-impl Write for Rotated {
+impl Write for RotatingFile {
     /// Writes as many whole lines as fit. A line longer than the size limit gets a file of its own.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let first = bytes

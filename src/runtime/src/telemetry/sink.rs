@@ -37,7 +37,7 @@ struct State {
     pending: Vec<u8>,
     /// The writer thread is writing a batch, without the lock.
     writing: bool,
-    /// The [`Sink`] was dropped. The writer thread ends when the buffer is empty.
+    /// The [`Sink`] was dropped. The writer thread exits when the buffer is empty.
     closed: bool,
 }
 

@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    async fn answer(names: &[&str], from: &str) -> Result<(), String> {
+    async fn verify(names: &[&str], from: &str) -> Result<(), String> {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
@@ -173,7 +173,7 @@ mod tests {
             (&["*.pods.example"], "10.0.0.1"),
             (&["*.EXAMPLE"], "10.0.0.1"),
         ] {
-            assert_eq!(answer(names, from).await, Ok(()), "{names:?} from {from}");
+            assert_eq!(verify(names, from).await, Ok(()), "{names:?} from {from}");
         }
         for (names, from, why) in [
             (
@@ -202,7 +202,7 @@ mod tests {
                 r#"tls: "10.0.0.1" does not match any of DNSNames ["c.example"] (lookup c.example: no such host)"#,
             ),
         ] {
-            assert_eq!(answer(names, from).await, Err(why.to_owned()), "{names:?} from {from}");
+            assert_eq!(verify(names, from).await, Err(why.to_owned()), "{names:?} from {from}");
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) struct Certificate {
     pub(super) not_understood: Option<String>,
 }
 
-/// What a certificate may be used for, by its extended key usage.
+/// The purposes of a certificate, by its extended key usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Purposes {
     /// The extension lists purposes, so all others are excluded.
@@ -98,7 +98,7 @@ impl Purposes {
 
 /// The part of a certificate that its issuer signed, and the signature.
 #[derive(Debug)]
-pub(super) struct Signed {
+pub(super) struct SignedData {
     pub(super) message: Vec<u8>,
     pub(super) signature: Vec<u8>,
     /// `None` if the algorithm is unknown, or too weak to be accepted.
@@ -107,7 +107,7 @@ pub(super) struct Signed {
 
 impl Certificate {
     /// Returns an error for every certificate that Go refuses to parse.
-    pub(super) fn parse(der: &[u8]) -> Result<(Self, Signed), Refusal> {
+    pub(super) fn parse(der: &[u8]) -> Result<(Self, SignedData), Refusal> {
         let (rest, parsed) = X509Certificate::from_der(der).map_err(|_| Refusal::Malformed("it cannot be parsed"))?;
         if !rest.is_empty() {
             return Err(Refusal::Malformed("there is data after its end"));
@@ -158,7 +158,7 @@ impl Certificate {
                 }
             }
         }
-        let signed = Signed {
+        let signed = SignedData {
             message: parsed.tbs_certificate.as_ref().to_vec(),
             signature: parsed.signature_value.data.to_vec(),
             algorithm: signature::accepted(&parsed.signature_algorithm),

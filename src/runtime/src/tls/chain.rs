@@ -19,7 +19,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::{Any, FromDer};
 
-use super::certificate::{self, Certificate, Purpose, Signed};
+use super::certificate::{self, Certificate, Purpose, SignedData};
 use super::refusal::Refusal;
 use super::{policies, signature};
 
@@ -29,7 +29,7 @@ const CANDIDATES_MAX: usize = 100;
 
 /// The certificates at which a chain may end.
 #[derive(Debug, Default)]
-pub(super) struct Trusted {
+pub(super) struct TrustStore {
     by_subject: HashMap<Vec<u8>, Vec<Anchor>>,
     subjects: Vec<DistinguishedName>,
 }
@@ -40,7 +40,7 @@ struct Anchor {
     certificate: Certificate,
 }
 
-impl Trusted {
+impl TrustStore {
     pub(super) fn add(&mut self, bytes: CertificateDer<'static>) -> Result<(), Refusal> {
         let (certificate, _) = Certificate::parse(&bytes)?;
         let alike = self.by_subject.entry(certificate.subject.clone()).or_default();
@@ -71,13 +71,13 @@ impl Trusted {
 
 /// A certificate from a handshake.
 #[derive(Debug)]
-pub(super) struct Presented<'a> {
+pub(super) struct PeerCertificate<'a> {
     bytes: &'a CertificateDer<'a>,
     pub(super) certificate: Certificate,
-    signed: Signed,
+    signed: SignedData,
 }
 
-impl<'a> Presented<'a> {
+impl<'a> PeerCertificate<'a> {
     pub(super) fn parse(bytes: &'a CertificateDer<'a>) -> Result<Self, Refusal> {
         let (certificate, signed) = Certificate::parse(bytes)?;
         Ok(Self {
@@ -90,9 +90,9 @@ impl<'a> Presented<'a> {
 
 /// Whether `leaf` may be used for `purpose` at time `now`, in seconds since 1970.
 pub(super) fn check(
-    trusted: &Trusted,
-    leaf: &Presented<'_>,
-    intermediates: &[Presented<'_>],
+    trusted: &TrustStore,
+    leaf: &PeerCertificate<'_>,
+    intermediates: &[PeerCertificate<'_>],
     purpose: Purpose,
     now: i64,
     algorithms: &WebPkiSupportedAlgorithms,
@@ -146,8 +146,8 @@ fn check_purpose(chain: &[&Certificate], purpose: Purpose) -> Result<(), Refusal
 
 /// Searches for a chain from a leaf to a trusted certificate by trying every candidate issuer.
 struct Search<'a> {
-    trusted: &'a Trusted,
-    intermediates: &'a [Presented<'a>],
+    trusted: &'a TrustStore,
+    intermediates: &'a [PeerCertificate<'a>],
     purpose: Purpose,
     now: i64,
     algorithms: &'a WebPkiSupportedAlgorithms,
@@ -160,12 +160,12 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `chain` begins with the leaf; each certificate is signed by the next one.
-    fn reaches_trusted(&mut self, chain: &mut Vec<&'a Presented<'a>>) -> bool {
+    fn reaches_trusted(&mut self, chain: &mut Vec<&'a PeerCertificate<'a>>) -> bool {
         let Some(last) = chain.last().copied() else {
             return false;
         };
         let mut anchors: Vec<_> = self.trusted.named(&last.certificate.issuer).iter().collect();
-        anchors.sort_by_key(|anchor| plausibility(&anchor.certificate, &last.certificate));
+        anchors.sort_by_key(|anchor| issuer_rank(&anchor.certificate, &last.certificate));
         for Anchor { certificate, .. } in anchors {
             if !self.is_issuer(certificate, false, chain) {
                 continue;
@@ -177,9 +177,9 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        let named = |issuer: &&Presented<'_>| issuer.certificate.subject == last.certificate.issuer;
+        let named = |issuer: &&PeerCertificate<'_>| issuer.certificate.subject == last.certificate.issuer;
         let mut between: Vec<_> = self.intermediates.iter().filter(named).collect();
-        between.sort_by_key(|issuer| plausibility(&issuer.certificate, &last.certificate));
+        between.sort_by_key(|issuer| issuer_rank(&issuer.certificate, &last.certificate));
         for issuer in between {
             if self.is_issuer(&issuer.certificate, true, chain) {
                 chain.push(issuer);
@@ -194,7 +194,7 @@ impl<'a> Search<'a> {
 
     /// Whether `issuer` signed the last certificate of the chain and had the right to. An intermediate must say that it
     /// is an authority. A trusted certificate of version 1 or 2 cannot say so, and counts as one.
-    fn is_issuer(&mut self, issuer: &Certificate, is_between: bool, chain: &[&Presented<'_>]) -> bool {
+    fn is_issuer(&mut self, issuer: &Certificate, is_between: bool, chain: &[&PeerCertificate<'_>]) -> bool {
         if self.candidates_left == 0 {
             return false;
         }
@@ -211,7 +211,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn check_issuer(&self, issuer: &Certificate, is_between: bool, chain: &[&Presented<'_>]) -> Result<(), Refusal> {
+    fn check_issuer(
+        &self,
+        issuer: &Certificate,
+        is_between: bool,
+        chain: &[&PeerCertificate<'_>],
+    ) -> Result<(), Refusal> {
         let refuse = |why: &str| {
             let why = format!("{issuer} is not accepted as issuer: {why}");
             Err(Refusal::UnknownAuthority(why))
@@ -245,7 +250,7 @@ impl<'a> Search<'a> {
     }
 
     /// The checks that need the complete chain.
-    fn check_whole(&self, chain: &[&Presented<'_>], anchor: &Certificate) -> Result<(), Refusal> {
+    fn check_whole(&self, chain: &[&PeerCertificate<'_>], anchor: &Certificate) -> Result<(), Refusal> {
         let mut whole: Vec<_> = chain.iter().map(|presented| &presented.certificate).collect();
         let down: Vec<_> = whole.iter().rev().copied().collect();
         if !policies::allow(&down) {
@@ -267,7 +272,7 @@ impl<'a> Search<'a> {
 
 /// The sort key of candidate issuers: first those whose key identifier matches, then those where either side has none.
 /// This order avoids most signature checks that would fail.
-fn plausibility(issuer: &Certificate, issued: &Certificate) -> u8 {
+fn issuer_rank(issuer: &Certificate, issued: &Certificate) -> u8 {
     match (&issuer.key_id, &issued.issuer_key_id) {
         (own, wanted) if own == wanted => 0,
         (None, _) | (_, None) => 1,
@@ -292,25 +297,25 @@ mod tests {
 
     const NOW: i64 = 1_800_000_000;
 
-    /// The verdict on a client whose authority is made with this change.
+    /// The verdict on a client whose authority is created with this change.
     fn said(change: impl FnOnce(&mut CertificateParams)) -> String {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "root");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
-        let mut trusted = Trusted::default();
+        let mut trusted = TrustStore::default();
         trusted.add(params.self_signed(&key).unwrap().der().clone()).unwrap();
         let mut leaf = CertificateParams::default();
         leaf.distinguished_name.push(DnType::CommonName, "leaf");
         let issuer = Issuer::from_params(&params, &key);
         let leaf = leaf.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
-        judge(&trusted, leaf.der())
+        verify(&trusted, leaf.der())
     }
 
-    fn judge(trusted: &Trusted, leaf: &CertificateDer<'_>) -> String {
+    fn verify(trusted: &TrustStore, leaf: &CertificateDer<'_>) -> String {
         let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-        let leaf = Presented::parse(leaf).unwrap();
+        let leaf = PeerCertificate::parse(leaf).unwrap();
         match check(trusted, &leaf, &[], Purpose::Client, NOW, &algorithms) {
             Ok(()) => "believed".to_owned(),
             Err(refusal) => refusal.to_string(),
@@ -352,7 +357,7 @@ mod tests {
              (clientAuth)"
         );
         let alone = CertificateParams::default().self_signed(&KeyPair::generate().unwrap());
-        assert!(judge(&Trusted::default(), alone.unwrap().der()).ends_with("is not known)"));
+        assert!(verify(&TrustStore::default(), alone.unwrap().der()).ends_with("is not known)"));
     }
 
     /// An invented RSA key of 1024 bits.

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use super::certificate::Validity;
 use super::credentials::Credentials;
-use super::follow::{FileBacked, HasValidity};
+use super::reload::{FileBacked, HasValidity};
 use super::suites::{self, TlsVersion};
 use super::unverified::AnyServer;
 use super::verify::{Rules, Verifier};
@@ -45,7 +45,7 @@ pub enum Alpn {
 /// Settings for the TLS of outgoing connections. Field names follow etcd's flags.
 #[derive(Clone, Debug, Default)]
 pub struct ClientTlsOptions {
-    /// The certificate and key to present when a server asks for one.
+    /// The certificate and key to present when a server requests one.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// The authorities that sign the servers' certificates. `None`: the system's root certificates.
     pub trusted_ca_file: Option<PathBuf>,
@@ -75,7 +75,7 @@ impl ClientTlsOptions {
     }
 }
 
-/// What a client needs for TLS, as PEM texts. For programs that don't keep them in files.
+/// A client's TLS material, as PEM texts. For programs that don't keep them in files.
 #[derive(Clone)]
 pub struct ClientPem {
     /// Names the texts in errors.

@@ -14,13 +14,13 @@ use super::refusal::Refusal;
 
 #[derive(Debug, Default)]
 pub(super) struct Constraints {
-    permitted: Trees,
-    excluded: Trees,
+    permitted: Subtrees,
+    excluded: Subtrees,
 }
 
 /// Sets of names, one list for each kind.
 #[derive(Debug, Default)]
-struct Trees {
+struct Subtrees {
     hosts: Vec<String>,
     ranges: Vec<Range>,
     emails: Vec<String>,
@@ -37,17 +37,17 @@ impl Constraints {
     /// Also returns whether all constraints were understood.
     pub(super) fn of(constraints: &NameConstraints<'_>, encoded: &[u8]) -> Result<(Self, bool), Refusal> {
         // The parser drops a list with a malformed entry, which would lift all constraints of that list.
-        let lists = der::sequence(encoded).ok_or(DAMAGED)?;
+        let lists = der::sequence(encoded).ok_or(MALFORMED)?;
         let present = lists.iter().filter(|list| !list.content.is_empty()).count();
         let parsed = constraints
             .permitted_subtrees
             .iter()
             .chain(&constraints.excluded_subtrees);
         if present == 0 || parsed.count() != present {
-            return Err(DAMAGED);
+            return Err(MALFORMED);
         }
-        let (permitted, first) = Trees::of(constraints.permitted_subtrees.as_deref())?;
-        let (excluded, second) = Trees::of(constraints.excluded_subtrees.as_deref())?;
+        let (permitted, first) = Subtrees::of(constraints.permitted_subtrees.as_deref())?;
+        let (excluded, second) = Subtrees::of(constraints.excluded_subtrees.as_deref())?;
         Ok((Self { permitted, excluded }, first && second))
     }
 
@@ -113,7 +113,7 @@ fn check<T>(
     }
 }
 
-impl Trees {
+impl Subtrees {
     fn of(trees: Option<&[GeneralSubtree<'_>]>) -> Result<(Self, bool), Refusal> {
         let mut found = Self::default();
         let mut are_understood = true;
@@ -122,8 +122,8 @@ impl Trees {
                 GeneralName::DNSName(name) => found.hosts.push(text(name)?),
                 GeneralName::RFC822Name(name) => found.emails.push(text(name)?),
                 GeneralName::URI(name) => found.uris.push(text(name)?),
-                GeneralName::IPAddress(bytes) => found.ranges.push(Range::of(bytes).ok_or(DAMAGED)?),
-                GeneralName::Invalid(..) => return Err(DAMAGED),
+                GeneralName::IPAddress(bytes) => found.ranges.push(Range::of(bytes).ok_or(MALFORMED)?),
+                GeneralName::Invalid(..) => return Err(MALFORMED),
                 _ => are_understood = false,
             }
         }
@@ -131,12 +131,12 @@ impl Trees {
     }
 }
 
-const DAMAGED: Refusal = Refusal::Malformed("one of its name constraints is damaged");
+const MALFORMED: Refusal = Refusal::Malformed("one of its name constraints is damaged");
 
 fn text(name: &str) -> Result<String, Refusal> {
     match name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.ends_with('.') {
         true => Ok(name.to_owned()),
-        false => Err(DAMAGED),
+        false => Err(MALFORMED),
     }
 }
 
@@ -215,9 +215,9 @@ fn is_mailbox_in(tree: &str, email: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn trees(hosts: &[&str], emails: &[&str], uris: &[&str]) -> Trees {
+    fn trees(hosts: &[&str], emails: &[&str], uris: &[&str]) -> Subtrees {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        Trees {
+        Subtrees {
             hosts: owned(hosts),
             ranges: Vec::new(),
             emails: owned(emails),
@@ -244,11 +244,11 @@ mod tests {
         ] {
             let permitted = Constraints {
                 permitted: trees(&[tree], &[], &[]),
-                excluded: Trees::default(),
+                excluded: Subtrees::default(),
             };
             assert_eq!(permitted.check(&host(name)).is_ok(), is_permitted, "{tree:?} {name}");
             let excluded = Constraints {
-                permitted: Trees::default(),
+                permitted: Subtrees::default(),
                 excluded: trees(&[tree], &[], &[]),
             };
             assert_eq!(excluded.check(&host(name)).is_err(), is_excluded, "{tree:?} {name}");
@@ -271,7 +271,7 @@ mod tests {
     fn mailboxes_and_uris_count_by_their_host() {
         let constraints = Constraints {
             permitted: trees(&[], &["example", "one@other"], &["example"]),
-            excluded: Trees::default(),
+            excluded: Subtrees::default(),
         };
         let mut names = Names::default();
         for (email, is_in) in [

@@ -1,7 +1,7 @@
 //! The subject or issuer of a certificate, decoded by the rules of Go's `crypto/x509`.
 //!
-//! The last common name is the user. So one undecodable attribute makes the whole name invalid, because skipping it could
-//! make an earlier common name the last one.
+//! The last common name is the user. So one undecodable attribute makes the whole name invalid, because skipping it
+//! could make an earlier common name the last one.
 
 use super::der::{self, Element, OID, SEQUENCE, SET};
 

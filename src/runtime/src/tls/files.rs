@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use super::certificate::without_zeros;
-use super::chain::Trusted;
+use super::chain::TrustStore;
 
 /// Longest file that is read. Bundles of all public roots have some hundred KiB, CRLs a few MiB.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -61,7 +61,7 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 /// Converts UTF-16 to UTF-8 and removes byte-order marks, which Windows and some editors add to text files. Joined
 /// files can contain several marks. DER is returned unchanged.
 fn plain(bytes: Vec<u8>) -> Vec<u8> {
-    const MARK: &[u8] = "\u{feff}".as_bytes();
+    const BOM: &[u8] = "\u{feff}".as_bytes();
     let wide = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
         let text: String = char::decode_utf16(units)
@@ -73,12 +73,12 @@ fn plain(bytes: Vec<u8>) -> Vec<u8> {
     match bytes[..] {
         [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
         [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ if is_der(&bytes) || !bytes.contains(&MARK[0]) => bytes,
+        _ if is_der(&bytes) || !bytes.contains(&BOM[0]) => bytes,
         _ => {
             let mut plain = Vec::with_capacity(bytes.len());
             let mut rest = &bytes[..];
             while let Some((first, after)) = rest.split_first() {
-                rest = rest.strip_prefix(MARK).unwrap_or_else(|| {
+                rest = rest.strip_prefix(BOM).unwrap_or_else(|| {
                     plain.push(*first);
                     after
                 });
@@ -93,7 +93,7 @@ fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x80..=0xff, ..])
 }
 
-fn damaged(path: &Path) -> impl Fn(pem::Error) -> FileError {
+fn invalid_pem(path: &Path) -> impl Fn(pem::Error) -> FileError {
     let path = path.to_owned();
     move |source| FileError::Pem {
         path: path.clone(),
@@ -110,7 +110,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 pub(super) fn certificates_in(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let certificates = CertificateDer::pem_slice_iter(text)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(damaged(path))?;
+        .map_err(invalid_pem(path))?;
     if certificates.is_empty() {
         return Err(FileError::Missing {
             path: path.to_owned(),
@@ -135,19 +135,19 @@ pub(super) fn private_key_in(path: &Path, text: &[u8]) -> Result<PrivateKeyDer<'
                 false => "private key",
             },
         },
-        other => damaged(path)(other),
+        other => invalid_pem(path)(other),
     })
 }
 
 /// The certificates of a bundle, as trusted ones.
-pub(super) fn trusted(path: &Path) -> Result<Trusted, FileError> {
+pub(super) fn trusted(path: &Path) -> Result<TrustStore, FileError> {
     as_trusted(path, certificates(path)?)
 }
 
-/// One certificate that can't be parsed makes the whole bundle an error, because skipping it could shut out every client.
-/// `path` names the bundle in errors.
-pub(super) fn as_trusted(path: &Path, certificates: Vec<CertificateDer<'static>>) -> Result<Trusted, FileError> {
-    let mut trusted = Trusted::default();
+/// One certificate that can't be parsed makes the whole bundle an error, because skipping it could shut out every
+/// client. `path` names the bundle in errors.
+pub(super) fn as_trusted(path: &Path, certificates: Vec<CertificateDer<'static>>) -> Result<TrustStore, FileError> {
+    let mut trusted = TrustStore::default();
     for certificate in certificates {
         trusted.add(certificate).map_err(|refusal| FileError::Parse {
             path: path.to_owned(),
@@ -159,13 +159,13 @@ pub(super) fn as_trusted(path: &Path, certificates: Vec<CertificateDer<'static>>
 }
 
 /// The certificates of the system's bundle. Entries that can't be parsed are skipped.
-pub(super) fn trusted_by_system() -> Option<Trusted> {
+pub(super) fn trusted_by_system() -> Option<TrustStore> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     named
         .into_iter()
         .chain(SYSTEM_BUNDLES.map(PathBuf::from))
         .find_map(|path| {
-            let mut trusted = Trusted::default();
+            let mut trusted = TrustStore::default();
             for certificate in certificates(&path).ok()? {
                 let _ = trusted.add(certificate);
             }
@@ -181,7 +181,7 @@ pub(super) fn revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError
     } else {
         CertificateRevocationListDer::pem_slice_iter(&bytes)
             .collect::<Result<_, _>>()
-            .map_err(damaged(path))?
+            .map_err(invalid_pem(path))?
     };
     if lists.is_empty() {
         return Err(FileError::Missing {

@@ -1,4 +1,4 @@
-//! What a verified certificate says about its owner.
+//! The identity in a verified certificate.
 
 use rustls::pki_types::CertificateDer;
 

@@ -16,7 +16,7 @@ const ANY: [u8; 4] = [0x55, 0x1d, 0x20, 0x00];
 
 type Policy = Vec<u8>;
 
-/// What a certificate says about policies.
+/// The policy extensions of a certificate.
 #[derive(Debug, Default)]
 pub(super) struct Policies {
     own: Vec<Policy>,

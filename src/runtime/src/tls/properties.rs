@@ -14,7 +14,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::certificate::{self, Certificate, Purpose};
-use super::chain::{self, Presented, Trusted};
+use super::chain::{self, PeerCertificate, TrustStore};
 use super::der;
 
 const NOW: i64 = 1_800_000_000;
@@ -119,7 +119,7 @@ fn check_authority(issuer: &X509Certificate<'_>) {
 }
 
 struct Pki {
-    trusted: Trusted,
+    trusted: TrustStore,
     root: Vec<u8>,
     root_key: KeyPair,
     intermediate: Vec<u8>,
@@ -144,7 +144,7 @@ impl Pki {
             leaves.push(leaf(name)?.signed_by(&key(3)?, &issuer)?.der().to_vec());
         }
         let intermediate = intermediate.signed_by(&intermediate_key, &Issuer::new(authority("root"), &root_key))?;
-        let mut trusted = Trusted::default();
+        let mut trusted = TrustStore::default();
         trusted.add(root.der().clone()).expect("the root is valid");
         Ok(Self {
             trusted,
@@ -159,7 +159,7 @@ impl Pki {
     fn accepts(&self, leaf: &[u8], intermediate: &[u8]) -> bool {
         let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
         let chain = [leaf, intermediate].map(CertificateDer::from);
-        let [Ok(leaf), Ok(intermediate)] = chain.each_ref().map(Presented::parse) else {
+        let [Ok(leaf), Ok(intermediate)] = chain.each_ref().map(PeerCertificate::parse) else {
             return false;
         };
         chain::check(&self.trusted, &leaf, &[intermediate], Purpose::Client, NOW, &algorithms).is_ok()

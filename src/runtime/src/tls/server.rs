@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::address::{self, AddressError, SystemResolver};
 use super::certificate::Validity;
-use super::follow::{FileBacked, HasValidity, ReloadStatus};
+use super::reload::{FileBacked, HasValidity, ReloadStatus};
 use super::suites::{self, TlsVersion};
 use super::verify::{Rules, Verifier};
 use super::{Error, credentials, files, refusal};

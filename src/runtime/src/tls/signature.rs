@@ -11,7 +11,7 @@ use x509_parser::nom::Parser;
 use x509_parser::signature_algorithm::RsaSsaPssParams;
 use x509_parser::x509;
 
-use super::certificate::Signed;
+use super::certificate::SignedData;
 
 /// The RSA key lengths that the crypto library supports.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
@@ -63,7 +63,11 @@ pub(super) enum Failure {
 }
 
 /// Whether the owner of `issuer_key`, a `SubjectPublicKeyInfo`, made the signature.
-pub(super) fn check(algorithms: &WebPkiSupportedAlgorithms, signed: &Signed, issuer_key: &[u8]) -> Result<(), Failure> {
+pub(super) fn check(
+    algorithms: &WebPkiSupportedAlgorithms,
+    signed: &SignedData,
+    issuer_key: &[u8],
+) -> Result<(), Failure> {
     let wanted = signed.algorithm.ok_or(Failure::Algorithm)?;
     let key = Key::of(issuer_key).map_err(Failure::Key)?;
     let algorithm = algorithms
@@ -140,7 +144,7 @@ fn rsa_bits(key: &[u8]) -> Option<usize> {
     Some((modulus.data.len() - zeros) * 8 - first.leading_zeros() as usize)
 }
 
-/// The public key of a certificate. Extensions are not parsed, so damaged ones do no harm.
+/// The public key of a certificate. Extensions are not parsed, so corrupt ones do no harm.
 fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<&'a [u8], CertificateError> {
     let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
     let (_, parsed) = parser.parse(certificate).map_err(|_| CertificateError::BadEncoding)?;

@@ -18,7 +18,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 use super::certificate::{Certificate, Purpose};
-use super::chain::{self, Presented, Trusted};
+use super::chain::{self, PeerCertificate, TrustStore};
 use super::refusal::Refusal;
 use super::{Error, files, signature};
 
@@ -46,7 +46,7 @@ impl Rules {
         })
     }
 
-    fn check(&self, leaf: &Certificate, intermediates: &[Presented<'_>]) -> Result<(), Refusal> {
+    fn check(&self, leaf: &Certificate, intermediates: &[PeerCertificate<'_>]) -> Result<(), Refusal> {
         let mut all = std::iter::once(leaf).chain(intermediates.iter().map(|presented| &presented.certificate));
         if all.any(|certificate| self.revoked.contains(&certificate.serial)) {
             return Err(Refusal::Revoked);
@@ -63,14 +63,14 @@ impl Rules {
 /// Verifies the certificates that the other side of a handshake presents.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    trusted: Trusted,
+    trusted: TrustStore,
     rules: Rules,
     algorithms: WebPkiSupportedAlgorithms,
     discovery_domain: Option<String>,
 }
 
 impl Verifier {
-    pub(super) fn new(trusted: Trusted, rules: Rules, algorithms: WebPkiSupportedAlgorithms) -> Self {
+    pub(super) fn new(trusted: TrustStore, rules: Rules, algorithms: WebPkiSupportedAlgorithms) -> Self {
         Self {
             trusted,
             rules,
@@ -102,11 +102,14 @@ impl Verifier {
         host: Option<&ServerName<'_>>,
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        let leaf = Presented::parse(leaf)?;
-        let intermediates: Vec<_> = intermediates.iter().map(Presented::parse).collect::<Result<_, _>>()?;
+        let leaf = PeerCertificate::parse(leaf)?;
+        let intermediates: Vec<_> = intermediates
+            .iter()
+            .map(PeerCertificate::parse)
+            .collect::<Result<_, _>>()?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         chain::check(&self.trusted, &leaf, &intermediates, purpose, now, &self.algorithms)?;
-        let Presented { certificate: leaf, .. } = &leaf;
+        let PeerCertificate { certificate: leaf, .. } = &leaf;
         if let Some(host) = host {
             self.check_name(leaf, &host.to_str())?;
         }

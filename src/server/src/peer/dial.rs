@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_client::http::{Dial, Dialing};
-use quorate_runtime::tls::explain::is_tls;
+use quorate_runtime::tls::handshake_error::is_tls;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, explain};
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};

@@ -126,7 +126,7 @@ fn plan_memory(config: &Config) -> Plan {
         values_bytes = plan.values,
         pages_bytes = plan.pages,
         writes_bytes = plan.writes,
-        answers_bytes = plan.answers,
+        answers_bytes = plan.responses,
         "planned memory"
     );
     plan

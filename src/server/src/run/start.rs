@@ -146,7 +146,7 @@ impl Starting {
         store.state_bytes = plan.state;
         store.v2_history_bytes = plan.v2_history;
         store.value_cache_bytes = plan.values;
-        store.range_bytes_max = store.range_bytes_max.min(plan.answers);
+        store.range_bytes_max = store.range_bytes_max.min(plan.responses);
         let mut log = quorate_wal::Options::new(data_dir.wal());
         log.cache_bytes = plan.log;
         log.observer = observers.disk.clone();

@@ -8,16 +8,16 @@ use super::{Disk, File};
 /// Runs every check, each in its own directory below `root`, and panics at the first failure.
 pub fn check_all(disk: &dyn Disk, root: &Path) {
     let checks: [(&str, Check); 10] = [
-        ("directories", directories_can_be_made_twice),
+        ("directories", directories_can_be_created_twice),
         ("bytes", bytes_are_read_back),
         ("overwrite", overwriting_changes_only_what_is_written),
         ("end", reading_beyond_the_end_is_an_error),
         ("length", a_file_grows_with_zeros_and_shrinks_for_good),
-        ("names", names_are_exclusive_and_missing_ones_told),
+        ("names", names_are_exclusive_and_missing_ones_reported),
         ("rename", renaming_replaces_and_keeps_handles),
         ("remove", removed_files_stay_readable_through_handles),
         ("read only", a_file_opened_for_reading_stays_as_it_is),
-        ("free", there_is_space_to_be_told_of),
+        ("free", free_space_is_reported),
     ];
     for (name, check) in checks {
         let dir = root.join(name);
@@ -34,7 +34,7 @@ fn read(file: &dyn File, offset: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn directories_can_be_made_twice(disk: &dyn Disk, dir: &Path) {
+fn directories_can_be_created_twice(disk: &dyn Disk, dir: &Path) {
     let nested = dir.join("a/b");
     disk.create_dir_all(&nested).expect("create");
     disk.create_dir_all(&nested).expect("create again");
@@ -80,8 +80,8 @@ fn reading_beyond_the_end_is_an_error(disk: &dyn Disk, dir: &Path) {
     let file = disk.create(&dir.join("f")).expect("create");
     file.write_at(&[1; 10], 0).expect("write");
     for (offset, len) in [(0, 11), (10, 1), (9, 2), (1 << 40, 1)] {
-        let told = file.read_at(&mut vec![0; len], offset).expect_err("beyond the end");
-        assert_eq!(told.kind(), ErrorKind::UnexpectedEof, "{len} at {offset}");
+        let error = file.read_at(&mut vec![0; len], offset).expect_err("beyond the end");
+        assert_eq!(error.kind(), ErrorKind::UnexpectedEof, "{len} at {offset}");
     }
     file.read_at(&mut [], 10).expect("nothing at the end");
 }
@@ -96,7 +96,7 @@ fn a_file_grows_with_zeros_and_shrinks_for_good(disk: &dyn Disk, dir: &Path) {
     file.sync().expect("sync");
 }
 
-fn names_are_exclusive_and_missing_ones_told(disk: &dyn Disk, dir: &Path) {
+fn names_are_exclusive_and_missing_ones_reported(disk: &dyn Disk, dir: &Path) {
     let (path, missing) = (dir.join("f"), dir.join("missing"));
     drop(disk.create(&path).expect("create"));
     assert_eq!(disk.create(&path).expect_err("exists").kind(), ErrorKind::AlreadyExists);
@@ -144,6 +144,6 @@ fn a_file_opened_for_reading_stays_as_it_is(disk: &dyn Disk, dir: &Path) {
     assert_eq!(read(&*file, 0, 4), b"kept");
 }
 
-fn there_is_space_to_be_told_of(disk: &dyn Disk, dir: &Path) {
+fn free_space_is_reported(disk: &dyn Disk, dir: &Path) {
     assert!(disk.free_bytes(dir).expect("free bytes") > 1 << 16);
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::window::Window;
-use super::{Later, Live, Opening, STEP, Scan, Segment, check_reaches, later_batch};
+use super::{LaterBatch, LiveSegment, READ_BYTES, Scan, Segment, SegmentStart, check_reaches, later_batch};
 use crate::entry::LogPos;
 use crate::format::{self, BATCH, HEADER, Record, record_bytes};
 use crate::log::Log;
@@ -23,7 +23,7 @@ pub(super) struct Replay {
     vote: Option<Bytes>,
     committed: Option<LogPos>,
     pub(super) oldest: SegmentId,
-    live: Vec<Live>,
+    live: Vec<LiveSegment>,
     end: Location,
     synced: Location,
     session: u32,
@@ -56,9 +56,14 @@ impl Replay {
     }
 
     /// Replays one segment. `next` is the start of the next segment and says where this one ends. For the last segment
-    /// it is `None`: its records end at the first invalid one, unless a later batch in `rest` shows that to be damage.
-    /// `rest` holds this segment and all after it.
-    pub(super) fn segment(&mut self, segment: &Segment, next: Option<&Opening>, rest: &[Segment]) -> Result<(), Error> {
+    /// it is `None`: its records end at the first invalid one, unless a later batch in `rest` shows that to be
+    /// corruption. `rest` holds this segment and all after it.
+    pub(super) fn segment(
+        &mut self,
+        segment: &Segment,
+        next: Option<&SegmentStart>,
+        rest: &[Segment],
+    ) -> Result<(), Error> {
         let id = segment.id;
         let last = next.is_none();
         let limit = match next.map(|next| next.previous_end) {
@@ -68,15 +73,15 @@ impl Replay {
                     "it says that the segment before it is {} and ends at {}",
                     end.segment, end.offset
                 );
-                return Err(Error::damage(id.next(), HEADER as u64, what));
+                return Err(Error::corruption(id.next(), HEADER as u64, what));
             }
             None => segment.bytes,
         };
-        self.live.push(Live {
+        self.live.push(LiveSegment {
             segment: segment.clone(),
             max_index: None,
         });
-        let mut window = Window::new(segment, STEP);
+        let mut window = Window::new(segment, READ_BYTES);
         let mut at = HEADER as u64;
         let mut extent = Extent {
             start: at,
@@ -90,7 +95,7 @@ impl Replay {
                 // An incomplete batch is fine if a later start cut it off and put its Open record into the next
                 // segment. That segment then has a higher session.
                 if at < extent.end && next.session == self.session {
-                    return Err(Error::damage(
+                    return Err(Error::corruption(
                         id,
                         at,
                         format!("the batch at {} is incomplete", extent.start),
@@ -104,17 +109,17 @@ impl Replay {
                 match window.record(at)? {
                     Ok((head, _)) if head.session < self.session => "an old record from before a restart".to_owned(),
                     Ok((head, body)) => {
-                        let damage = |what: String| Error::damage(id, at, what);
-                        let record = format::decode(head.kind, body).map_err(damage)?;
-                        let place = Location {
+                        let corruption = |what: String| Error::corruption(id, at, what);
+                        let record = format::decode(head.kind, body).map_err(corruption)?;
+                        let location = Location {
                             segment: id,
                             offset: at,
                         };
                         let bytes = record_bytes(head.len) as u64;
-                        self.extent(&mut extent, place, segment.bytes, head.session, &record, bytes)
-                            .map_err(damage)?;
+                        self.extent(&mut extent, location, segment.bytes, head.session, &record, bytes)
+                            .map_err(corruption)?;
                         self.session = head.session;
-                        self.record(place, &record).map_err(damage)?;
+                        self.record(location, &record).map_err(corruption)?;
                         self.clean_stop = record == Record::End;
                         at += bytes;
                         continue;
@@ -123,11 +128,11 @@ impl Replay {
                 }
             };
             if !last {
-                return Err(Error::damage(id, at, stop));
+                return Err(Error::corruption(id, at, stop));
             }
-            if let Some(Later { at: later, synced }) = later_batch(rest, id, at, self.session)? {
+            if let Some(LaterBatch { at: later, synced }) = later_batch(rest, id, at, self.session)? {
                 // If the later batch was written when the log was already in a later segment, this segment may well end
-                // here. Then the damage is at the start of the next segment.
+                // here. Then the corruption is at the start of the next segment.
                 let bad = if synced.segment > id {
                     Location {
                         segment: id.next(),
@@ -143,7 +148,7 @@ impl Replay {
                     "{stop}, but the batch at {} of segment {} was written after this had been synced",
                     later.offset, later.segment
                 );
-                return Err(Error::damage(bad.segment, bad.offset, what));
+                return Err(Error::corruption(bad.segment, bad.offset, what));
             }
             if at < extent.end {
                 self.torn = Some(Torn {
@@ -308,15 +313,15 @@ impl Replay {
             torn,
             begun: _,
         } = self;
-        let damage = |what: String| Error::damage(end.segment, end.offset, what);
+        let corruption = |what: String| Error::corruption(end.segment, end.offset, what);
         if log.has_hole() {
-            return Err(damage(format!(
+            return Err(corruption(format!(
                 "entries before index {} are missing and were not purged",
                 log.first()
             )));
         }
-        check_reaches(&log, committed, "committed").map_err(damage)?;
-        check_reaches(&log, applied, "applied").map_err(damage)?;
+        check_reaches(&log, committed, "committed").map_err(corruption)?;
+        check_reaches(&log, applied, "applied").map_err(corruption)?;
         Ok(Scan {
             log,
             vote,

@@ -1,14 +1,14 @@
-//! Reads the entries that survive in a damaged log.
+//! Reads the entries that survive in a corrupt log.
 //!
-//! The checksum of a record covers its segment and offset. So a valid record can be recognized after any damage, and the
-//! old records of a reused file are not valid.
+//! The checksum of a record covers its segment and offset. So a valid record can be recognized after any corruption,
+//! and the old records of a reused file are not valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::window::Window;
-use super::{BLANK, STEP, Segment};
+use super::{BLANK, READ_BYTES, Segment};
 use crate::format::{self, HEADER, Head, Kind, RECORD, Record, record_bytes};
 use crate::{Entry, Error};
 
@@ -31,7 +31,7 @@ fn owner(segment: &Segment) -> Result<Option<u64>, Error> {
 /// See [`crate::check::salvage`].
 pub(crate) fn entries(segments: &[Segment], own: u64, from: u64) -> Result<Vec<Entry>, Error> {
     let has_foreign = owners(segments)?.iter().any(|owner| *owner != own);
-    let mut found = Found {
+    let mut found = Salvaged {
         from,
         session: 0,
         entries: BTreeMap::new(),
@@ -45,15 +45,15 @@ pub(crate) fn entries(segments: &[Segment], own: u64, from: u64) -> Result<Vec<E
     Ok(found.entries.into_values().collect())
 }
 
-struct Found {
+struct Salvaged {
     from: u64,
     session: u32,
     entries: BTreeMap<u64, Entry>,
 }
 
-impl Found {
+impl Salvaged {
     fn read(&mut self, segment: &Segment) -> Result<(), Error> {
-        let mut window = Window::new(segment, STEP);
+        let mut window = Window::new(segment, READ_BYTES);
         let mut at = HEADER as u64;
         loop {
             if at.is_multiple_of(BLANK.len() as u64) {

@@ -29,8 +29,8 @@ impl<'a> Window<'a> {
         let end = at + len as u64;
         debug_assert!(end <= self.segment.bytes);
         if at < self.start || end > self.start + self.bytes.len() as u64 {
-            let want = (self.segment.bytes - at).min(self.step.max(len as u64));
-            self.bytes.resize(want as usize, 0);
+            let request = (self.segment.bytes - at).min(self.step.max(len as u64));
+            self.bytes.resize(request as usize, 0);
             self.start = at;
             if let Err(e) = self.segment.file.read_at(&mut self.bytes, at) {
                 self.bytes.clear();
@@ -60,19 +60,19 @@ impl<'a> Window<'a> {
         if head.is_blank() {
             return Ok(Err("nothing is written there".into()));
         }
-        // Checked before a buffer of that length is allocated: a damaged length may be up to 4 GiB.
+        // Checked before a buffer of that length is allocated: a corrupt length may be up to 4 GiB.
         if (head.len as u64) > rest - RECORD as u64 {
             return Ok(Err(format!(
                 "record length {} is more than the {rest} bytes left in the segment",
                 head.len
             )));
         }
-        let place = Location {
+        let location = Location {
             segment: self.segment.id,
             offset: at,
         };
         let record = self.get(at, RECORD + head.len)?;
-        if !format::is_sound(record, place) {
+        if !format::has_valid_checksum(record, location) {
             return Ok(Err("wrong checksum".into()));
         }
         Ok(Ok((head, &record[RECORD..])))

@@ -50,11 +50,11 @@ pub fn cases(usual: u32) -> u32 {
     std::env::var("QUORATE_CASES").map_or(usual, |cases| cases.parse().expect("QUORATE_CASES is a number"))
 }
 
-/// Makes a call and waits for its answer.
+/// Makes a call and waits for its result.
 pub fn wait(call: impl FnOnce(Done)) -> Result<(), Error> {
-    let (tell, told) = mpsc::channel();
-    call(Box::new(move |outcome| drop(tell.send(outcome))));
-    told.recv().unwrap()
+    let (sender, receiver) = mpsc::channel();
+    call(Box::new(move |outcome| drop(sender.send(outcome))));
+    receiver.recv().unwrap()
 }
 
 /// Waits until `holds` returns true. `what` names the condition in the panic message.
@@ -136,7 +136,7 @@ pub enum Step {
     Truncate(u8),
     Purge(u8),
     Reset(u8),
-    /// Waits for all answers.
+    /// Waits for all results.
     Wait,
     Close,
     Drop,
@@ -175,8 +175,8 @@ pub struct World {
     term: u64,
     runs: Runs,
     stepper: Option<Stepper>,
-    /// Every answer and every result of recovery, in order.
-    pub heard: Arc<Mutex<Vec<String>>>,
+    /// The result of every operation and of every recovery, in order.
+    pub results: Arc<Mutex<Vec<String>>>,
     /// A fault was injected since the log was opened, so the log will refuse all operations from some point on.
     faulted: bool,
 }
@@ -194,7 +194,7 @@ impl World {
             term: 1,
             runs,
             stepper: None,
-            heard: Arc::default(),
+            results: Arc::default(),
             faulted: false,
         }
     }
@@ -220,7 +220,7 @@ impl World {
             acked: Arc::new(AtomicUsize::new(self.acked.load(Ordering::SeqCst))),
             waiting: Vec::new(),
             stepper: None,
-            heard: Arc::default(),
+            results: Arc::default(),
             ..*self
         }
     }
@@ -235,7 +235,7 @@ impl World {
         } else {
             Wal::open(self.options(), disk)?
         };
-        self.heard.lock().unwrap().push(format!("{found:?}"));
+        self.results.lock().unwrap().push(format!("{found:?}"));
         let seen = match State::seen(&wal, &found) {
             // The power may be cut after the log is open, while the next segment is being prepared.
             Err(error) if self.disk.is_off() => return Err(error),
@@ -272,19 +272,19 @@ impl World {
         self.waiting.clear();
     }
 
-    /// A callback for the latest state. Answers keep the order of the calls, so it acknowledges all earlier states,
+    /// A callback for the latest state. Results keep the order of the calls, so it acknowledges all earlier states,
     /// too.
     fn done(&mut self) -> Done {
-        let (tell, told) = mpsc::channel();
-        self.waiting.push(told);
+        let (sender, receiver) = mpsc::channel();
+        self.waiting.push(receiver);
         let (state, acked) = (self.states.len() - 1, self.acked.clone());
-        let heard = self.heard.clone();
+        let results = self.results.clone();
         Box::new(move |outcome| {
-            heard.lock().unwrap().push(format!("state {state}: {outcome:?}"));
+            results.lock().unwrap().push(format!("state {state}: {outcome:?}"));
             if outcome.is_ok() {
-                assert!(acked.swap(state, Ordering::SeqCst) <= state, "answers out of order");
+                assert!(acked.swap(state, Ordering::SeqCst) <= state, "results out of order");
             }
-            let _ = tell.send(outcome);
+            let _ = sender.send(outcome);
         })
     }
 
@@ -297,25 +297,29 @@ impl World {
         self.states.push(state);
     }
 
-    /// Waits for all answers. Returns false if any was an error.
+    /// Waits for all results. Returns false if any was an error.
     pub fn wait(&mut self) -> bool {
         while self.stepper.as_mut().is_some_and(Stepper::step) {}
-        let told: Vec<_> = self.waiting.drain(..).map(|told| told.recv().unwrap()).collect();
-        told.iter().all(Result::is_ok)
+        let outcomes: Vec<_> = self
+            .waiting
+            .drain(..)
+            .map(|receiver| receiver.recv().unwrap())
+            .collect();
+        outcomes.iter().all(Result::is_ok)
     }
 
-    /// Waits until all operations are answered and no segment is being prepared.
+    /// Waits until all operations are completed and no segment is being prepared.
     pub fn settle(&mut self) {
         self.wait();
-        // A refused append writes nothing, and gets its answer after all earlier work is done. Do it twice, because a
-        // segment that could not be made is retried after the first.
+        // A refused append writes nothing, and gets its result after all earlier work is done. Do it twice, because a
+        // segment that could not be created is retried after the first.
         for _ in 0..2 {
-            let (tell, told) = mpsc::channel();
+            let (sender, receiver) = mpsc::channel();
             let refused = vec![entry(0, u64::MAX, 0)];
-            let done = Box::new(move |outcome: Result<(), Error>| tell.send(outcome).unwrap());
+            let done = Box::new(move |outcome: Result<(), Error>| sender.send(outcome).unwrap());
             self.wal.as_ref().unwrap().append(refused, done);
             while self.stepper.as_mut().is_some_and(Stepper::step) {}
-            told.recv().unwrap().unwrap_err();
+            receiver.recv().unwrap().unwrap_err();
         }
     }
 

@@ -8,9 +8,9 @@ use super::*;
 
 const LINE: &[u8] = b"a line of the log, sixteen of which make a quarter of a KiB, more or less...\n";
 
-fn names(folder: &Path) -> BTreeSet<String> {
+fn names(dir: &Path) -> BTreeSet<String> {
     let name = |entry: io::Result<fs::DirEntry>| entry.unwrap().file_name().into_string().unwrap();
-    fs::read_dir(folder).unwrap().map(name).collect()
+    fs::read_dir(dir).unwrap().map(name).collect()
 }
 
 fn one_mib() -> Rotation {
@@ -22,9 +22,9 @@ fn one_mib() -> Rotation {
 
 #[test]
 fn a_full_file_is_put_aside_between_two_lines() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("new/etcd.log");
-    let mut log = Rotated::open(&path, &one_mib(), Format::Json).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("new/etcd.log");
+    let mut log = RotatingFile::open(&path, &one_mib(), Format::Json).unwrap();
     fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
     let lines = (1 << 20) / LINE.len();
     log.write_all(&LINE.repeat(lines)).unwrap();
@@ -46,24 +46,24 @@ fn a_full_file_is_put_aside_between_two_lines() {
 
 #[test]
 fn a_file_of_an_earlier_run_counts_and_long_lines_are_whole() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("etcd.log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.log");
     fs::write(&path, "x".repeat(1 << 20)).unwrap();
-    let mut log = Rotated::open(&path, &one_mib(), Format::Json).unwrap();
+    let mut log = RotatingFile::open(&path, &one_mib(), Format::Json).unwrap();
     let long = "y".repeat(3 << 20) + "\n";
     log.write_all(long.as_bytes()).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), long);
-    assert_eq!(names(folder.path()).len(), 2);
+    assert_eq!(names(dir.path()).len(), 2);
 }
 
 #[test]
 fn a_file_that_cannot_be_put_aside_grows_on() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("logs/etcd.log");
-    let mut log = Rotated::open(&path, &one_mib(), Format::Json).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("logs/etcd.log");
+    let mut log = RotatingFile::open(&path, &one_mib(), Format::Json).unwrap();
     log.write_all(&[b"x".repeat(1 << 20), b"\n".to_vec()].concat()).unwrap();
     let mut written = File::open(&path).unwrap();
-    fs::remove_dir_all(folder.path().join("logs")).unwrap();
+    fs::remove_dir_all(dir.path().join("logs")).unwrap();
     log.write_all(&LINE.repeat(3)).unwrap();
     let mut text = String::new();
     written.read_to_string(&mut text).unwrap();
@@ -76,26 +76,26 @@ fn a_file_that_cannot_be_put_aside_grows_on() {
 #[test]
 fn old_files_go_by_number_and_age_and_the_rest_is_compressed() {
     let now: Timestamp = "2026-11-20T12:00:00Z".parse().unwrap();
-    let make = |folder: &Path| {
+    let create = |dir: &Path| {
         for name in [
             "etcd.log",
             "etcd-2026-11-20T11-00-00.000.log",
             "etcd-2026-11-19T11-00-00.000.log",
             "etcd-2026-11-18T13-00-00.000.log.gz",
             "etcd-2026-11-18T11-00-00.000.log",
-            "etcd-2026-11-18T11-00-00.000.log.gz", // half written when the process ended
+            "etcd-2026-11-18T11-00-00.000.log.gz", // half written when the process exited
             "etcd-2026-13-18T11-00-00.000.log",
             "etcd-notes.log",
             "other-2026-01-01T11-00-00.000.log",
         ] {
-            fs::write(folder.join(name), name).unwrap();
+            fs::write(dir.join(name), name).unwrap();
         }
     };
-    let after = |rules: Rotation| {
-        let folder = tempfile::tempdir().unwrap();
-        make(folder.path());
-        old_files::tidy(&folder.path().join("etcd.log"), &rules, now).unwrap();
-        let ours = names(folder.path());
+    let after = |config: Rotation| {
+        let dir = tempfile::tempdir().unwrap();
+        create(dir.path());
+        retention::clean_up(&dir.path().join("etcd.log"), &config, now).unwrap();
+        let ours = names(dir.path());
         for kept in [
             "etcd.log",
             "etcd-2026-13-18T11-00-00.000.log",
@@ -108,27 +108,27 @@ fn old_files_go_by_number_and_age_and_the_rest_is_compressed() {
         (
             left.map(|name| name[13..].replace("-00-00.000.log", ""))
                 .collect::<Vec<_>>(),
-            folder,
+            dir,
         )
     };
-    let rules = Rotation::default();
-    assert_eq!(after(rules.clone()).0.len(), 5);
+    let config = Rotation::default();
+    assert_eq!(after(config.clone()).0.len(), 5);
     let files_max = Rotation {
         files_max: 3,
-        ..rules.clone()
+        ..config.clone()
     };
     assert_eq!(after(files_max).0, ["18T13.gz", "19T11", "20T11"]);
     let days_max = Rotation {
         days_max: 2,
-        ..rules.clone()
+        ..config.clone()
     };
     assert_eq!(after(days_max).0, ["18T13.gz", "19T11", "20T11"]);
-    let (left, folder) = after(Rotation {
+    let (left, dir) = after(Rotation {
         compress: true,
-        ..rules
+        ..config
     });
     assert_eq!(left, ["18T11.gz", "18T13.gz", "19T11.gz", "20T11.gz"]);
-    let packed = File::open(folder.path().join("etcd-2026-11-18T11-00-00.000.log.gz")).unwrap();
+    let packed = File::open(dir.path().join("etcd-2026-11-18T11-00-00.000.log.gz")).unwrap();
     let mut text = String::new();
     GzDecoder::new(packed).read_to_string(&mut text).unwrap();
     assert_eq!(text, "etcd-2026-11-18T11-00-00.000.log");
@@ -137,8 +137,8 @@ fn old_files_go_by_number_and_age_and_the_rest_is_compressed() {
 #[test]
 fn names_have_the_time_in_utc_or_here() {
     let now: Timestamp = "2026-11-20T21:27:00.082868Z".parse().unwrap();
-    let name = |path: &str, rules: &Rotation| {
-        old_files::rotated_name(Path::new(path), rules, now)
+    let name = |path: &str, config: &Rotation| {
+        retention::rotated_name(Path::new(path), config, now)
             .display()
             .to_string()
     };

@@ -67,7 +67,7 @@ pub(super) fn log_options(settings: &Settings) -> Result<telemetry::Options, Exi
 fn rotation(outputs: &[String], json: &str) -> Result<Rotation, String> {
     let is_file = |output: &&String| !matches!(output.as_str(), "default" | "stderr" | "stdout" | "systemd/journal");
     match outputs.iter().filter(is_file).count() {
-        1 => Rotation::parse(json),
+        1 => Rotation::parse(json).map_err(|error| error.to_string()),
         _ => Err("--log-outputs requires a single file path when --log-rotate-config-json is defined".to_owned()),
     }
 }

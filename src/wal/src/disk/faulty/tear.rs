@@ -2,7 +2,7 @@
 
 use super::file::{Choose, Content};
 
-/// What happens to unsynced sectors and names in a power loss.
+/// The outcome for unsynced sectors and names in a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
     /// Nothing unsynced survives.

@@ -20,46 +20,55 @@ pub struct Rotation {
     pub compress: bool,
 }
 
+/// The texts begin like etcd's; the part from Go's JSON library differs.
+#[derive(Debug, thiserror::Error)]
+pub enum RotationError {
+    #[error("improperly formatted log rotation config: {0}")]
+    Syntax(serde_json::Error),
+    #[error("invalid log rotation config: expected an object, found {found}")]
+    NotAnObject { found: String },
+    #[error("invalid log rotation config: {key}: expected {expected}, found {found}")]
+    Value {
+        key: String,
+        expected: &'static str,
+        found: String,
+    },
+}
+
 impl Rotation {
-    /// The error texts begin like etcd's; the part from Go's JSON library differs.
-    pub fn parse(json: &str) -> Result<Self, String> {
-        let value =
-            serde_json::from_str(json).map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
+    pub fn parse(json: &str) -> Result<Self, RotationError> {
+        let value = serde_json::from_str(json).map_err(RotationError::Syntax)?;
         let keys = match value {
             Value::Object(keys) => keys,
             Value::Null => Map::new(),
-            other => {
-                return Err(format!(
-                    "invalid log rotation config: expected an object, found {}",
-                    kind(&other)
-                ));
-            }
+            other => return Err(RotationError::NotAnObject { found: kind(&other) }),
         };
-        let mut rules = Self::default();
+        let mut config = Self::default();
         for (key, value) in keys {
             if value.is_null() {
                 continue;
             }
-            let wrong = |wanted: &str| {
-                format!(
-                    "invalid log rotation config: {key}: expected {wanted}, found {}",
-                    kind(&value)
-                )
+            let wrong = |expected| RotationError::Value {
+                key: key.clone(),
+                expected,
+                found: kind(&value),
             };
             let number = || value.as_i64().ok_or_else(|| wrong("an integer"));
             let switch = || value.as_bool().ok_or_else(|| wrong("true or false"));
             match key.to_ascii_lowercase().as_str() {
                 // etcd accepts a negative size and then loses every line.
-                "maxsize" => rules.size_max_mib = u64::try_from(number()?).map_err(|_| wrong("a size of 0 or more"))?,
+                "maxsize" => {
+                    config.size_max_mib = u64::try_from(number()?).map_err(|_| wrong("a size of 0 or more"))?
+                }
                 // A negative number means no limit, like zero.
-                "maxage" => rules.days_max = u64::try_from(number()?).unwrap_or(0),
-                "maxbackups" => rules.files_max = usize::try_from(number()?).unwrap_or(0),
-                "localtime" => rules.local_time = switch()?,
-                "compress" => rules.compress = switch()?,
+                "maxage" => config.days_max = u64::try_from(number()?).unwrap_or(0),
+                "maxbackups" => config.files_max = usize::try_from(number()?).unwrap_or(0),
+                "localtime" => config.local_time = switch()?,
+                "compress" => config.compress = switch()?,
                 _ => {}
             }
         }
-        Ok(rules)
+        Ok(config)
     }
 
     pub(super) fn bytes_max(&self) -> u64 {
@@ -88,21 +97,21 @@ mod tests {
     #[test]
     fn rules_are_read_as_go_reads_them() {
         let all = r#"{"MaxSize": 1, "maxage": 2, "maxbackups": 3, "localtime": true, "compress": true, "filename": 5}"#;
-        let wanted = Rotation {
+        let expected = Rotation {
             size_max_mib: 1,
             days_max: 2,
             files_max: 3,
             local_time: true,
             compress: true,
         };
-        assert_eq!(Rotation::parse(all), Ok(wanted));
+        assert_eq!(Rotation::parse(all).unwrap(), expected);
         for nothing in [
             "{}",
             "null",
             r#"{"maxsize": null}"#,
             r#"{"maxage": -1, "maxbackups": -1}"#,
         ] {
-            assert_eq!(Rotation::parse(nothing), Ok(Rotation::default()), "{nothing}");
+            assert_eq!(Rotation::parse(nothing).unwrap(), Rotation::default(), "{nothing}");
         }
         assert_eq!(Rotation::default().bytes_max(), 100 << 20);
         for (text, reason) in [
@@ -126,7 +135,7 @@ mod tests {
                 "invalid log rotation config: maxsize: expected a size of 0 or more, found the number -1",
             ),
         ] {
-            let error = Rotation::parse(text).unwrap_err();
+            let error = Rotation::parse(text).unwrap_err().to_string();
             assert!(error.starts_with(reason), "{text}: {error}");
         }
     }

@@ -13,19 +13,19 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::Rotation;
 
-const TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
+const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const TIME_LEN: usize = "2006-01-02T15-04-05.000".len();
-const PACKED: &str = ".gz";
+const GZIP_SUFFIX: &str = ".gz";
 
 /// The new name of a log file that is full at `now`.
-pub(super) fn rotated_name(path: &Path, rules: &Rotation, now: Timestamp) -> PathBuf {
+pub(super) fn rotated_name(path: &Path, config: &Rotation, now: Timestamp) -> PathBuf {
     let (stem, extension) = parts(path);
-    let time = now.to_zoned(zone(rules)).strftime(TIME).to_string();
+    let time = now.to_zoned(zone(config)).strftime(TIME_FORMAT).to_string();
     path.with_file_name(format!("{stem}{time}{extension}"))
 }
 
-fn zone(rules: &Rotation) -> TimeZone {
-    if rules.local_time {
+fn zone(config: &Rotation) -> TimeZone {
+    if config.local_time {
         TimeZone::system()
     } else {
         TimeZone::UTC
@@ -39,7 +39,7 @@ fn parts(path: &Path) -> (String, String) {
     (format!("{}-", &name[..dot]), name[dot..].to_owned())
 }
 
-struct Old {
+struct RotatedFile {
     path: PathBuf,
     /// The name without `.gz`.
     plain_name: String,
@@ -48,10 +48,10 @@ struct Old {
     packed: bool,
 }
 
-/// Removes old files that are too many or too old, and compresses the others if the rules say so. After an error it
+/// Removes old files that are too many or too old, and compresses the others if that is configured. After an error it
 /// continues with the next file, and returns the first error at the end.
-pub(super) fn tidy(path: &Path, rules: &Rotation, now: Timestamp) -> io::Result<()> {
-    if rules.files_max == 0 && rules.days_max == 0 && !rules.compress {
+pub(super) fn clean_up(path: &Path, config: &Rotation, now: Timestamp) -> io::Result<()> {
+    if config.files_max == 0 && config.days_max == 0 && !config.compress {
         return Ok(());
     }
     let mut files = find(path)?;
@@ -59,14 +59,14 @@ pub(super) fn tidy(path: &Path, rules: &Rotation, now: Timestamp) -> io::Result<
     let mut kept: Vec<&str> = Vec::new();
     let mut result = Ok(());
     for old in &files {
-        // If the process ended while compressing a file, both versions exist. They count as one file.
+        // If the process exited while compressing a file, both versions exist. They count as one file.
         if kept.last() != Some(&old.plain_name.as_str()) {
             kept.push(&old.plain_name);
         }
-        let too_many = rules.files_max > 0 && kept.len() > rules.files_max;
-        let done = if too_many || is_too_old(old, rules, now) {
+        let too_many = config.files_max > 0 && kept.len() > config.files_max;
+        let done = if too_many || is_too_old(old, config, now) {
             fs::remove_file(&old.path)
-        } else if rules.compress && !old.packed {
+        } else if config.compress && !old.packed {
             compress(&old.path)
         } else {
             Ok(())
@@ -76,40 +76,40 @@ pub(super) fn tidy(path: &Path, rules: &Rotation, now: Timestamp) -> io::Result<
     result
 }
 
-fn is_too_old(old: &Old, rules: &Rotation, now: Timestamp) -> bool {
-    let days = i64::try_from(rules.days_max).unwrap_or(i64::MAX);
+fn is_too_old(old: &RotatedFile, config: &Rotation, now: Timestamp) -> bool {
+    let days = i64::try_from(config.days_max).unwrap_or(i64::MAX);
     let Some(age) = days.checked_mul(24).filter(|hours| *hours > 0) else {
         return false;
     };
-    let written = DateTime::strptime(TIME, &old.time).and_then(|time| time.to_zoned(zone(rules)));
+    let written = DateTime::strptime(TIME_FORMAT, &old.time).and_then(|time| time.to_zoned(zone(config)));
     // If the limit is before the first date that the calendar knows, no file is too old.
     let limit = now.checked_sub(SignedDuration::from_secs(age.saturating_mul(3600)));
     matches!((written, limit), (Ok(written), Ok(limit)) if written.timestamp() < limit)
 }
 
-/// Finds the rotated files of this log. Only exact matches of our name pattern count, because other files in the folder
-/// are not ours.
-fn find(path: &Path) -> io::Result<Vec<Old>> {
+/// Finds the rotated files of this log. Only exact matches of our name pattern count, because other files in the
+/// directory are not ours.
+fn find(path: &Path) -> io::Result<Vec<RotatedFile>> {
     let (stem, extension) = parts(path);
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder.unwrap_or(Path::new(".")))? {
+    for entry in fs::read_dir(dir.unwrap_or(Path::new(".")))? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else {
             continue;
         };
-        let (plain, packed) = match name.strip_suffix(PACKED) {
+        let (plain, packed) = match name.strip_suffix(GZIP_SUFFIX) {
             // A log that is itself named `….gz` has no compressed versions.
-            Some(plain) if plain.ends_with(&extension) && !extension.ends_with(PACKED) => (plain, true),
+            Some(plain) if plain.ends_with(&extension) && !extension.ends_with(GZIP_SUFFIX) => (plain, true),
             _ => (name.as_str(), false),
         };
         let time = plain
             .strip_prefix(&stem)
             .and_then(|rest| rest.strip_suffix(&extension))
-            .filter(|time| time.len() == TIME_LEN && DateTime::strptime(TIME, time).is_ok());
+            .filter(|time| time.len() == TIME_LEN && DateTime::strptime(TIME_FORMAT, time).is_ok());
         let Some(time) = time else { continue };
         if !entry.file_type()?.is_dir() {
-            files.push(Old {
+            files.push(RotatedFile {
                 path: entry.path(),
                 plain_name: plain.to_owned(),
                 time: time.to_owned(),
@@ -123,7 +123,7 @@ fn find(path: &Path) -> io::Result<Vec<Old>> {
 /// Removes the original only after the compressed file is complete, so that an interrupted attempt is repeated.
 fn compress(path: &Path) -> io::Result<()> {
     let mut packed = path.as_os_str().to_owned();
-    packed.push(PACKED);
+    packed.push(GZIP_SUFFIX);
     let packed = PathBuf::from(packed);
     let mut from = File::open(path)?;
     let before = from.metadata()?;

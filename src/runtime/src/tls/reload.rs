@@ -37,10 +37,10 @@ pub(super) struct FileBacked<T> {
     /// The first one is our own certificate, if there is one.
     files: Vec<PathBuf>,
     current: ArcSwap<T>,
-    check: Mutex<Check>,
+    check: Mutex<ReloadState>,
 }
 
-struct Check {
+struct ReloadState {
     last: Instant,
     /// The state of the files at the last attempt to build, successful or not.
     tried: Vec<Option<FileStamp>>,
@@ -58,7 +58,7 @@ impl<T: HasValidity> FileBacked<T> {
         Ok(Self {
             files,
             current: ArcSwap::from_pointee(first),
-            check: Mutex::new(Check {
+            check: Mutex::new(ReloadState {
                 last: Instant::now(),
                 tried,
                 refused: false,
@@ -86,8 +86,8 @@ impl<T: HasValidity> FileBacked<T> {
         let mut check = self.check.try_lock()?;
         let stamps = stamps(&self.files);
         check.last = Instant::now();
-        let is_news = stamps != check.tried;
-        if !is_news && check.postponed.is_none_or(|at| at.elapsed() < RETRY_INTERVAL) {
+        let has_changed = stamps != check.tried;
+        if !has_changed && check.postponed.is_none_or(|at| at.elapsed() < RETRY_INTERVAL) {
             return None;
         }
         check.tried = stamps;
@@ -95,7 +95,7 @@ impl<T: HasValidity> FileBacked<T> {
         let is_postponed = matches!(built, Err(Error::OutsideValidity { .. }));
         check.postponed = is_postponed.then(Instant::now);
         check.refused = built.is_err();
-        (is_news || !is_postponed).then(|| built.map(|built| self.current.store(Arc::new(built))))
+        (has_changed || !is_postponed).then(|| built.map(|built| self.current.store(Arc::new(built))))
     }
 
     /// Refuses a certificate that is expired or not yet valid if the current one is valid.

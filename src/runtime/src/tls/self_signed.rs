@@ -20,7 +20,7 @@ const SECS_PER_YEAR: u64 = 365 * 86_400;
 
 /// Why no certificate could be generated.
 #[derive(Debug, thiserror::Error)]
-pub enum MakeError {
+pub enum GenerateError {
     #[error("selfSignedCertValidity is invalid,it should be greater than 0")]
     NoValidity,
     #[error("a certificate cannot be valid for {years} years")]
@@ -32,7 +32,7 @@ pub enum MakeError {
         source: io::Error,
     },
     #[error("make a certificate for {hosts:?}: {source}")]
-    Make { hosts: Vec<String>, source: rcgen::Error },
+    Generate { hosts: Vec<String>, source: rcgen::Error },
     #[error("no random numbers for a certificate")]
     Random,
 }
@@ -43,27 +43,29 @@ pub fn files(dir: &Path) -> (PathBuf, PathBuf) {
 }
 
 /// Generates certificate and key in `dir` unless both exist. `hosts` are names and addresses without ports. Blocks.
-pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), MakeError> {
+pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), GenerateError> {
     let (cert, key) = files(dir);
     if cert.exists() && key.exists() {
         return Ok(());
     }
     if years == 0 {
-        return Err(MakeError::NoValidity);
+        return Err(GenerateError::NoValidity);
     }
     let now = Timestamp::now();
     let validity = Duration::from_secs(years.saturating_mul(SECS_PER_YEAR));
-    let not_after = now.checked_add(validity).map_err(|_| MakeError::Validity { years })?;
+    let not_after = now
+        .checked_add(validity)
+        .map_err(|_| GenerateError::Validity { years })?;
     warn!(
         "certificate-validity-bound-not-after" = not_after.to_string(),
         "automatically generate certificates"
     );
 
-    let made = |source| MakeError::Make {
+    let failed = |source| GenerateError::Generate {
         hosts: hosts.to_vec(),
         source,
     };
-    let mut params = CertificateParams::new(hosts.to_vec()).map_err(made)?;
+    let mut params = CertificateParams::new(hosts.to_vec()).map_err(failed)?;
     params.serial_number = Some(serial()?);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
@@ -76,17 +78,17 @@ pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), MakeError>
     ];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(made)?;
-    let certificate = params.self_signed(&pair).map_err(made)?;
+    let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
+    let certificate = params.self_signed(&pair).map_err(failed)?;
 
     let at = |step, path: &Path| {
         let path = path.to_owned();
-        move |source| MakeError::Io { step, path, source }
+        move |source| GenerateError::Io { step, path, source }
     };
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(dir).map_err(at("create", dir))?;
-    // Write the key first: if the process stops between the two, the next start finds no certificate and makes both
+    // Write the key first: if the process stops between the two, the next start finds no certificate and creates both
     // anew.
     write(&key, 0o600, &pair.serialize_pem()).map_err(at("write", &key))?;
     info!(path = %key.display(), "created key file");
@@ -95,10 +97,10 @@ pub fn ensure(dir: &Path, hosts: &[String], years: u64) -> Result<(), MakeError>
     Ok(())
 }
 
-fn serial() -> Result<SerialNumber, MakeError> {
+fn serial() -> Result<SerialNumber, GenerateError> {
     let mut bytes = [0; SERIAL_BYTES];
     let random = aws_lc_rs::default_provider().secure_random;
-    random.fill(&mut bytes).map_err(|_| MakeError::Random)?;
+    random.fill(&mut bytes).map_err(|_| GenerateError::Random)?;
     // Clear the top bit, because a serial number is positive. Set the next one, because DER allows no leading zeros.
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok(SerialNumber::from(bytes.to_vec()))
@@ -129,7 +131,7 @@ mod tests {
     use x509_parser::prelude::{FromDer, X509Certificate};
 
     #[test]
-    fn a_certificate_is_made_once_and_as_etcd_makes_it() {
+    fn a_certificate_is_generated_once_in_etcds_form() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("fixtures/peer");
         let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);

@@ -7,8 +7,8 @@
 //! A purged segment is renamed, and the rename is synced, before the file is written to again. Otherwise a crash could
 //! bring the file back as part of the log, with other contents.
 //!
-//! The disk is asked for its free space before a segment is filled. If that is too little for a whole segment, a
-//! smaller one is made. With a quota the free space may be wrong, and only writing shows that the disk is full; such
+//! The disk is queried for its free space before a segment is filled. If that is too little for a whole segment, a
+//! smaller one is created. With a quota the free space may be wrong, and only writing shows that the disk is full; such
 //! attempts are repeated less and less often.
 
 use std::io;
@@ -33,14 +33,14 @@ const FIRST_BYTES: u64 = 4 << 20;
 /// besides the space that is kept for deletes and compactions. With less, a full disk would be noticed too late to
 /// refuse client writes.
 const REDUCED_BYTES_MIN: u64 = 8 << 20;
-/// How often the helper thread asks a full disk for its free space.
+/// How often the helper thread queries a full disk for its free space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest pause between attempts that write to the disk and fail. The pause starts at [`RETRY_INTERVAL`] and doubles.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// A segment ready for use.
 #[derive(Clone, Debug)]
-pub(crate) struct Fresh {
+pub(crate) struct PreparedSegment {
     pub id: SegmentId,
     pub bytes: u64,
     pub file: Arc<dyn File>,
@@ -54,13 +54,13 @@ pub(crate) struct Spare {
 }
 
 /// Whether overwriting the file takes new space. Such a segment is not reused, because on a full disk it could not be
-/// written to. It was made by an earlier version, or copied here by an operator.
+/// written to. It was created by an earlier version, or copied here by an operator.
 pub(crate) fn is_copied_on_write(disk: &dyn Disk, path: &Path) -> bool {
     disk.is_copied_on_write(path).unwrap_or(false)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Want {
+struct SegmentRequest {
     id: SegmentId,
     /// Desired size. The segment may be smaller if the disk has too little space.
     bytes: u64,
@@ -68,7 +68,7 @@ struct Want {
     need: u64,
 }
 
-impl Want {
+impl SegmentRequest {
     fn is_met_by(&self, id: SegmentId, bytes: u64) -> bool {
         self.id == id && usable(bytes) >= self.need
     }
@@ -81,9 +81,9 @@ impl Want {
     }
 }
 
-/// Why the last attempt to make a segment failed.
+/// Why the last attempt to create a segment failed.
 #[derive(Debug)]
-struct Failure {
+struct FailedAttempt {
     error: Error,
     /// When the helper thread tries again. `None` without a helper thread: then every call of [`Preparer::work`] tries.
     until: Option<Instant>,
@@ -93,10 +93,10 @@ struct Failure {
 
 #[derive(Debug, Default)]
 struct State {
-    want: Option<Want>,
-    ready: Option<Fresh>,
+    request: Option<SegmentRequest>,
+    ready: Option<PreparedSegment>,
     /// Cleared before the next attempt.
-    failed: Option<Failure>,
+    failed: Option<FailedAttempt>,
     /// Pause after the last costly failure. The next costly failure doubles it; a success clears it.
     pause: Option<Duration>,
     owner: u64,
@@ -116,17 +116,17 @@ impl State {
         };
         self.pause = costly.then_some(pause).or(self.pause);
         let until = background.then(|| Instant::now() + pause);
-        self.failed = Some(Failure { error, until, costly });
+        self.failed = Some(FailedAttempt { error, until, costly });
     }
 }
 
-/// Why a segment was not made.
-struct Refusal {
+/// Why a segment was not created.
+struct CreateError {
     error: Error,
     costly: bool,
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for CreateError {
     fn from(error: Error) -> Self {
         Self { error, costly: true }
     }
@@ -162,7 +162,7 @@ impl Preparer {
     }
 
     /// Takes over what recovery found: the spares, the prepared next segment if there is one, and the log's owner.
-    pub(crate) fn adopt(&self, spares: Vec<Spare>, ready: Option<Fresh>, owner: u64) {
+    pub(crate) fn adopt(&self, spares: Vec<Spare>, ready: Option<PreparedSegment>, owner: u64) {
         let mut state = self.state.lock();
         state.spares = spares;
         state.ready = ready;
@@ -182,7 +182,7 @@ impl Preparer {
     /// True while a segment is requested, and neither ready nor refused yet.
     pub(crate) fn is_preparing(&self) -> bool {
         let state = self.state.lock();
-        state.want.is_some() && state.failed.is_none() && !state.stop
+        state.request.is_some() && state.failed.is_none() && !state.stop
     }
 
     /// Size of the segment that follows one of `before` bytes, or of the first segment.
@@ -192,9 +192,9 @@ impl Preparer {
             .min(self.segment_bytes)
     }
 
-    /// Makes the first segment of a new log, on the caller's thread.
-    pub(crate) fn make_first(&self) -> Result<Fresh, Error> {
-        self.make(Want {
+    /// Creates the first segment of a new log, on the caller's thread.
+    pub(crate) fn create_first(&self) -> Result<PreparedSegment, Error> {
+        self.create(SegmentRequest {
             id: SegmentId::FIRST,
             bytes: self.bytes_after(None),
             need: 0,
@@ -203,35 +203,35 @@ impl Preparer {
     }
 
     /// Requests a segment before it is needed.
-    pub(crate) fn want(&self, id: SegmentId, bytes: u64) {
+    pub(crate) fn request(&self, id: SegmentId, bytes: u64) {
         let mut state = self.state.lock();
         if state.ready.as_ref().is_none_or(|ready| ready.id != id) {
-            state.want = Some(Want { id, bytes, need: 0 });
+            state.request = Some(SegmentRequest { id, bytes, need: 0 });
             self.changed.notify_all();
         }
     }
 
     /// Takes the segment `id` if it is ready and has room for a record of `need` bytes.
-    pub(crate) fn take_ready(&self, id: SegmentId, need: u64) -> Option<Fresh> {
-        let want = Want { id, bytes: 0, need };
+    pub(crate) fn take_ready(&self, id: SegmentId, need: u64) -> Option<PreparedSegment> {
+        let request = SegmentRequest { id, bytes: 0, need };
         let mut state = self.state.lock();
-        state.ready.take_if(|ready| want.is_met_by(ready.id, ready.bytes))
+        state.ready.take_if(|ready| request.is_met_by(ready.id, ready.bytes))
     }
 
     /// Takes the segment `id` and waits until it is ready. It has `bytes` if the disk has the space, and always room
     /// for a record of `need` bytes.
-    pub(crate) fn take(&self, id: SegmentId, bytes: u64, need: u64) -> Result<Fresh, Error> {
-        let want = Want { id, bytes, need };
+    pub(crate) fn take(&self, id: SegmentId, bytes: u64, need: u64) -> Result<PreparedSegment, Error> {
+        let request = SegmentRequest { id, bytes, need };
         let mut state = self.state.lock();
-        let fits = |ready: &Fresh| want.is_met_by(ready.id, ready.bytes);
+        let fits = |ready: &PreparedSegment| request.is_met_by(ready.id, ready.bytes);
         if state.ready.as_ref().is_none_or(|ready| !fits(ready)) {
-            state.want = Some(want);
-            // Forget an earlier failure, so that the disk is asked again. Keep it if asking again means filling a
+            state.request = Some(request);
+            // Forget an earlier failure, so that the disk is queried again. Keep it if another query means filling a
             // segment.
             let repeats = self.background
                 && matches!(
                     state.failed,
-                    Some(Failure {
+                    Some(FailedAttempt {
                         error: Error::NoSpace,
                         costly: true,
                         ..
@@ -246,7 +246,7 @@ impl Preparer {
             if let Some(ready) = state.ready.take_if(|ready| fits(ready)) {
                 return Ok(ready);
             }
-            if let Some(Failure { error, .. }) = &state.failed {
+            if let Some(FailedAttempt { error, .. }) = &state.failed {
                 return Err(error.clone());
             }
             if state.stop {
@@ -278,7 +278,7 @@ impl Preparer {
     pub(crate) fn run(&self) {
         loop {
             let mut state = self.state.lock();
-            while !state.stop && state.freed.is_empty() && (state.want.is_none() || state.failed.is_some()) {
+            while !state.stop && state.freed.is_empty() && (state.request.is_none() || state.failed.is_some()) {
                 match state.failed.as_ref().and_then(|failure| failure.until) {
                     None => self.changed.wait(&mut state),
                     Some(until) if self.changed.wait_until(&mut state, until).timed_out() => state.failed = None,
@@ -293,7 +293,7 @@ impl Preparer {
         }
     }
 
-    /// Retires the released segments, then makes the requested one.
+    /// Retires the released segments, then creates the requested one.
     pub(crate) fn work(&self) {
         let _one = self.working.lock();
         let freed = std::mem::take(&mut self.state.lock().freed);
@@ -310,20 +310,22 @@ impl Preparer {
             }
             self.changed.notify_all();
         }
-        let Some(want) = self.state.lock().want else {
+        let Some(request) = self.state.lock().request else {
             return;
         };
-        let outcome = self.make(want);
+        let outcome = self.create(request);
         let mut state = self.state.lock();
         match outcome {
             Ok(fresh) => {
                 self.space.store(true, Ordering::Release);
                 (state.failed, state.pause) = (None, None);
-                // The writer may have requested a larger one meanwhile. Then `make` removes this one first.
-                state.want.take_if(|want| want.is_met_by(fresh.id, fresh.bytes));
+                // The writer may have requested a larger one meanwhile. Then `create` removes this one first.
+                state
+                    .request
+                    .take_if(|request| request.is_met_by(fresh.id, fresh.bytes));
                 state.ready = Some(fresh);
             }
-            Err(Refusal { error, costly }) => {
+            Err(CreateError { error, costly }) => {
                 if matches!(error, Error::NoSpace) {
                     self.space.store(false, Ordering::Release);
                 }
@@ -357,8 +359,8 @@ impl Preparer {
         Ok(spares)
     }
 
-    fn make(&self, want: Want) -> Result<Fresh, Refusal> {
-        let path = self.dir.join(want.id.file_name());
+    fn create(&self, request: SegmentRequest) -> Result<PreparedSegment, CreateError> {
+        let path = self.dir.join(request.id.file_name());
         // The segment prepared before is too small for the writer's record.
         let stale = self.state.lock().ready.take();
         if let Some(stale) = stale {
@@ -370,11 +372,11 @@ impl Preparer {
         }
         let (spare, owner) = {
             let mut state = self.state.lock();
-            let found = state.spares.iter().position(|spare| spare.bytes >= want.bytes);
+            let found = state.spares.iter().position(|spare| spare.bytes >= request.bytes);
             (found.map(|at| state.spares.swap_remove(at)), state.owner)
         };
         let prepare = |file: &dyn File, from: &Path, bytes: u64| {
-            file.write_at(&encode_header(want.id, bytes, owner), 0)?;
+            file.write_at(&encode_header(request.id, bytes, owner), 0)?;
             file.sync()?;
             self.disk.rename(from, &path)
         };
@@ -397,7 +399,7 @@ impl Preparer {
                 }
             }
             None => {
-                let bytes = self.affordable(want)?;
+                let bytes = self.largest_fitting_size(request)?;
                 let from = self.dir.join(segment::UNFINISHED);
                 let file = self.fill(&from, bytes).and_then(|file| {
                     prepare(&*file, &from, bytes).map_err(|e| Error::io("prepare log segment", &from, e))?;
@@ -414,18 +416,18 @@ impl Preparer {
             }
         };
         self.sync_dir()?;
-        Ok(Fresh {
-            id: want.id,
+        Ok(PreparedSegment {
+            id: request.id,
             bytes,
             file,
         })
     }
 
     /// The largest acceptable size that the disk has space for. This writes nothing.
-    fn affordable(&self, want: Want) -> Result<u64, Refusal> {
+    fn largest_fitting_size(&self, request: SegmentRequest) -> Result<u64, CreateError> {
         // If the free space is unknown, try to write.
         let free = self.disk.free_bytes(&self.dir).unwrap_or(u64::MAX);
-        want.sizes().find(|bytes| *bytes <= free).ok_or(Refusal {
+        request.sizes().find(|bytes| *bytes <= free).ok_or(CreateError {
             error: Error::NoSpace,
             costly: false,
         })

@@ -1,5 +1,5 @@
-//! Tests on damaged logs: torn batches, flipped bits, forged records, missing files. Recovery may cut off a torn batch.
-//! It must refuse any other damage and name the place, and it must never return a wrong byte.
+//! Tests on corrupt logs: torn batches, flipped bits, forged records, missing files. Recovery may cut off a torn batch.
+//! It must refuse any other corruption and name the location, and it must never return a wrong byte.
 #![allow(clippy::unwrap_used)]
 
 mod kit;
@@ -35,35 +35,35 @@ fn sample(close: bool) -> (FaultyDisk, Vec<Entry>) {
 }
 
 /// The valid records in a segment, up to the first invalid one.
-fn records(disk: &FaultyDisk, number: u64) -> Vec<Place> {
+fn records(disk: &FaultyDisk, number: u64) -> Vec<RecordSpan> {
     let bytes = disk.contents(&segment(number)).unwrap();
     let mut found = Vec::new();
     let mut at = HEADER;
     while at + 16 <= bytes.len() {
         let body = u32::from_le_bytes(bytes[at + 4..at + 8].try_into().unwrap()) as usize;
-        let place = Place {
+        let location = RecordSpan {
             at,
             kind: bytes[at + 8],
             end: at + 16 + body,
         };
-        if place.end > bytes.len() || bytes[at..at + 4] != checksum(&bytes, number, place) {
+        if location.end > bytes.len() || bytes[at..at + 4] != checksum(&bytes, number, location) {
             break;
         }
-        found.push(place);
-        at = place.end.next_multiple_of(8);
+        found.push(location);
+        at = location.end.next_multiple_of(8);
     }
     found
 }
 
-fn checksum(bytes: &[u8], number: u64, place: Place) -> [u8; 4] {
+fn checksum(bytes: &[u8], number: u64, location: RecordSpan) -> [u8; 4] {
     let mut covered = number.to_le_bytes().to_vec();
-    covered.extend_from_slice(&(place.at as u64).to_le_bytes());
-    covered.extend_from_slice(&bytes[place.at + 4..place.end]);
+    covered.extend_from_slice(&(location.at as u64).to_le_bytes());
+    covered.extend_from_slice(&bytes[location.at + 4..location.end]);
     crc32c::crc32c(&covered).to_le_bytes()
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct RecordSpan {
     at: usize,
     kind: u8,
     end: usize,
@@ -73,10 +73,10 @@ const BATCH: u8 = 1;
 const ENTRY: u8 = 3;
 const OPEN: u8 = 9;
 
-/// Corrects the checksum of the record at `place` after its bytes were changed.
-fn reseal(disk: &FaultyDisk, number: u64, place: Place) {
+/// Corrects the checksum of the record at `location` after its bytes were changed.
+fn reseal(disk: &FaultyDisk, number: u64, location: RecordSpan) {
     let bytes = disk.contents(&segment(number)).unwrap();
-    disk.overwrite(&segment(number), place.at, &checksum(&bytes, number, place));
+    disk.overwrite(&segment(number), location.at, &checksum(&bytes, number, location));
 }
 
 fn last_segment(disk: &FaultyDisk) -> u64 {
@@ -89,7 +89,7 @@ fn last_segment(disk: &FaultyDisk) -> u64 {
 
 fn refused(disk: &FaultyDisk) -> (u64, u64, String) {
     match open(disk) {
-        Err(Error::Damage { segment, offset, what }) => (segment.0, offset, what),
+        Err(Error::Corrupt { segment, offset, what }) => (segment.0, offset, what),
         Err(other) => panic!("refused, but with {other:?}"),
         Ok((_, found)) => panic!("opened: {found:?}"),
     }
@@ -171,7 +171,7 @@ fn torn_first_batch_of_a_segment_at_every_offset() {
         assert_eq!(
             records(&disk, number + 1)
                 .iter()
-                .filter(|place| place.kind == BATCH)
+                .filter(|location| location.kind == BATCH)
                 .count(),
             1
         );
@@ -195,7 +195,7 @@ fn torn_everywhere(disk: &FaultyDisk, number: u64, before: &[u8], kept: &[Entry]
     let tail = records(disk, number)
         .iter()
         .rev()
-        .find(|place| place.kind == BATCH)
+        .find(|location| location.kind == BATCH)
         .unwrap()
         .at;
     let end = records(disk, number).last().unwrap().end;
@@ -230,25 +230,25 @@ fn torn_everywhere(disk: &FaultyDisk, number: u64, before: &[u8], kept: &[Entry]
     }
 }
 
-/// A log must not take a damaged committed entry for a torn batch and cut it off.
+/// A log must not take a corrupt committed entry for a torn batch and cut it off.
 #[test]
-fn damage_before_tail_is_refused() {
+fn corruption_before_the_tail_is_refused() {
     let (disk, _) = sample(false);
     let last = last_segment(&disk);
     for number in 1..=last {
-        let places = records(&disk, number);
-        let tail = places.iter().rposition(|place| place.kind == BATCH).unwrap();
-        for (at, place) in places.iter().enumerate() {
+        let locations = records(&disk, number);
+        let tail = locations.iter().rposition(|location| location.kind == BATCH).unwrap();
+        for (at, location) in locations.iter().enumerate() {
             if number == last && at >= tail {
                 continue;
             }
             let disk = disk.fork();
-            disk.flip(&segment(number), 8 * (place.end as u64 - 1) + 3);
+            disk.flip(&segment(number), 8 * (location.end as u64 - 1) + 3);
             let before: Vec<_> = disk.paths().iter().map(|path| disk.contents(path)).collect();
             let (segment, offset, what) = refused(&disk);
-            // If one of the first two records is damaged, the error names the start of the segment.
-            let offset = if at < 2 { place.at as u64 } else { offset };
-            assert_eq!((segment, offset), (number, place.at as u64), "{what}");
+            // If one of the first two records is corrupt, the error names the start of the segment.
+            let offset = if at < 2 { location.at as u64 } else { offset };
+            assert_eq!((segment, offset), (number, location.at as u64), "{what}");
             let after: Vec<_> = disk.paths().iter().map(|path| disk.contents(path)).collect();
             assert!(before == after, "refusing changed something");
         }
@@ -260,12 +260,12 @@ fn damage_before_tail_is_refused() {
 fn a_log_of_another_owner_is_refused() {
     let opened = |disk: &FaultyDisk, owner| {
         let before: Vec<_> = disk.paths().iter().map(|path| disk.contents(path)).collect();
-        let told = Wal::open(Options { owner, ..options() }, Arc::new(disk.clone())).map(|(_, found)| found);
-        if matches!(told, Err(Error::Owner { .. })) {
+        let result = Wal::open(Options { owner, ..options() }, Arc::new(disk.clone())).map(|(_, found)| found);
+        if matches!(result, Err(Error::Owner { .. })) {
             let after: Vec<_> = disk.paths().iter().map(|path| disk.contents(path)).collect();
             assert!(before == after, "refusing changed something");
         }
-        told
+        result
     };
     let (disk, _) = sample(false);
     match opened(&disk.fork(), 7) {
@@ -294,15 +294,15 @@ fn a_log_of_another_owner_is_refused() {
         for owner in [OWNER, 0] {
             let disk = disk.fork();
             disk.overwrite(&segment(number), 0, &foreign);
-            let told = opened(&disk, owner);
-            assert!(matches!(told, Err(Error::Owner { .. })), "{number}: {told:?}");
+            let result = opened(&disk, owner);
+            assert!(matches!(result, Err(Error::Owner { .. })), "{number}: {result:?}");
         }
     }
     let spare = Path::new(DIR).join("0000000000000001.spare");
     disk.create(&spare).unwrap();
     disk.overwrite(&spare, 0, &other.contents(&segment(1)).unwrap());
-    let told = opened(&disk, OWNER);
-    assert!(matches!(told, Err(Error::Owner { found: 9, .. })), "{told:?}");
+    let result = opened(&disk, OWNER);
+    assert!(matches!(result, Err(Error::Owner { found: 9, .. })), "{result:?}");
 }
 
 /// A new log counts segments from 1 again, so it could take the old records in a reused spare for its own.
@@ -340,11 +340,11 @@ fn misdirected_reads_are_detected_while_opening() {
         for by in [-512, -64, -8, 8, 64, 512] {
             let disk = disk.fork();
             disk.shifted_reads(&segment(number), by);
-            let told = open(&disk).map(|(_, found)| found);
+            let result = open(&disk).map(|(_, found)| found);
             // Shifted reads beyond the end of the file are I/O errors.
             assert!(
-                matches!(told, Err(Error::Damage { .. } | Error::Io { .. })),
-                "segment {number} shifted by {by}: {told:?}"
+                matches!(result, Err(Error::Corrupt { .. } | Error::Io { .. })),
+                "segment {number} shifted by {by}: {result:?}"
             );
         }
     }
@@ -391,9 +391,9 @@ fn stale_reads_are_detected_while_opening() {
     assert!(refusals > 10, "{refusals}");
 }
 
-/// Recovery must find the later batch that proves damage even after a long run of zeros.
+/// Recovery must find the later batch that proves corruption even after a long run of zeros.
 #[test]
-fn damage_is_told_from_a_torn_tail_across_blank_space() {
+fn corruption_is_distinguished_from_a_torn_tail_across_zeros() {
     let disk = FaultyDisk::new();
     let options = || Options {
         segment_bytes: 64 << 10,
@@ -404,8 +404,8 @@ fn damage_is_told_from_a_torn_tail_across_blank_space() {
         wait(|done| wal.append(vec![entry(1, i, 5000)], done)).unwrap();
     }
     drop(wal);
-    let places = records(&disk, 1);
-    let batches: Vec<_> = places.iter().filter(|place| place.kind == BATCH).collect();
+    let locations = records(&disk, 1);
+    let batches: Vec<_> = locations.iter().filter(|location| location.kind == BATCH).collect();
     let (lost, last) = (batches[2].at, batches.last().unwrap().at);
     for until in [
         last,
@@ -418,7 +418,7 @@ fn damage_is_told_from_a_torn_tail_across_blank_space() {
         let disk = disk.fork();
         disk.overwrite(&segment(1), lost, &vec![0; until - lost]);
         match Wal::open(options(), Arc::new(disk)).map(|(_, found)| found) {
-            Err(Error::Damage { segment, offset, .. }) => assert_eq!((segment.0, offset), (1, lost as u64)),
+            Err(Error::Corrupt { segment, offset, .. }) => assert_eq!((segment.0, offset), (1, lost as u64)),
             other => panic!("zeros up to {until:x}: {other:?}"),
         }
     }
@@ -442,7 +442,7 @@ fn bit_flip_is_never_served() {
                     );
                     assert_eq!(found.vote.as_deref(), Some(&b"the vote"[..]));
                 }
-                Err(Error::Damage { .. }) => refusals += 1,
+                Err(Error::Corrupt { .. }) => refusals += 1,
                 Err(other) => panic!("flip in byte {byte} of segment {number}: {other:?}"),
             }
         }
@@ -455,19 +455,22 @@ fn bit_flip_is_never_served() {
 fn bit_flip_under_a_running_log_is_never_served() {
     let (disk, entries) = sample(false);
     let (wal, _) = open(&disk).unwrap();
-    let (mut refusals, mut place) = (0, None);
+    let (mut refusals, mut location) = (0, None);
     for number in 1..=last_segment(&disk) {
-        for entry in records(&disk, number).into_iter().filter(|place| place.kind == ENTRY) {
+        for entry in records(&disk, number)
+            .into_iter()
+            .filter(|location| location.kind == ENTRY)
+        {
             for byte in entry.at..entry.end {
                 disk.flip(&segment(number), 8 * byte as u64);
                 match wal.read(0..u64::MAX, usize::MAX) {
                     Ok(found) => {
                         assert!(found == entries, "flip in byte {byte} of segment {number}")
                     }
-                    Err(Error::Damage { segment, offset, .. }) => {
+                    Err(Error::Corrupt { segment, offset, .. }) => {
                         refusals += 1;
-                        place = Some((segment.0, offset));
-                        assert_eq!(place, Some((number, entry.at as u64)));
+                        location = Some((segment.0, offset));
+                        assert_eq!(location, Some((number, entry.at as u64)));
                     }
                     Err(other) => panic!("{other:?}"),
                 }
@@ -475,7 +478,10 @@ fn bit_flip_under_a_running_log_is_never_served() {
             }
         }
     }
-    assert!(place.is_some() && refusals > 5000, "only {refusals} flips were noticed");
+    assert!(
+        location.is_some() && refusals > 5000,
+        "only {refusals} flips were noticed"
+    );
     assert!(all(&wal) == entries);
 }
 
@@ -486,8 +492,8 @@ fn misdirected_read_is_detected() {
     let (wal, _) = open(&disk).unwrap();
     for by in [-512, -8, -1, 1, 8, 512] {
         disk.shifted_reads(&segment(2), by);
-        let told = wal.read(0..u64::MAX, usize::MAX);
-        assert!(matches!(told, Err(Error::Damage { .. })), "{by}: {told:?}");
+        let result = wal.read(0..u64::MAX, usize::MAX);
+        assert!(matches!(result, Err(Error::Corrupt { .. })), "{by}: {result:?}");
         disk.heal_reads();
     }
     assert!(all(&wal) == entries);
@@ -502,7 +508,7 @@ fn stale_read_is_detected() {
     disk.stale_reads(&segment(1));
     wait(|done| wal.truncate_after(Some(0), done)).unwrap();
     wait(|done| wal.append(vec![entry(2, 1, 1000), entry(2, 2, 1000)], done)).unwrap();
-    assert!(matches!(wal.read(1..2, 0), Err(Error::Damage { .. })));
+    assert!(matches!(wal.read(1..2, 0), Err(Error::Corrupt { .. })));
     disk.heal_reads();
     assert_eq!(all(&wal), [entry(1, 0, 100), entry(2, 1, 1000), entry(2, 2, 1000)]);
 }
@@ -514,22 +520,22 @@ fn a_cut_below_the_applied_position_is_refused() {
     let (wal, _) = open(&disk).unwrap();
     wait(|done| wal.append((0..5).map(|i| entry(1, i, 50)).collect(), done)).unwrap();
     drop(wal);
-    let place = *records(&disk, 1).last().unwrap();
-    disk.flip(&segment(1), 8 * place.at as u64 + 200);
+    let location = *records(&disk, 1).last().unwrap();
+    disk.flip(&segment(1), 8 * location.at as u64 + 200);
     let with = |applied| {
         Wal::open(Options { applied, ..options() }, Arc::new(disk.fork()))
             .map(|(wal, found)| (all(&wal).len(), found.torn))
     };
-    let told = with(Some(pos(1, 4)));
+    let result = with(Some(pos(1, 4)));
     assert!(
-        matches!(told, Err(Error::Damage { offset, .. }) if offset == place.at as u64),
-        "{told:?}"
+        matches!(result, Err(Error::Corrupt { offset, .. }) if offset == location.at as u64),
+        "{result:?}"
     );
     let (left, torn) = with(Some(pos(1, 3))).unwrap();
-    assert_eq!((left, torn.unwrap().offset), (4, place.at as u64));
+    assert_eq!((left, torn.unwrap().offset), (4, location.at as u64));
     assert!(with(None).is_ok());
     assert!(
-        matches!(with(Some(pos(2, 3))), Err(Error::Damage { .. })),
+        matches!(with(Some(pos(2, 3))), Err(Error::Corrupt { .. })),
         "the entry at the applied index has another term"
     );
     let (wal, _) = open(&disk).unwrap();
@@ -539,41 +545,45 @@ fn a_cut_below_the_applied_position_is_refused() {
 
 #[test]
 fn an_empty_log_under_a_backend_with_data_is_refused() {
-    let told = Wal::open(
+    let result = Wal::open(
         Options {
             applied: Some(pos(1, 4)),
             ..options()
         },
         Arc::new(FaultyDisk::new()),
     );
-    assert!(matches!(told, Err(Error::Damage { .. })));
+    assert!(matches!(result, Err(Error::Corrupt { .. })));
 }
 
 /// In etcd, an entry index beyond the entries read caused a panic (CVE-2020-15112).
 #[test]
 fn wal_rejects_entry_index_out_of_range() {
     let (disk, _) = sample(false);
-    let places = records(&disk, 2);
-    let place = *places.iter().filter(|place| place.kind == ENTRY).nth(2).unwrap();
+    let locations = records(&disk, 2);
+    let location = *locations
+        .iter()
+        .filter(|location| location.kind == ENTRY)
+        .nth(2)
+        .unwrap();
     let index = |disk: &FaultyDisk| {
         let bytes = disk.contents(&segment(2)).unwrap();
-        u64::from_le_bytes(bytes[place.at + 24..place.at + 32].try_into().unwrap())
+        u64::from_le_bytes(bytes[location.at + 24..location.at + 32].try_into().unwrap())
     };
     for forged in [0, index(&disk) - 1, index(&disk) + 1, 1 << 40, u64::MAX - 1, u64::MAX] {
         let disk = disk.fork();
-        disk.overwrite(&segment(2), place.at + 24, &forged.to_le_bytes());
-        reseal(&disk, 2, place);
+        disk.overwrite(&segment(2), location.at + 24, &forged.to_le_bytes());
+        reseal(&disk, 2, location);
         let (number, offset, what) = refused(&disk);
-        assert_eq!((number, offset), (2, place.at as u64), "{what}");
+        assert_eq!((number, offset), (2, location.at as u64), "{what}");
         assert!(what.contains(&forged.to_string()), "{what}");
     }
     for forged in [0u64, 1 << 40] {
         let disk = disk.fork();
-        disk.overwrite(&segment(2), place.at + 16, &forged.to_le_bytes());
-        reseal(&disk, 2, place);
+        disk.overwrite(&segment(2), location.at + 16, &forged.to_le_bytes());
+        reseal(&disk, 2, location);
         let (number, offset, _) = refused(&disk);
         // A term that is too low is found at once, one that is too high at the next entry.
-        assert!(number == 2 && offset >= place.at as u64);
+        assert!(number == 2 && offset >= location.at as u64);
     }
 }
 
@@ -604,14 +614,17 @@ fn wal_rejects_positions_out_of_range() {
     for (kind, disk, indexes) in indexes {
         let mut found = 0;
         for number in 1..=last_segment(disk) {
-            for place in records(disk, number).into_iter().filter(|place| place.kind == kind) {
+            for location in records(disk, number)
+                .into_iter()
+                .filter(|location| location.kind == kind)
+            {
                 for index in indexes {
                     let disk = disk.fork();
-                    disk.overwrite(&segment(number), place.at + index, &u64::MAX.to_le_bytes());
+                    disk.overwrite(&segment(number), location.at + index, &u64::MAX.to_le_bytes());
                     if kind == 2 {
-                        disk.overwrite(&segment(number), place.at + 24, &[7]); // flags: all three positions are known
+                        disk.overwrite(&segment(number), location.at + 24, &[7]); // flags: all three positions are known
                     }
-                    reseal(&disk, number, place);
+                    reseal(&disk, number, location);
                     refused(&disk);
                     found += 1;
                 }
@@ -628,11 +641,11 @@ fn positions_out_of_range_are_refused() {
     let (wal, _) = open(&disk).unwrap();
     wait(|done| wal.append(vec![entry(1, 0, 10)], done)).unwrap();
     let beyond = pos(1, u64::MAX);
-    for told in [
+    for result in [
         wait(|done| wal.purge(beyond, done)),
         wait(|done| wal.reset(beyond, done)),
     ] {
-        assert!(matches!(told, Err(Error::OutOfRange { .. })), "{told:?}");
+        assert!(matches!(result, Err(Error::OutOfRange { .. })), "{result:?}");
     }
     wal.save_committed(beyond);
     wait(|done| wal.truncate_after(Some(u64::MAX), done)).unwrap();
@@ -643,12 +656,12 @@ fn positions_out_of_range_are_refused() {
 #[test]
 fn wal_caps_record_length_before_allocating() {
     let (disk, _) = sample(false);
-    for place in records(&disk, 2).into_iter().skip(2) {
-        for forged in [u32::MAX, i32::MAX as u32, 4096, (4096 - place.at) as u32] {
+    for location in records(&disk, 2).into_iter().skip(2) {
+        for forged in [u32::MAX, i32::MAX as u32, 4096, (4096 - location.at) as u32] {
             let disk = disk.fork();
-            disk.overwrite(&segment(2), place.at + 4, &forged.to_le_bytes());
+            disk.overwrite(&segment(2), location.at + 4, &forged.to_le_bytes());
             let (number, offset, what) = refused(&disk);
-            assert_eq!((number, offset), (2, place.at as u64));
+            assert_eq!((number, offset), (2, location.at as u64));
             assert!(what.contains("length"), "{what}");
         }
     }
@@ -658,9 +671,9 @@ fn wal_caps_record_length_before_allocating() {
 #[test]
 fn forged_batch_headers_are_refused() {
     let (disk, _) = sample(false);
-    let place = *records(&disk, 2)
+    let location = *records(&disk, 2)
         .iter()
-        .filter(|place| place.kind == BATCH)
+        .filter(|location| location.kind == BATCH)
         .nth(1)
         .unwrap();
     // Offsets in the record: synced segment 16, synced offset 24, batch length 32, record count 36.
@@ -670,8 +683,8 @@ fn forged_batch_headers_are_refused() {
         .chain(bytes.into_iter().map(|value| (32, value)))
     {
         let disk = disk.fork();
-        disk.overwrite(&segment(2), place.at + field, value);
-        reseal(&disk, 2, place);
+        disk.overwrite(&segment(2), location.at + field, value);
+        reseal(&disk, 2, location);
         assert_eq!(refused(&disk).0, 2);
     }
 }
@@ -736,14 +749,14 @@ fn offline_log_check_finds_flipped_bit() {
     assert!(report.clean_stop && report.segments >= 4);
     let calls = disk.calls();
     for number in 1..=3 {
-        for place in records(&disk, number) {
+        for location in records(&disk, number) {
             let disk = disk.fork();
-            disk.flip(&segment(number), 8 * (place.at as u64 + 9));
+            disk.flip(&segment(number), 8 * (location.at as u64 + 9));
             // The flipped bit is in the zeros after the kind, which the checksum covers, too.
-            let told = check(&disk, Path::new(DIR), None);
+            let result = check(&disk, Path::new(DIR), None);
             assert!(
-                matches!(told, Err(Error::Damage { .. })),
-                "{number} {place:?}: {told:?}"
+                matches!(result, Err(Error::Corrupt { .. })),
+                "{number} {location:?}: {result:?}"
             );
         }
     }
@@ -756,7 +769,7 @@ fn offline_log_check_finds_flipped_bit() {
 /// Once a torn batch is cut off, its records must not return, even if lost sectors reappear. The Open record makes the
 /// cut a part of the log.
 #[test]
-fn what_was_cut_never_comes_back() {
+fn a_torn_tail_never_reappears() {
     let disk = FaultyDisk::new();
     let (wal, _) = open(&disk).unwrap();
     let empty = disk.contents(&segment(1)).unwrap();
@@ -773,7 +786,7 @@ fn what_was_cut_never_comes_back() {
     let batch = records(&disk, 1)
         .into_iter()
         .rev()
-        .find(|place| place.kind == BATCH)
+        .find(|location| location.kind == BATCH)
         .unwrap();
     disk.overwrite(&segment(1), batch.at, &[0; 16]);
     let (wal, found) = open(&disk).unwrap();
@@ -784,13 +797,13 @@ fn what_was_cut_never_comes_back() {
     assert!(
         records(&disk, 1)
             .iter()
-            .any(|place| place.kind == OPEN && place.end == mark)
+            .any(|location| location.kind == OPEN && location.end == mark)
     );
     disk.overwrite(&segment(1), mark, &whole[mark..]);
     assert!(
         records(&disk, 1)
             .iter()
-            .any(|place| place.kind == ENTRY && place.at == mark)
+            .any(|location| location.kind == ENTRY && location.at == mark)
     );
     disk.power_loss(Tear::Lose);
     let (wal, found) = open(&disk).unwrap();
@@ -815,10 +828,10 @@ proptest! {
             disk.remove(&segment(number)).ok();
             disk.create(&segment(number)).unwrap().write_at(&bytes, 0).unwrap();
         } else {
-            let place = records(&disk, number).into_iter().find(|place| place.at < at && at < place.end);
+            let location = records(&disk, number).into_iter().find(|location| location.at < at && at < location.end);
             disk.overwrite(&segment(number), at, &bytes[..bytes.len().min(4096 - at)]);
-            if seal && let Some(place) = place {
-                reseal(&disk, number, place);
+            if seal && let Some(location) = location {
+                reseal(&disk, number, location);
             }
         }
         if let Ok((wal, _)) = open(&disk) {
