@@ -1,6 +1,5 @@
 //! Describes the machine and the settings at the top of the report.
 
-
 use quorate_load::closed_loop::Limit;
 
 use crate::options::Options;
@@ -18,11 +17,13 @@ pub struct Environment {
 
 impl Environment {
     pub fn detect(options: &Options) -> Self {
-let machine = quorate_os::machine::describe();
+        let machine = quorate_os::machine::describe();
         let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
         let mut lines = vec![format!(
             "{cores} cores ({}), {}, load average at the start {}",
-            machine.cpu_model.as_deref().unwrap_or("unknown"), machine.system, machine.load_average.as_deref().unwrap_or("unknown"),
+            machine.cpu_model.as_deref().unwrap_or("unknown"),
+            machine.system,
+            machine.load_average.as_deref().unwrap_or("unknown"),
         )];
         let window = match options.limit {
             Limit::Time(length) => format!("windows of {} s", length.as_secs_f64()),
@@ -65,13 +66,14 @@ let machine = quorate_os::machine::describe();
                 round_trip.as_millis()
             )),
         ));
-        if quorate_os::fs::is_tmpfs(&args.dir) {
+        if quorate_os::fs::is_tmpfs(&options.dir) {
             lines.push(format!(
                 "WARNING: {} is a tmpfs, where a sync costs nothing",
                 options.dir.display()
             ));
         }
-        if machine.load_average
+        if machine
+            .load_average
             .and_then(|load| load.parse::<f64>().ok())
             .is_some_and(|load| load > BUSY * cores as f64)
         {

@@ -4,11 +4,7 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData};
-use hickory_resolver::system_conf::parse_resolv_conf;
-
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Go and the C library ask these if the file is missing or names no server.
-const LOCAL_SERVERS: &[u8] = b"\nnameserver 127.0.0.1\nnameserver ::1\n";
+use quorate_os::dns::{RESOLV_CONF, resolver_config};
 
 /// Where a service runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,8 +72,7 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, String> {
 }
 
 fn resolver() -> Result<TokioResolver, NetError> {
-    let text = std::fs::read(RESOLV_CONF).unwrap_or_default();
-    let (config, options) = parse_resolv_conf(&text).or_else(|_| parse_resolv_conf([&text, LOCAL_SERVERS].concat()))?;
+    let (config, options) = resolver_config()?;
     let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
     builder.with_options(options).build()
 }

@@ -343,11 +343,7 @@ fn certificates(secret: &str, entries: &Entries, name: &'static str) -> Result<V
 }
 
 /// Checks a Secret that members mount, also one that the user created. Returns when its certificate expires.
-pub fn check(
-    secret: &str,
-    found: Option<&ExistingSecret>,
-    now: DateTime,
-) -> Result<DateTime, CertificateError> {
+pub fn check(secret: &str, found: Option<&ExistingSecret>, now: DateTime) -> Result<DateTime, CertificateError> {
     let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
     certificates(secret, &found.entries, CA)?;
     let pair = Pair::read(secret, &found.entries)?;

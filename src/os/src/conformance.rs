@@ -38,7 +38,7 @@ macro_rules! suite {
             assert!(open_direct(&file.path().join("missing")).is_err());
         }
 
-        /// The log would otherwise replace its new segments for ever.
+        /// The log would otherwise never recycle a segment.
         #[test]
         fn a_new_file_is_not_reported_as_copied_on_write() {
             let file = tempfile::tempfile().unwrap();

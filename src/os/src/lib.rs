@@ -9,6 +9,7 @@
 //! * [`usage`]: CPU time and memory of any process.
 //! * [`exec`]: replaces this process without losing a signal.
 //! * [`systemd`]: the sockets for notifications and for the journal.
+//! * `dns`: the system's name servers.
 //!
 //! These modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
 //! them. On Linux the tests run against both.
@@ -19,6 +20,8 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod clock;
+#[cfg(feature = "dns")]
+pub mod dns;
 pub mod exec;
 pub mod fs;
 pub mod machine;

@@ -100,6 +100,16 @@ pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }
 
+#[cfg(feature = "dns")]
+pub fn resolver_config() -> crate::dns::ConfigResult {
+    use hickory_resolver::system_conf::parse_resolv_conf;
+
+    /// Go and the C library query these if the file is missing or names no server.
+    const LOCAL_SERVERS: &[u8] = b"\nnameserver 127.0.0.1\nnameserver ::1\n";
+    let text = fs::read(crate::dns::RESOLV_CONF).unwrap_or_default();
+    parse_resolv_conf(&text).or_else(|_| parse_resolv_conf([&text, LOCAL_SERVERS].concat()))
+}
+
 pub fn current_program() -> io::Result<PathBuf> {
     // An upgrade may have replaced the file. The link still leads to the program that is running.
     let program = std::env::current_exe().ok().filter(|path| path.exists());
@@ -148,6 +158,16 @@ mod tests {
             let thread = std::thread::spawn(move || set_thread_priority(priority).map(|()| thread_priority()));
             assert_eq!(thread.join().unwrap().unwrap(), Some(priority));
             assert_eq!(thread_priority(), Some(before));
+        }
+    }
+
+    #[cfg(feature = "dns")]
+    #[test]
+    fn the_fallback_finds_the_same_name_servers() {
+        let config = resolver_config().unwrap();
+        match portable::resolver_config() {
+            Ok(fallback) => assert_eq!(format!("{fallback:?}"), format!("{config:?}")),
+            Err(_) => assert!(config.0.name_servers().iter().all(|server| server.ip.is_loopback())),
         }
     }
 

@@ -76,6 +76,13 @@ pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
     unsupported("an abstract socket")
 }
 
+#[cfg(feature = "dns")]
+pub fn resolver_config() -> crate::dns::ConfigResult {
+    // The type of the error depends on the system.
+    let config = hickory_resolver::system_conf::read_system_conf()?;
+    Ok(config)
+}
+
 pub fn current_program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }

@@ -14,6 +14,10 @@ pub fn now() -> DateTime {
     Offset::UTC.to_datetime(Timestamp::now())
 }
 
+pub fn unix_secs(time: DateTime) -> i64 {
+    time.duration_since(EPOCH).as_secs()
+}
+
 pub(crate) fn from_asn1(time: ASN1Time) -> DateTime {
     EPOCH.saturating_add(SignedDuration::from_secs(time.timestamp()))
 }

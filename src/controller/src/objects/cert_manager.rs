@@ -45,14 +45,7 @@ pub fn issuers(cluster: &Cluster<'_>) -> Vec<DynamicObject> {
 
 fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &str, ca: &str) -> Value {
     let name = &cluster.name;
-    let hours = cluster
-        .spec
-        .tls
-        .lifetime
-        .parse()
-        .unwrap_or(Lifetime::YEAR)
-        .0
-        .as_hours();
+    let hours = cluster.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR).0.as_hours();
     let usages = match role {
         Role::Client => json!(["client auth"]),
         Role::Server | Role::Peer => json!(["server auth", "client auth"]),
