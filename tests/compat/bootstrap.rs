@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Config, Node, http, ports};
 use quorate_server::internals::{
-    self as server, Dialer, Error, HttpPeers, Membership, Origin, Prepared, Sources, Start, existing, initial_cluster,
-    system_resolve,
+    self as server, Dialer, Error, HttpPeers, InitialMembers, Membership, Prepared, Sources, Start, existing,
+    initial_cluster, system_resolve,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -209,7 +209,7 @@ async fn members_that_start_later_found_the_same_cluster() {
         let (prepared, _dir) = prepare(config).await;
         let prepared = prepared.unwrap();
         assert_eq!((prepared.start, prepared.identity.boot), (Start::Found, 1));
-        let Origin::Founded(members) = prepared.record.origin else {
+        let InitialMembers::Founded(members) = prepared.record.origin else {
             panic!()
         };
         let cluster = prepared.identity.cluster;

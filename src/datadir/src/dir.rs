@@ -33,7 +33,7 @@ use permissions::DirKind;
 
 pub use boot::Boot;
 pub use error::Error;
-pub use identity::{History, Origin, Record};
+pub use identity::{History, InitialMembers, Record};
 pub use promise::{Promise, PromisedFounders};
 pub(crate) use removed_member::MARK as REMOVED;
 

@@ -41,7 +41,7 @@ use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
-use crate::{DataDir, History, Origin, Record, export};
+use crate::{DataDir, History, InitialMembers, Record, export};
 
 use self::database::Database;
 use self::etcd_member::EtcdMember;
@@ -389,7 +389,7 @@ fn create_member(
         member: founders.member_id(),
         incarnation: rand::random(),
         log_made: false,
-        origin: Origin::Founded(members),
+        origin: InitialMembers::Founded(members),
         founded_with: BTreeMap::new(),
         history: History {
             base,

@@ -32,7 +32,7 @@ use crate::config::{ClusterState, Config, Discovery};
 use auto::peer_status::PeerStatus;
 use peers::Peers;
 use quorate_datadir::addresses::Resolve;
-use quorate_datadir::{Boot, Contents, DataDir, History, Origin, Record, initial_cluster, inspect};
+use quorate_datadir::{Boot, Contents, DataDir, History, InitialMembers, Record, initial_cluster, inspect};
 use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId};
 use startup_status::StartupStatus;
@@ -168,7 +168,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         }
         let counted = !record.origin.members().is_empty();
         if !counted {
-            record.origin = Origin::Founded(vec![alone(config, record.member)]);
+            record.origin = InitialMembers::Founded(vec![alone(config, record.member)]);
         }
         let boot = data_dir.count_boot(counted)?;
         if !counted {
@@ -181,7 +181,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         None if is_auto => auto::decide(config, sources, &data_dir)?,
         None => decide()?,
     };
-    record.history.base = matches!(record.origin, Origin::Founded(_)).then_some(History::EMPTY_BASE);
+    record.history.base = matches!(record.origin, InitialMembers::Founded(_)).then_some(History::EMPTY_BASE);
     // Others may have founded a cluster with this number.
     if let Some(promise) = data_dir.promise()? {
         record.incarnation = promise.incarnation;
@@ -190,7 +190,7 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
         "member-id" = %record.member,
         "cluster-id" = %record.cluster,
         members = record.origin.members().len(),
-        founds = matches!(record.origin, Origin::Founded(_)),
+        founds = matches!(record.origin, InitialMembers::Founded(_)),
         "decided the ids of this member and its cluster"
     );
     // Count the start before the identity is written: if the count is missing beside an identity, it was lost.
@@ -198,8 +198,8 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
     data_dir.write_record(&record)?;
     data_dir.forget_promise();
     let start = match record.origin {
-        Origin::Founded(_) => Start::Found,
-        Origin::Joined(_) => Start::Join,
+        InitialMembers::Founded(_) => Start::Found,
+        InitialMembers::Joined(_) => Start::Join,
     };
     Ok(prepared(data_dir, record, start, boot))
 }
@@ -251,7 +251,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
             (
                 founders.cluster,
                 founding.member_id(),
-                Origin::Founded(founders.members),
+                InitialMembers::Founded(founders.members),
             )
         }
         ClusterState::Existing => {
@@ -263,7 +263,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
             (
                 joined.membership.cluster,
                 joined.member,
-                Origin::Joined(joined.membership.members),
+                InitialMembers::Joined(joined.membership.members),
             )
         }
     };

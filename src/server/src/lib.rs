@@ -60,7 +60,7 @@ pub mod internals {
     pub use crate::peer::dial::{Dialer, PeerStream, Resolver};
     pub use crate::peer::port::PeerPort;
     pub use crate::tls::peer_listeners;
-    pub use quorate_datadir::Origin;
+    pub use quorate_datadir::InitialMembers;
     pub use quorate_datadir::addresses::system_resolve;
     pub use quorate_datadir::initial_cluster;
 }

@@ -10,7 +10,7 @@
 //! An unknown lineage matches every other one, because members of earlier releases have none.
 
 use parking_lot::Mutex;
-use quorate_datadir::{DataDir, Error, History, Origin, Record};
+use quorate_datadir::{DataDir, Error, History, InitialMembers, Record};
 use quorate_store::Store;
 use quorate_types::proto::quorate::peer::MemberState;
 use quorate_types::{Lineage, MemberId};
@@ -31,7 +31,7 @@ impl OwnLineage {
         Self {
             data_dir,
             store,
-            is_founder: matches!(record.origin, Origin::Founded(_)),
+            is_founder: matches!(record.origin, InitialMembers::Founded(_)),
             history: Mutex::new(record.history.clone()),
             writing: Mutex::default(),
         }

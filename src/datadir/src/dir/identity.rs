@@ -20,7 +20,7 @@ pub struct Record {
     pub incarnation: u64,
     /// The log existed once. If it is missing later, the start is refused and no new log is created.
     pub log_made: bool,
-    pub origin: Origin,
+    pub origin: InitialMembers,
     /// The incarnations of the founders' data directories, if this member has requested them before it founded.
     pub founded_with: BTreeMap<u64, u64>,
     pub history: History,
@@ -53,7 +53,7 @@ impl History {
 /// log entry, the next start must not found another cluster because a flag or the other members' responses have
 /// changed. Once the first entry is applied, the replicated member table is used instead.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Origin {
+pub enum InitialMembers {
     /// The founding members, including this one. Every founder has the same list.
     Founded(Vec<Member>),
     /// The members of the cluster that this member was added to, including itself, as the cluster returned them before
@@ -61,7 +61,7 @@ pub enum Origin {
     Joined(Vec<Member>),
 }
 
-impl Origin {
+impl InitialMembers {
     /// The members, sorted by id.
     pub fn members(&self) -> &[Member] {
         match self {
@@ -192,9 +192,9 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
         incarnation: hex(&incarnation)?,
         log_made,
         origin: if joined {
-            Origin::Joined(members)
+            InitialMembers::Joined(members)
         } else {
-            Origin::Founded(members)
+            InitialMembers::Founded(members)
         },
         founded_with,
         history: History {
@@ -228,7 +228,7 @@ pub(super) fn write(path: &Path, record: &Record) -> Result<(), Error> {
         member_id: member.to_string(),
         incarnation: format!("{incarnation:x}"),
         log_made: *log_made,
-        joined: matches!(origin, Origin::Joined(_)),
+        joined: matches!(origin, InitialMembers::Joined(_)),
         members: origin.members().iter().map(in_file).collect(),
         lineage: history.lineage.map(|lineage| lineage.to_string()),
         base: history.base.map(|base| format!("{base:x}")),

@@ -24,7 +24,7 @@ fn new_record() -> Record {
             forcing: true,
         },
         founded_with: [(u64::MAX, 9)].into(),
-        origin: Origin::Joined(vec![
+        origin: InitialMembers::Joined(vec![
             Member {
                 id: 0x8e9,
                 peer_ur_ls: vec!["http://10.0.0.1:2380".to_owned()],
@@ -225,7 +225,7 @@ fn format_1_means_a_single_founder() {
     let old = r#"{"format": 1, "cluster_id": "c1", "member_id": "8e9", "incarnation": "7", "log_made": false}"#;
     fs::write(&dir.paths.identity, old).unwrap();
     let wanted = Record {
-        origin: Origin::Founded(Vec::new()),
+        origin: InitialMembers::Founded(Vec::new()),
         founded_with: BTreeMap::new(),
         history: History::default(),
         ..new_record()

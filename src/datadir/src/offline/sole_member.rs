@@ -20,7 +20,7 @@ use super::{NewLog, open_on_overlay};
 use crate::dir::Paths;
 use crate::open::sole_member;
 use crate::overlay::Overlay;
-use crate::{History, Origin, Record};
+use crate::{History, InitialMembers, Record};
 
 /// A store file that was cut to this length opens like a new one.
 const TRUNCATED_BYTES: u64 = 4096;
@@ -124,7 +124,7 @@ fn identify(store: &Store, id: Option<MemberId>, incarnation: Option<u64>) -> Re
         member,
         incarnation: incarnation.or(published).unwrap_or_else(random),
         log_made: true,
-        origin: Origin::Founded(store.members()),
+        origin: InitialMembers::Founded(store.members()),
         founded_with: BTreeMap::new(),
         // The lost file may have recorded a forced start, so the founding lineage in the store may be that of others.
         history: History {

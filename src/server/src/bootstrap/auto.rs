@@ -23,7 +23,7 @@ use super::startup_status::{DiskLoss, Stage, StartupStatus};
 use super::{Error, Sources};
 use crate::config::Config;
 use quorate_datadir::addresses::Addresses;
-use quorate_datadir::{DataDir, Origin, Promise, PromisedFounders, Record};
+use quorate_datadir::{DataDir, InitialMembers, Promise, PromisedFounders, Record};
 
 /// Pause between two rounds of requests. It doubles up to the maximum, because founders usually start together.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -100,7 +100,11 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
                 let members = founders.membership().members;
                 Record {
                     founded_with,
-                    ..record(founders.cluster_id, founders.member_id, Origin::Founded(members))
+                    ..record(
+                        founders.cluster_id,
+                        founders.member_id,
+                        InitialMembers::Founded(members),
+                    )
                 }
             }
             (
@@ -112,7 +116,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
             ) => {
                 let Table { cluster, members, .. } = tables.into_iter().nth(position).flatten().unwrap_or_default();
                 let members = members.iter().map(MemberRow::member).collect();
-                record(cluster, member, Origin::Joined(members))
+                record(cluster, member, InitialMembers::Joined(members))
             }
             (Verdict::Wait(mut reasons), _) => {
                 // With a quorum, it does not matter who the founders were.

@@ -75,7 +75,7 @@ fn founders_remember_each_other() {
     let temp = tempfile::tempdir().unwrap();
     let first = prepare_with(temp.path(), &NEW, &MockPeers::default()).unwrap();
     assert_eq!((first.start, first.identity.boot), (Start::Found, 1));
-    let Origin::Founded(founders) = &first.record.origin else {
+    let InitialMembers::Founded(founders) = &first.record.origin else {
         panic!("{:?}", first.record.origin)
     };
     let names: std::collections::BTreeSet<_> = founders.iter().map(|member| member.name.as_str()).collect();
@@ -110,7 +110,7 @@ fn a_joining_member_stores_the_member_list() {
         (MemberId(2), ClusterId(0xc1))
     );
     let origin = first.record.origin.clone();
-    let Origin::Joined(listed) = &origin else {
+    let InitialMembers::Joined(listed) = &origin else {
         panic!("{origin:?}")
     };
     assert_eq!(listed[0].peer_ur_ls, [A]);
@@ -137,7 +137,7 @@ fn a_member_of_the_first_format_goes_on() {
         };
         assert_eq!(prepared.previous_boot, previous_boot);
         assert_eq!((prepared.start, prepared.identity), (Start::Restart, expected));
-        let Origin::Founded(founders) = prepared.record.origin else {
+        let InitialMembers::Founded(founders) = prepared.record.origin else {
             panic!()
         };
         assert_eq!((founders.len(), founders[0].id), (1, 0x8e9));

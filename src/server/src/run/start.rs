@@ -20,7 +20,7 @@ use crate::peer::port::PeerPort;
 use crate::request_limits::RequestLimits;
 use anyhow::Context;
 use quorate_datadir::open::{self, Files};
-use quorate_datadir::{DataDir, Origin};
+use quorate_datadir::{DataDir, InitialMembers};
 use quorate_raft::Node;
 use quorate_raft::lessor::Monotonic;
 use quorate_raft::node::RaftRuntime;
@@ -175,8 +175,8 @@ impl Starting {
         let on_removed = Arc::new(move || reporter.report(StopReason::Removed));
         let ids = |members: &[pb::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
         let founders = match origin {
-            Origin::Founded(members) => ids(members),
-            Origin::Joined(_) => BTreeSet::new(),
+            InitialMembers::Founded(members) => ids(members),
+            InitialMembers::Joined(_) => BTreeSet::new(),
         };
         let level = feature_level();
         // A command may take effect only as long as its caller can wait for it.

@@ -14,7 +14,7 @@ use super::peer_status::{Hex, PeerStatus, Table};
 use super::sources::{Contact, PeerFinder, contact};
 use super::{Row, WaitLog, how_to_add, query_peers, row};
 use crate::config::Config;
-use quorate_datadir::{DataDir, Origin, Record};
+use quorate_datadir::{DataDir, InitialMembers, Record};
 
 /// This member's row in the members table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +131,7 @@ fn is_removed(own: OwnRow, record: Option<&Record>, table: &Table) -> bool {
         (None, _) => false,
         (Some(Some(incarnation)), Some(record)) => incarnation.0 == record.incarnation,
         // The cluster never saw the member start. Only the id of an added member is unique to one history.
-        (Some(None), Some(record)) => matches!(record.origin, Origin::Joined(_)),
+        (Some(None), Some(record)) => matches!(record.origin, InitialMembers::Joined(_)),
         (Some(_), None) => true,
     }
 }
@@ -166,7 +166,7 @@ mod tests {
             member: MemberId(2),
             incarnation: 7,
             log_made: true,
-            origin: Origin::Founded(Vec::new()),
+            origin: InitialMembers::Founded(Vec::new()),
             founded_with: BTreeMap::new(),
             history: Default::default(),
         };

@@ -162,7 +162,7 @@ fn a_member_joins_when_it_is_added() {
         let outcome = start(temp.path(), &[list], &[], &lines);
         let prepared = outcome.prepared.unwrap();
         assert_eq!((prepared.start, prepared.identity.member), (Start::Join, MemberId(2)));
-        let Origin::Joined(members) = prepared.record.origin else {
+        let InitialMembers::Joined(members) = prepared.record.origin else {
             panic!()
         };
         assert_eq!(members.len(), 2);
