@@ -8,6 +8,7 @@ use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
+use quorate_raft::node::service::IncomingSnapshot;
 use quorate_raft::peer::Reason;
 use quorate_runtime::bulk;
 use quorate_store::Incoming;
