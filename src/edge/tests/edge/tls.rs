@@ -206,23 +206,32 @@ async fn revoked_cert_is_refused_on_every_listener() {
 /// An authority may expire while the node runs. Resuming a session must not bypass that.
 #[tokio::test]
 async fn an_authority_that_has_expired_lets_no_client_in() {
-    // Validity periods count whole seconds, so the authority expires up to a second after `end`.
-    let end = std::time::SystemTime::now() + Duration::from_secs(2);
-    let ca = Authority::until(end);
-    let edge = https(ca.mutual_options());
-    let alice = ca.client("alice");
-    let config = ca.client_config(Some(&alice), &["h2"]);
-    assert_eq!(admitted(edge.addr, Arc::clone(&config)).await.as_deref(), Some("alice"));
-    let resumed = connect(edge.addr, Arc::clone(&config)).await.unwrap();
-    assert_eq!(
-        resumed.get_ref().1.handshake_kind(),
-        Some(rustls::HandshakeKind::Resumed)
-    );
-    assert_eq!(admitted(edge.addr, Arc::clone(&config)).await.as_deref(), Some("alice"));
-    while std::time::SystemTime::now() < end + Duration::from_secs(1) {
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    for lifetime_secs in [2, 8, 32] {
+        let expiry = std::time::SystemTime::now() + Duration::from_secs(lifetime_secs);
+        let ca = Authority::until(expiry);
+        let edge = https(ca.mutual_options());
+        let alice = ca.client("alice");
+        let config = ca.client_config(Some(&alice), &["h2"]);
+        let first = admitted(edge.addr, Arc::clone(&config)).await;
+        let resumed = connect(edge.addr, Arc::clone(&config)).await;
+        let last = admitted(edge.addr, Arc::clone(&config)).await;
+        // Validity periods count whole seconds, so the authority expires within a second of `expiry`.
+        if std::time::SystemTime::now() >= expiry - Duration::from_secs(1) {
+            // On a busy machine it may have expired during the handshakes.
+            continue;
+        }
+        assert_eq!([first.as_deref(), last.as_deref()], [Some("alice"); 2]);
+        assert_eq!(
+            resumed.unwrap().get_ref().1.handshake_kind(),
+            Some(rustls::HandshakeKind::Resumed)
+        );
+        while std::time::SystemTime::now() < expiry + Duration::from_secs(1) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(admitted(edge.addr, config).await, None);
+        return;
     }
-    assert_eq!(admitted(edge.addr, config).await, None);
+    panic!("the handshakes never finished while the authority was valid");
 }
 
 /// Files are read correctly in every encoding that Windows and editors use.
