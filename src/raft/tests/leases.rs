@@ -54,8 +54,11 @@ fn every_member_knows_a_lease_once_its_grant_is_acknowledged() {
         for id in 1..150 {
             grant(member(id), id, 1000).await;
             for offset in 0..3 {
+                let begun = Instant::now();
                 assert_eq!(renew(member(id + offset), id).await, Some(1000), "lease {id}");
-                assert_eq!(left(member(id + offset), id).await, 999, "lease {id}");
+                let found = left(member(id + offset), id).await;
+                let least = 999 - begun.elapsed().as_secs() as i64;
+                assert!((least..=999).contains(&found), "lease {id} has {found} s left");
             }
             let revoker = member(id / 3);
             revoke(revoker, id).await;
