@@ -137,7 +137,7 @@ impl StateMachine {
             self.listeners.proposer.already_applied(origin);
             return Ok(());
         }
-        let unreadable = |outcome: &Outcome| outcome.result == Err(quorate_types::Error::AnswerUnreadable);
+        let unreadable = |outcome: &Outcome| outcome.result == Err(quorate_types::Error::ResponseUnreadable);
         if self.outcomes.iter().any(unreadable)
             && let Some(error) = self.applier.take_unread()
         {

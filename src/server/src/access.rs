@@ -227,7 +227,7 @@ fn is_auth_error(status: &Status) -> bool {
         Error::InvalidAuthToken,
         Error::AuthOldRevision,
     ];
-    refusals.iter().any(|known| status.message == known.text())
+    status.kind.is_some_and(|kind| refusals.contains(&kind))
 }
 
 /// Whether a request was refused by old users and roles. Lets this member catch up to find out.

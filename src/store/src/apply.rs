@@ -142,7 +142,7 @@ impl Applier {
         Ok(())
     }
 
-    /// The reason why an outcome since the last call was [`quorate_types::Error::AnswerUnreadable`], if there was one.
+    /// The reason why an outcome since the last call was [`quorate_types::Error::ResponseUnreadable`], if there was one.
     pub fn take_unread(&mut self) -> Option<Error> {
         self.writer.lock().unread.take()
     }

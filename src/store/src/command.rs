@@ -25,7 +25,7 @@ use quorate_types::{Error, Revision};
 pub use wire::command::Kind as Command;
 
 /// The result of a command: the store's revision right after it, and its response or error. The member that took the
-/// request adds the header to the response. After an error nothing was changed, except for [`Error::AnswerUnreadable`]:
+/// request adds the header to the response. After an error nothing was changed, except for [`Error::ResponseUnreadable`]:
 /// then the command took effect, and only this member can't build its response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {

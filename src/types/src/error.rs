@@ -1,7 +1,7 @@
 //! All errors with a fixed text, with their gRPC codes. etcd's clients recognise errors by the text, so each must match
 //! etcd's byte for byte.
 
-use crate::{Code, Status};
+use crate::Code;
 
 macro_rules! catalogue {
     ($($(#[$doc:meta])* $variant:ident = $code:ident, $text:literal;)*) => {
@@ -36,14 +36,16 @@ catalogue! {
     Compacted = OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FutureRevision = OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     NoSpace = ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    /// Not in etcd, which has no quota for v2 keys. The server appends the sizes to the text.
+    V2NoSpace = ResourceExhausted, "etcdserver: mvcc: database space exceeded: no memory for more v2 keys";
     RequestTooLarge = InvalidArgument, "etcdserver: request is too large";
     /// etcd's server sends Unknown here, though its client library also knows a ResourceExhausted form.
     TooManyRequests = Unknown, "etcdserver: too many requests";
-    /// Not in etcd, which builds an answer of any size. etcd's clients treat this as an unknown error and show its
+    /// Not in etcd, which builds a response of any size. etcd's clients treat this as an unknown error and show its
     /// text.
-    AnswerTooLarge = ResourceExhausted, "the answer would take too much memory, so nothing was done: request fewer pairs at a time (set a limit, use fewer ranges in one transaction, omit prev_kv), or retry when the server has less load";
-    /// Not in etcd, which ends the process in this case.
-    AnswerUnreadable = DataLoss, "the request was executed, but its answer needs a value that can't be read from this member's disk: restore the member from its peers or from a snapshot";
+    ResponseTooLarge = ResourceExhausted, "the answer would take too much memory, so nothing was done: request fewer pairs at a time (set a limit, use fewer ranges in one transaction, omit prev_kv), or retry when the server has less load";
+    /// Not in etcd, which exits in this case.
+    ResponseUnreadable = DataLoss, "the request was executed, but its answer needs a value that can't be read from this member's disk: restore the member from its peers or from a snapshot";
     RangeStreamSort = Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamFilter = Unimplemented, "RangeStream does not support revision filters";
 
@@ -83,8 +85,8 @@ catalogue! {
     TimeoutLeaderTransfer = Unknown, "etcdserver: request timed out, leader transfer took too long";
     RequestCanceled = Canceled, "etcdserver: request canceled";
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
-    /// Not in etcd, whose members go on serving data that differ. Clients try another endpoint.
-    MemberInDoubt = Unavailable, "this member's data differ from the cluster's, so it serves none: ask another member";
+    /// Not in etcd, whose members keep serving data that differ. Clients try another endpoint.
+    MemberQuarantined = Unavailable, "this member's data differ from the cluster's, so it serves none: ask another member";
     NotSupportedForLearner = FailedPrecondition, "etcdserver: rpc not supported for learner";
     BadLeaderTransferee = FailedPrecondition, "etcdserver: bad leader transferee";
     ProposalDropped = Unknown, "raft proposal dropped";
@@ -126,12 +128,6 @@ catalogue! {
     LeaderFieldMissing = Unknown, "\"leader\" field must be provided";
     SessionExpired = Unknown, "mutex: session is expired";
     LostWatcher = Unknown, "lost watcher waiting for delete";
-}
-
-impl From<Error> for Status {
-    fn from(error: Error) -> Self {
-        Status::new(error.code(), error.text())
-    }
 }
 
 impl std::fmt::Display for Error {
@@ -190,6 +186,7 @@ pub mod watch_cancel {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Status;
     use std::collections::HashSet;
 
     #[test]

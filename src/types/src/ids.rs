@@ -10,7 +10,7 @@ impl Revision {
     /// The revision of an empty store. The first write makes revision 2.
     pub const FIRST: Revision = Revision(1);
 
-    /// Reads `RangeRequest.revision`. `None`: the client asks for the latest revision, which it does with any number
+    /// Reads `RangeRequest.revision`. `None`: the client requests the latest revision, which it does with any number
     /// below 1.
     pub fn from_range(raw: i64) -> Option<Self> {
         (raw > 0).then_some(Self(raw))

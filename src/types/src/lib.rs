@@ -3,7 +3,7 @@
 //! * [`proto`]: the messages of `proto/`, with byte fields as [`bytes::Bytes`];
 //! * [`ids`]: newtypes for numbers on the wire;
 //! * [`key_range`]: the meaning of `key` and `range_end`, shared by all calls;
-//! * [`status`]: a gRPC code with its text;
+//! * [`code`], [`status`]: a gRPC code, and a code with its text;
 //! * [`error`]: every text that a client can match on, with its code;
 //! * [`url`]: the URLs of members;
 //! * [`founding`]: etcd's hashes for the ids of members and clusters;
@@ -15,6 +15,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod code;
 pub mod encoding;
 pub mod error;
 pub mod founding;
@@ -33,8 +34,9 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));
 }
 
+pub use code::Code;
 pub use error::Error;
 pub use ids::{ClusterId, LeaseId, Lineage, MemberId, Revision, Term};
 pub use key_range::{KeyRange, RangeEnd};
-pub use status::{Code, Status};
+pub use status::Status;
 pub use url::{Scheme, Url};

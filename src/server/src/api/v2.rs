@@ -97,7 +97,7 @@ impl V2 {
             return refused("this member has not started yet");
         };
         if member.node.is_quarantined() && below(&path, b"/v2/keys").is_some() {
-            return refused(Error::MemberInDoubt.text());
+            return refused(Error::MemberQuarantined.text());
         }
         Ok((member, path))
     }

@@ -65,7 +65,7 @@ impl Services {
             return Err(Error::NotSupportedForLearner.into());
         }
         if member.node.is_quarantined() && serves_data(method) {
-            return Err(Error::MemberInDoubt.into());
+            return Err(Error::MemberQuarantined.into());
         }
         if call.client_api_version().is_err() {
             return Err(Error::InvalidClientApiVersion.into());

@@ -22,9 +22,6 @@ const SMALL_DELETION_BYTES: usize = 2 << 20;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Begins the message for a refused write of a v2 key.
-const V2_FULL: &str = "etcdserver: mvcc: database space exceeded: no memory for more v2 keys";
-
 pub struct MemoryQuota {
     state_bytes: usize,
     v2_bytes: usize,
@@ -54,11 +51,6 @@ pub enum Full {
     State,
     V2Keys,
     Deletion,
-}
-
-/// Whether this is the refusal of a v2 write.
-pub fn is_v2_full(status: &Status) -> bool {
-    status.message.starts_with(V2_FULL)
 }
 
 impl MemoryQuota {
@@ -118,22 +110,28 @@ impl MemoryQuota {
         self.refusals.fetch_add(1, Ordering::Relaxed);
         self.warn(store);
         let used = store.footprint();
-        let message = match full {
+        match full {
             // etcd's clients recognise this error by its exact text.
-            Full::State => return Error::NoSpace.into(),
-            Full::V2Keys => format!(
-                "{V2_FULL} (they use {} of {} bytes, all stored state uses {} of {}); delete keys or raise the \
-                 member's memory limit",
-                used.v2_keys,
-                self.v2_bytes,
-                used.total(),
-                self.state_bytes,
+            Full::State => Error::NoSpace.into(),
+            Full::V2Keys => Status {
+                message: format!(
+                    "{} (they use {} of {} bytes, all stored state uses {} of {}); delete keys or raise the \
+                     member's memory limit",
+                    Error::V2NoSpace,
+                    used.v2_keys,
+                    self.v2_bytes,
+                    used.total(),
+                    self.state_bytes,
+                )
+                .into(),
+                ..Error::V2NoSpace.into()
+            },
+            Full::Deletion => Status::new(
+                Code::ResourceExhausted,
+                "etcdserver: not enough memory to delete these keys at once; delete smaller ranges and \
+                 compact between them, or raise the member's memory limit",
             ),
-            Full::Deletion => "etcdserver: not enough memory to delete these keys at once; delete smaller ranges and \
-                               compact between them, or raise the member's memory limit"
-                .to_owned(),
-        };
-        Status::new(Code::ResourceExhausted, message)
+        }
     }
 
     fn warn(&self, store: &Store) {

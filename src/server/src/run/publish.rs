@@ -106,7 +106,7 @@ async fn publish_self(member: &Arc<Member>, publish: Command, config: &Config, s
         };
         state.publish_startup_status(StartupStatus {
             stage: Stage::Waiting,
-            lost: (refused.message == Error::MemberOtherData.text()).then_some(lost),
+            lost: refused.is(Error::MemberOtherData).then_some(lost),
             reasons: vec![refused.message.to_string()],
             ..StartupStatus::starting(member.cluster, member.id)
         });
@@ -117,7 +117,7 @@ async fn publish_self(member: &Arc<Member>, publish: Command, config: &Config, s
 fn is_refusal(error: &Status) -> bool {
     [Error::MemberOtherData, Error::MemberNotFound]
         .iter()
-        .any(|refusal| error.message == refusal.text())
+        .any(|refusal| error.is(*refusal))
 }
 
 /// Retries a command whose outcome is unknown. This is safe because both commands may be applied twice.
@@ -139,5 +139,5 @@ async fn propose_with_retry(member: &Arc<Member>, command: &Command) -> Result<(
 
 /// Whether a retry may succeed. It can't when this member is stopping.
 fn is_retryable(error: &Status) -> bool {
-    matches!(error.code, Code::Unavailable | Code::DeadlineExceeded) && error.message != Error::Stopped.text()
+    matches!(error.code, Code::Unavailable | Code::DeadlineExceeded) && !error.is(Error::Stopped)
 }

@@ -147,7 +147,7 @@ impl<'s> Step<'s> {
             Ok(_) if unreadable.is_some() => {
                 self.fills.truncate(fills);
                 self.unread = self.unread.take().or(unreadable);
-                Err(ApiError::AnswerUnreadable)
+                Err(ApiError::ResponseUnreadable)
             }
             Ok(reply) => Ok(reply),
             Err(Error::Refused(refusal)) => {

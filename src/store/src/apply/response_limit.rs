@@ -89,7 +89,7 @@ impl<'r> EarlierOps<'r> {
     fn charge(&mut self, bytes: usize) -> Result<(), ApiError> {
         self.response_bytes = self.response_bytes.saturating_add(bytes);
         if self.response_bytes > self.budget {
-            return Err(ApiError::AnswerTooLarge);
+            return Err(ApiError::ResponseTooLarge);
         }
         Ok(())
     }

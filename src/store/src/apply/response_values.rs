@@ -41,7 +41,7 @@ fn fill_each(shared: &Shared, outcomes: &mut [Outcome], mut fills: &[Option<RowI
         match read(shared, own) {
             Ok(values) => put_in(std::slice::from_mut(outcome), values),
             Err(error) => {
-                outcome.result = Err(ApiError::AnswerUnreadable);
+                outcome.result = Err(ApiError::ResponseUnreadable);
                 failure.get_or_insert(error);
             }
         }

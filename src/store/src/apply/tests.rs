@@ -112,8 +112,8 @@ fn a_value_that_cannot_be_read_costs_one_response() {
     node.store.flush().unwrap();
 
     let outcomes = node.apply(vec![sorted_by_value(), put_prev("bad"), put_prev("good")]);
-    assert_eq!(outcomes[0].result, Err(ApiError::AnswerUnreadable));
-    assert_eq!(outcomes[1].result, Err(ApiError::AnswerUnreadable));
+    assert_eq!(outcomes[0].result, Err(ApiError::ResponseUnreadable));
+    assert_eq!(outcomes[1].result, Err(ApiError::ResponseUnreadable));
     let Ok(Reply::Put(pb::PutResponse {
         prev_kv: Some(prev), ..
     })) = &outcomes[2].result

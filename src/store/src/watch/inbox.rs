@@ -8,9 +8,8 @@ use crate::command::Principal;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::work::OnWork;
 use parking_lot::{Condvar, Mutex};
-use quorate_types::Revision;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
-use std::borrow::Cow;
+use quorate_types::{Revision, Status};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +29,7 @@ pub(super) enum Request {
     Create(StreamId, WatchCreateRequest),
     /// A create request that was refused before it came here, for lack of permission. Its response is sent in order
     /// with the others.
-    Refuse(StreamId, Cow<'static, str>),
+    Refuse(StreamId, Status),
     Cancel(StreamId, i64),
     Progress(StreamId),
     /// The stream's outbox has room again.

@@ -8,11 +8,6 @@ use quorate_types::{Error, Revision, Status};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The reason that a client gets when it may not watch a range. As in etcd, it is the text of a gRPC status.
-pub(super) fn forbidden(refusal: Error) -> Cow<'static, str> {
-    Status::from(refusal).to_string().into()
-}
-
 /// The fields of a response header that the server fills in. The revision is in the response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
@@ -33,6 +28,8 @@ pub struct Response {
     /// Not 0 when compaction ended the watcher.
     pub compact_revision: i64,
     pub cancel_reason: Cow<'static, str>,
+    /// The error behind `cancel_reason`, if authorization failed.
+    pub(super) auth_error: Option<Error>,
     /// Whether more fragments of this response follow.
     pub fragment: bool,
     pub(super) events: Events,
@@ -95,6 +92,14 @@ impl Response {
         }
     }
 
+    /// The response to a create request that is not authorized. As in etcd, the reason is the text of a gRPC status.
+    pub(super) fn unauthorized(revision: Revision, status: &Status) -> Self {
+        Self {
+            auth_error: status.kind,
+            ..Self::refused(revision, status.to_string().into())
+        }
+    }
+
     pub(super) fn compacted(watch_id: i64, at: i64) -> Self {
         Self {
             watch_id,
@@ -110,7 +115,8 @@ impl Response {
             watch_id,
             revision,
             canceled: true,
-            cancel_reason: forbidden(refusal),
+            cancel_reason: Status::from(refusal).to_string().into(),
+            auth_error: Some(refusal),
             ..Self::default()
         }
     }
@@ -118,10 +124,7 @@ impl Response {
     /// Whether a watcher was ended or refused because of its caller's credentials or permissions.
     pub fn is_forbidden(&self) -> bool {
         let refusals = [Error::UserEmpty, Error::PermissionDenied, Error::InvalidAuthToken];
-        self.canceled
-            && refusals
-                .iter()
-                .any(|refusal| self.cancel_reason.ends_with(refusal.text()))
+        self.auth_error.is_some_and(|error| refusals.contains(&error))
     }
 
     pub(super) fn progress(watch_id: i64, revision: Revision) -> Self {

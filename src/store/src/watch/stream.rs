@@ -5,8 +5,8 @@ use super::inbox::{Request, StreamId};
 use super::outbox::{Outbox, Popped};
 use super::response::Response;
 use crate::command::Principal;
+use quorate_types::Status;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -64,8 +64,8 @@ impl WatchStream {
 
     /// Responds to a create request that is not allowed, in order with the other responses: `created` and `canceled`
     /// with this reason, watch id −1.
-    pub fn refuse(&mut self, reason: impl Into<Cow<'static, str>>) {
-        self.request(Request::Refuse(self.id, reason.into()));
+    pub fn refuse(&mut self, reason: Status) {
+        self.request(Request::Refuse(self.id, reason));
     }
 
     pub fn cancel(&mut self, watch_id: i64) {

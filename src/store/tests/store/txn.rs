@@ -261,7 +261,7 @@ fn responses_that_do_not_fit_are_refused_everywhere() {
     let (_, mut before) = both(vec![put("a", "2")]);
     for (number, command) in refused.into_iter().enumerate() {
         let (outcomes, after) = both(vec![command]);
-        assert_eq!(outcomes[0].result, Err(ApiError::AnswerTooLarge), "refused {number}");
+        assert_eq!(outcomes[0].result, Err(ApiError::ResponseTooLarge), "refused {number}");
         assert_eq!(after, before, "nothing was changed by {number}");
         before = after;
     }
@@ -286,7 +286,7 @@ fn responses_that_do_not_fit_are_refused_everywhere() {
     let (outcomes, _) = both(crowd);
     let refused = outcomes
         .iter()
-        .filter(|outcome| outcome.result == Err(ApiError::AnswerTooLarge));
+        .filter(|outcome| outcome.result == Err(ApiError::ResponseTooLarge));
     assert_eq!(refused.count(), 16);
     assert!(outcomes[20].result.is_ok());
     let responses = outcomes.iter().filter(|outcome| outcome.result.is_ok()).count();
@@ -295,7 +295,7 @@ fn responses_that_do_not_fit_are_refused_everywhere() {
     // A delete that requests the previous pairs of everything.
     both((0..70).map(|number| large(&format!("x{number}"))).collect());
     let (outcomes, _) = both(vec![Command::DeleteRange(delete_all(true))]);
-    assert_eq!(outcomes[0].result, Err(ApiError::AnswerTooLarge));
+    assert_eq!(outcomes[0].result, Err(ApiError::ResponseTooLarge));
     let (outcomes, _) = both(vec![Command::DeleteRange(delete_all(false))]);
     assert!(matches!(&outcomes[0].result, Ok(Reply::DeleteRange(deleted)) if deleted.deleted > 70));
 }

@@ -8,7 +8,6 @@ use quorate_types::{Code, Error as ApiError, Status};
 
 use super::response;
 use crate::access::v2::Refused;
-use crate::quota::memory::is_v2_full;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $message:literal;)*) => {
@@ -118,7 +117,7 @@ impl From<Refused> for KeyError {
 
 impl From<Status> for KeyError {
     fn from(status: Status) -> Self {
-        if is_v2_full(&status) {
+        if status.is(ApiError::V2NoSpace) {
             return Self::full(status.message.into_owned());
         }
         // etcd's v2 API has no error for a missing leader.

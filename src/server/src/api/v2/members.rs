@@ -137,17 +137,17 @@ async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: R
 }
 
 fn unknown_or_refused(id: u64, error: Status) -> Response {
-    match error.message == Error::MemberNotFound.text() {
+    match error.is(Error::MemberNotFound) {
         true => response::error(404, &format!("No such member: {id:x}")),
         false => refused(error),
     }
 }
 
 fn refused(error: Status) -> Response {
-    if error.message == Error::PeerUrlExists.text() {
+    if error.is(Error::PeerUrlExists) {
         return response::error(409, "membership: peerURL exists");
     }
-    if error.message == Error::MemberExists.text() {
+    if error.is(Error::MemberExists) {
         return response::error(409, "membership: ID exists");
     }
     tracing::warn!(%error, "refused a membership change of the v2 API");

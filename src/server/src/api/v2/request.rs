@@ -59,7 +59,7 @@ impl KeyRequest {
         };
         let (prev_index, wait_index) = (index("prevIndex")?, index("waitIndex")?);
         let recursive = switch("recursive")?;
-        switch("sorted")?; // all answers are sorted
+        switch("sorted")?; // all responses are sorted
         let (wait, dir, quorum, stream) = (switch("wait")?, switch("dir")?, switch("quorum")?, switch("stream")?);
         if wait && method != Method::GET {
             return Err(invalid(r#""wait" can only be used with GET requests"#));

@@ -79,7 +79,7 @@ async fn requests(
                         stream.set_principal(principal);
                         stream.create(create);
                     }
-                    Err(refused) => stream.refuse(refused.to_string()),
+                    Err(refused) => stream.refuse(refused),
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => stream.lock().cancel(cancel.watch_id),

@@ -2,7 +2,7 @@
 
 use super::super::inbox::{Request, StreamId};
 use super::super::outbox::{Outbox, QueuePosition};
-use super::super::response::{Response, forbidden};
+use super::super::response::Response;
 use super::{Dispatcher, State, Stream, Watcher};
 use crate::command::Principal;
 use crate::tables::auth::permissions::Reader;
@@ -40,7 +40,7 @@ impl Dispatcher {
                 }
             }
             Request::Refuse(stream, reason) => {
-                let reply = Response::refused(self.revision(), reason);
+                let reply = Response::unauthorized(self.revision(), &reason);
                 self.reply(stream, Some(reply));
             }
             Request::Cancel(stream, id) => {
@@ -126,7 +126,7 @@ impl Dispatcher {
         }
         // The caller has lost the right since the request came in.
         if let Some(refusal) = reader.refusal(&range) {
-            return Created::Refused(Response::refused(revision, forbidden(refusal)));
+            return Created::Refused(Response::unauthorized(revision, &refusal.into()));
         }
         let id = if request.watch_id == 0 {
             open.free_id()

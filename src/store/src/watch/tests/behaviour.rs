@@ -88,7 +88,7 @@ fn created_refused_and_cancelled_are_sent_in_the_order_of_the_requests() {
     let mut world = World::new();
     let mut stream = world.hub.stream();
     stream.create(watch("a", "", 0));
-    stream.refuse("rpc error: code = PermissionDenied desc = etcdserver: permission denied");
+    stream.refuse(quorate_types::Error::PermissionDenied.into());
     stream.cancel(0);
     stream.cancel(0);
     stream.cancel(77);
