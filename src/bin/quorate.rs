@@ -7,7 +7,7 @@ use std::process::ExitCode;
 static ALLOCATOR: quorate_allocator::MiMalloc = quorate_allocator::MiMalloc;
 
 fn main() -> ExitCode {
-    quorate_nss::use_builtin_sources();
+    quorate_os::nss::use_builtin_sources();
     quorate_runtime::panics::abort_on_panic();
     quorate_allocator::shorten_purge_delay();
     quorate_server::exec_named_program().unwrap_or_else(quorate_server::main)

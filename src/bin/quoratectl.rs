@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    quorate_nss::use_builtin_sources();
+    quorate_os::nss::use_builtin_sources();
     quorate_runtime::panics::abort_on_panic();
     quorate_ctl::run_as(std::env::args_os(), &mut std::io::stdout(), &mut std::io::stderr())
 }

@@ -9,6 +9,7 @@
 //! * [`usage`]: CPU time and memory of any process.
 //! * [`exec`]: replaces this process without losing a signal.
 //! * [`systemd`]: the sockets for notifications and for the journal.
+//! * [`nss`]: host name lookups of statically linked programs.
 //! * `dns`: the system's name servers.
 //!
 //! These modules state the contracts. `linux` and `portable` implement the same functions, and the build selects one of
@@ -25,6 +26,7 @@ pub mod dns;
 pub mod exec;
 pub mod fs;
 pub mod machine;
+pub mod nss;
 pub mod process;
 pub mod systemd;
 pub mod thread;

@@ -2,6 +2,8 @@
 //!
 //! Even a static glibc loads the modules that `/etc/nsswitch.conf` names. Common ones, such as systemd's `myhostname`,
 //! crash a static program at its first lookup.
+//!
+//! Only a static program shows the effect, so `tests/packaging/resolver` compiles this file alone and tests it.
 
 /// Restricts lookups to `/etc/hosts` and DNS, which need no module. Does nothing in a dynamically linked program.
 ///
