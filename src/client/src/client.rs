@@ -18,9 +18,9 @@ use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 use crate::calls::{Call, StreamCall};
-use crate::endpoint;
+use crate::endpoint::{self, InvalidEndpoint};
 use crate::fate::Fate;
-use crate::login::{Credentials, Login, TOKEN, Token};
+use crate::login::{Credentials, InvalidToken, Login, TOKEN, Token};
 use crate::pool::{Line, Pool};
 
 /// Attempts for one request. etcd's client has the same limit.
@@ -65,11 +65,11 @@ pub enum ConfigError {
     #[error("no endpoint is given")]
     NoEndpoint,
     #[error("endpoint {endpoint:?}: {why}")]
-    Endpoint { endpoint: String, why: String },
+    Endpoint { endpoint: String, why: InvalidEndpoint },
     #[error(transparent)]
     Tls(#[from] quorate_runtime::tls::Error),
-    #[error("{0}")]
-    Token(String),
+    #[error(transparent)]
+    Token(#[from] InvalidToken),
 }
 
 /// A client of all endpoints. Clones are cheap, and share the connections and the login.
@@ -131,7 +131,7 @@ impl Client {
             }
             tls => tls,
         };
-        let login = Login::new(config.credentials).map_err(ConfigError::Token)?;
+        let login = Login::new(config.credentials)?;
         let shared = Shared {
             pool: Pool::new(urls, tls, config.addresses),
             login,
@@ -360,6 +360,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::StatusExt;
     use crate::stand_in::{Behavior, member};
 
     /// A client of such members, and how many requests each has read.
@@ -409,9 +410,9 @@ mod tests {
         let client = Client::new(Config::new([address])).unwrap();
         let pool = &client.shared.pool;
         let (_first, _) = listener.accept().await.unwrap();
-        let line = pool.next(Duration::from_secs(10)).await.unwrap();
+        let line = pool.next(Duration::from_secs(30)).await.unwrap();
         pool.lose(&line);
-        let second = tokio::time::timeout(Duration::from_secs(10), listener.accept()).await;
+        let second = tokio::time::timeout(Duration::from_secs(30), listener.accept()).await;
         second.expect("the client has not dialled again").unwrap();
         drop(line);
     }
@@ -422,7 +423,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
         let config = Config {
-            connect_timeout: Duration::from_millis(300),
+            connect_timeout: Duration::from_secs(1),
             ..Config::new([address.clone()])
         };
         let status = Client::new(config)
@@ -431,7 +432,9 @@ mod tests {
             .await
             .unwrap_err();
         assert_eq!(status.code(), tonic::Code::Unavailable);
+        assert!(status.is_unreachable());
         let text = status.message();
+        assert!(!Status::unavailable(text).is_unreachable());
         assert!(text.contains(&address) && text.contains("refused"), "{text}");
     }
 

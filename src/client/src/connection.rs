@@ -15,17 +15,18 @@ use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use quorate_runtime::tls::{Alpn, ClientTls, explain};
+use quorate_runtime::error_chain::with_causes;
+use quorate_runtime::tls::{Alpn, ClientTls};
 use quorate_types::Url;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::http::{Direct, Proxies};
-use crate::preface::Preface;
+use crate::preface::{self, Preface};
+use crate::socket::{self, DialError, Stream};
 
 /// How often an idle request stream asks whether the server is still there. etcd's server refuses clients that ask more
 /// often than every 5 s.
@@ -35,7 +36,22 @@ const PING_TIMEOUT: Duration = Duration::from_secs(6);
 /// Resolves when the connection has ended.
 pub type Ended = oneshot::Receiver<Infallible>;
 
-/// Where a connection leads.
+/// A failure to open a connection. The text includes the causes.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error(transparent)]
+    Proxy(#[from] crate::http::Error),
+    #[error("{0}: {1}")]
+    Uri(String, http::uri::InvalidUri),
+    #[error("{}", with_causes(.0))]
+    Handshake(tonic::transport::Error),
+    #[error(transparent)]
+    Preface(#[from] preface::Error),
+}
+
+/// The server to connect to.
 #[derive(Clone)]
 pub struct End {
     pub url: Url,
@@ -44,10 +60,11 @@ pub struct End {
     pub tls: Option<Arc<ClientTls>>,
 }
 
-/// Connects to `end`. The caller sets the deadline. The error says what failed, in words for users.
-pub async fn open(end: &End) -> Result<(Channel, Ended), String> {
+/// Connects to `end`. The caller sets the deadline.
+pub async fn open(end: &End) -> Result<(Channel, Ended), Error> {
     let url = &end.url;
-    let io = dial(end).await?;
+    let io = socket_or_tunnel(url, end.address).await?;
+    let io = socket::secure(url, end.tls.as_ref(), Alpn::H2, io).await?;
     let (alive, ended) = oneshot::channel();
     let authority = match url.socket_path() {
         Some(_) => "localhost".to_owned(), // as in gRPC's Go library
@@ -55,7 +72,7 @@ pub async fn open(end: &End) -> Result<(Channel, Ended), String> {
     };
     // The address is `http` because the connection has TLS already. The origin gives requests their scheme.
     let scheme = if url.is_tls() { "https" } else { "http" };
-    let parsed = |text: String| text.parse::<Uri>().map_err(|error| format!("{text}: {error}"));
+    let parsed = |text: String| text.parse::<Uri>().map_err(|error| Error::Uri(text, error));
     let endpoint = Endpoint::from(parsed(format!("http://{authority}"))?)
         .origin(parsed(format!("{scheme}://{authority}"))?)
         .http2_keep_alive_interval(PING_INTERVAL)
@@ -69,85 +86,29 @@ pub async fn open(end: &End) -> Result<(Channel, Ended), String> {
         _alive: alive,
     };
     let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
-    let channel = channel.map_err(|error| explained(&error))?;
+    let channel = channel.map_err(Error::Handshake)?;
     accepted.await?;
     Ok((channel, ended))
 }
 
-async fn dial(end: &End) -> Result<Box<dyn Stream>, String> {
-    let io = socket_or_tunnel(&end.url, end.address).await?;
-    secure(&end.url, end.tls.as_ref(), Alpn::H2, io).await
-}
-
 /// Uses the proxy of the environment, as gRPC's Go library does. A given address is dialled directly.
-pub async fn socket_or_tunnel(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Stream>, String> {
-    match Proxies::from_env().select_for_grpc(url).filter(|_| address.is_none()) {
-        Some(proxy) => proxy
-            .tunnel(&Direct::default(), url)
-            .await
-            .map_err(|error| error.to_string()),
-        None => socket(url, address).await,
-    }
+async fn socket_or_tunnel(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Stream>, Error> {
+    Ok(
+        match Proxies::from_env().select_for_grpc(url).filter(|_| address.is_none()) {
+            Some(proxy) => proxy.tunnel(&Direct::default(), url).await?,
+            None => socket::connect(url, address).await?,
+        },
+    )
 }
 
-pub async fn socket(url: &Url, address: Option<IpAddr>) -> Result<Box<dyn Stream>, String> {
-    Ok(match url.socket_path() {
-        Some(path) => Box::new(UnixStream::connect(path).await.map_err(|error| error.to_string())?),
-        None => {
-            // Go dials the local host if the URL names none.
-            let host = if url.host.is_empty() { "localhost" } else { &url.host };
-            let stream = match address {
-                Some(address) => TcpStream::connect((address, url.port)).await,
-                None => TcpStream::connect((host, url.port)).await,
-            };
-            let stream = stream.map_err(|error| error.to_string())?;
-            stream.set_nodelay(true).map_err(|error| error.to_string())?;
-            Box::new(stream)
-        }
-    })
+/// The certificate that the server at `url` shows, in DER. `None` if there is no connection or no certificate.
+pub async fn server_certificate(url: &Url, tls: &Arc<ClientTls>) -> Option<Vec<u8>> {
+    let name = ServerName::try_from(url.host.clone()).ok()?;
+    let stream = socket_or_tunnel(url, None).await.ok()?;
+    let stream = tls.connect(name, Alpn::None, stream).await.ok()?;
+    let (_, session) = stream.get_ref();
+    Some(session.peer_certificates()?.first()?.to_vec())
 }
-
-/// Adds TLS where the URL asks for it.
-pub async fn secure(
-    url: &Url,
-    tls: Option<&Arc<ClientTls>>,
-    protocol: Alpn,
-    io: Box<dyn Stream>,
-) -> Result<Box<dyn Stream>, String> {
-    let Some(tls) = tls.filter(|_| url.is_tls()) else {
-        return Ok(io);
-    };
-    // The certificate of a socket names its file, as in etcd's client.
-    let name = match url.socket_path() {
-        Some(path) => path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-        None => url.host.clone(),
-    };
-    let name = ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is no host name"))?;
-    match tls.connect(name, protocol, io).await {
-        Ok(io) => Ok(Box::new(io)),
-        Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-            Err(format!("{} during the TLS handshake", explain(&error)))
-        }
-        Err(error) => Err(explain(&error)),
-    }
-}
-
-/// An error with its causes, without those that only repeat it.
-fn explained(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let more = next.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = next.source();
-    }
-    text
-}
-
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Dropping it reports the end of the connection.
 struct Connection {

@@ -2,13 +2,18 @@
 
 use quorate_types::Url;
 
+/// An endpoint that is not a valid URL. The text is that of Go's parser.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidEndpoint(String);
+
 /// Reads `https://host:port`, `unix:///path` or `host:port`. The last form uses TLS if `tls` is set, as etcd's client
 /// does. A path after the port is ignored, because many people type a slash there. A user and a password are
 /// ignored, as in etcdctl.
-pub fn parse(text: &str, tls: bool) -> Result<Url, String> {
+pub fn parse(text: &str, tls: bool) -> Result<Url, InvalidEndpoint> {
     let text = text.trim();
     if text.starts_with("unix:") || text.starts_with("unixs:") {
-        return Url::parse(text);
+        return Url::parse(text).map_err(InvalidEndpoint);
     }
     let (scheme, rest) = match text.split_once("://") {
         Some(parts) => parts,
@@ -17,7 +22,7 @@ pub fn parse(text: &str, tls: bool) -> Result<Url, String> {
     };
     let address = rest.split('/').next().unwrap_or_default();
     let address = address.rsplit('@').next().unwrap_or_default();
-    Url::parse(&format!("{scheme}://{address}"))
+    Url::parse(&format!("{scheme}://{address}")).map_err(InvalidEndpoint)
 }
 
 #[cfg(test)]

@@ -6,8 +6,10 @@
 
 use std::error::Error;
 
-use quorate_types::Error as Known;
+use quorate_types::Error as ApiError;
 use tonic::{Code, ConnectError, Status};
+
+use crate::status::StatusExt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -39,11 +41,10 @@ impl Fate {
             }
             cause = error.source();
         }
-        let says = |error: Known| status.message() == error.text();
-        if says(Known::InvalidAuthToken) || says(Known::UserEmpty) {
+        if status.is(ApiError::InvalidAuthToken) || status.is(ApiError::UserEmpty) {
             return Self::TokenRefused;
         }
-        if says(Known::AuthOldRevision) {
+        if status.is(ApiError::AuthOldRevision) {
             return Self::RightsChanged;
         }
         // tonic reports broken connections with several codes.

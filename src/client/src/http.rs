@@ -23,10 +23,10 @@ use http::{HeaderValue, Request, Response};
 use quorate_types::Url;
 
 pub use self::connection::Connection;
-pub use self::dial::{Dial, Dialing, Direct, certificate};
+pub use self::dial::{Dial, Dialing, Direct};
 pub use self::location::{InvalidUrl, Location};
 pub use self::proxy::{Proxies, Proxy};
-pub use crate::connection::Stream;
+pub use crate::socket::{DialError, Stream};
 
 /// As in Go.
 const REDIRECTS_MAX: usize = 10;
@@ -37,7 +37,7 @@ pub const BODY_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("dial {server}: {reason}")]
-    Connect { server: Url, reason: String },
+    Connect { server: Url, reason: DialError },
     #[error("proxy {proxy}: {reason}")]
     Proxy { proxy: String, reason: String },
     #[error("exchange HTTP: {0}")]

@@ -23,16 +23,19 @@ mod keep_alive;
 mod login;
 mod pool;
 mod preface;
+mod socket;
 pub mod srv;
 #[cfg(test)]
 mod stand_in;
+mod status;
 mod watch;
 
 pub use calls::{Call, StreamCall};
 pub use client::{Client, Config, ConfigError};
+pub use connection::server_certificate;
 pub use keep_alive::KeepAlive;
-pub use login::Credentials;
-pub use pool::UNREACHABLE;
+pub use login::{Credentials, InvalidToken};
 pub use quorate_runtime::tls::{ClientTls, ClientTlsOptions, Trust};
+pub use status::StatusExt;
 pub use tonic::{Code, Status};
 pub use watch::Watch;

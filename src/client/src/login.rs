@@ -10,6 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::client::unary;
+use crate::status::StatusExt;
 
 /// The metadata key in which etcd's servers look for the token.
 pub const TOKEN: &str = "token";
@@ -38,6 +39,10 @@ impl fmt::Debug for Credentials {
 
 pub type Token = MetadataValue<Ascii>;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the token has characters that HTTP does not allow")]
+pub struct InvalidToken;
+
 /// The token in use.
 #[derive(Debug)]
 enum Held {
@@ -55,8 +60,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Fails if a token has characters that HTTP does not allow.
-    pub fn new(credentials: Credentials) -> Result<Self, String> {
+    pub fn new(credentials: Credentials) -> Result<Self, InvalidToken> {
         let held = match &credentials {
             Credentials::None => Held::Present(None),
             Credentials::Password { .. } => Held::Missing,
@@ -85,8 +89,8 @@ impl Login {
             password: password.clone(),
         };
         let token = match unary(channel.clone(), Request::new(request)).await {
-            Ok(answer) => Some(usable(&answer.token).map_err(Status::internal)?),
-            Err(status) if status.message() == Error::AuthNotEnabled.text() => None,
+            Ok(answer) => Some(usable(&answer.token).map_err(|error| Status::internal(error.to_string()))?),
+            Err(status) if status.is(Error::AuthNotEnabled) => None,
             Err(status) => return Err(status),
         };
         *held = Held::Present(token.clone());
@@ -105,9 +109,9 @@ impl Login {
     }
 }
 
-fn usable(token: &str) -> Result<Token, String> {
+fn usable(token: &str) -> Result<Token, InvalidToken> {
     let token: Result<Token, _> = token.parse();
-    let mut token = token.map_err(|_| "the token has characters that HTTP does not allow".to_owned())?;
+    let mut token = token.map_err(|_| InvalidToken)?;
     token.set_sensitive(true);
     Ok(token)
 }

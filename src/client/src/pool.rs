@@ -14,6 +14,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::connection::{self, End};
+use crate::status;
 
 /// How long a dial may take, with the TLS handshake.
 const DIAL_MAX: Duration = Duration::from_secs(20);
@@ -21,9 +22,6 @@ const DIAL_MAX: Duration = Duration::from_secs(20);
 const REDIAL_FIRST: Duration = Duration::from_secs(1);
 const REDIAL_GROWTH: f64 = 1.6;
 const REDIAL_MAX: Duration = Duration::from_secs(120);
-
-/// What the error begins with if there is no connection.
-pub const UNREACHABLE: &str = "no endpoint can be reached";
 
 /// The state of the connection to one endpoint.
 #[derive(Clone, Debug)]
@@ -132,7 +130,7 @@ impl Pool {
             Link::Dialling | Link::Open(_) => format!("{url}: no answer yet"),
         });
         let reasons: Vec<_> = reasons.collect();
-        Status::unavailable(format!("{UNREACHABLE}: {}", reasons.join("; ")))
+        status::unreachable(&reasons)
     }
 }
 
@@ -160,7 +158,7 @@ async fn keep(at: usize, end: End, links: Links) {
                 }
                 // A server that closes each connection at once must not be dialled in a tight loop.
             }
-            Ok(Err(why)) => set(Link::Down(why)),
+            Ok(Err(error)) => set(Link::Down(error.to_string())),
             Err(_) => set(Link::Down(format!("no connection within {DIAL_MAX:?}"))),
         }
         tokio::time::sleep(pause).await;

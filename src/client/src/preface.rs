@@ -13,31 +13,47 @@ use tokio::sync::oneshot;
 /// how long to wait for it.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-type Verdict = Result<(), String>;
+/// The reason why the server's preface did not arrive.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the server expects TLS")]
+    ExpectsTls,
+    #[error("the server responds with HTTP/1, but the v3 API needs HTTP/2")]
+    Http1,
+    /// Only the text, because the reader of the connection gets the error itself.
+    #[error("{0}")]
+    Tls(String),
+    #[error("the server closed the connection after the TLS handshake, perhaps because of the client certificate")]
+    ClosedAfterHandshake,
+    #[error("the server closed the connection at once, perhaps because it expects TLS")]
+    ClosedImmediately,
+    #[error("the connection has ended")]
+    Dropped,
+}
 
 /// Observes the reads and writes of a connection until the server's HTTP/2 preface arrives.
 pub struct Preface {
-    verdict: Option<oneshot::Sender<Verdict>>,
+    outcome: Option<oneshot::Sender<Result<(), Error>>>,
     is_tls: bool,
 }
 
 impl Preface {
     /// The future resolves when the connection can be used, or with the reason why it can't.
-    pub fn new(is_tls: bool) -> (Self, impl Future<Output = Verdict>) {
+    pub fn new(is_tls: bool) -> (Self, impl Future<Output = Result<(), Error>>) {
         let (sender, receiver) = oneshot::channel();
         let accepted = async move {
             tokio::select! {
                 biased;
-                verdict = receiver => verdict.unwrap_or_else(|_| Err("the connection has ended".to_owned())),
+                outcome = receiver => outcome.unwrap_or(Err(Error::Dropped)),
                 () = tokio::time::sleep(SILENCE_MAX), if !is_tls => Ok(()),
             }
         };
-        let verdict = Some(sender);
-        (Self { verdict, is_tls }, accepted)
+        let outcome = Some(sender);
+        (Self { outcome, is_tls }, accepted)
     }
 
     pub fn on_read(&mut self, result: Result<&[u8], &io::Error>) {
-        if let Some(sender) = self.verdict.take() {
+        if let Some(sender) = self.outcome.take() {
             // The dial may have stopped waiting.
             let _ = sender.send(self.judge(result));
         }
@@ -46,23 +62,20 @@ impl Preface {
     /// Reports `success` for a failed write before the preface, because the next read has the server's reason.
     pub fn on_write<T>(&self, result: Poll<io::Result<T>>, success: T) -> Poll<io::Result<T>> {
         match result {
-            Poll::Ready(Err(_)) if self.verdict.is_some() => Poll::Ready(Ok(success)),
+            Poll::Ready(Err(_)) if self.outcome.is_some() => Poll::Ready(Ok(success)),
             result => result,
         }
     }
 
-    fn judge(&self, first: Result<&[u8], &io::Error>) -> Verdict {
-        let reason = match first {
+    fn judge(&self, first: Result<&[u8], &io::Error>) -> Result<(), Error> {
+        match first {
             // A TLS alert.
-            Ok([21, 3, ..]) => "the server expects TLS",
-            Ok(bytes) if bytes.starts_with(b"HTTP/") => "the server responds with HTTP/1, but the v3 API needs HTTP/2",
-            Ok([_, ..]) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(explain(error)),
-            _ if self.is_tls => {
-                "the server closed the connection after the TLS handshake, perhaps because of the client certificate"
-            }
-            _ => "the server closed the connection at once, perhaps because it expects TLS",
-        };
-        Err(reason.to_owned())
+            Ok([21, 3, ..]) => Err(Error::ExpectsTls),
+            Ok(bytes) if bytes.starts_with(b"HTTP/") => Err(Error::Http1),
+            Ok([_, ..]) => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Error::Tls(explain(error))),
+            _ if self.is_tls => Err(Error::ClosedAfterHandshake),
+            _ => Err(Error::ClosedImmediately),
+        }
     }
 }

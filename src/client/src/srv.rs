@@ -6,7 +6,30 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData};
 use quorate_os::dns::{RESOLV_CONF, resolver_config};
 
-/// Where a service runs.
+/// A failed lookup, with the name that was looked up.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    #[error("read {RESOLV_CONF}: {0}")]
+    Resolver(Box<NetError>),
+    #[error("lookup {0}: invalid domain name")]
+    InvalidName(String),
+    #[error("lookup {0}: no such host")]
+    NotFound(String),
+    #[error("lookup {0}: the records name no target")]
+    NoTarget(String),
+    #[error("lookup {0}: {1}")]
+    Query(String, Box<NetError>),
+}
+
+/// The lookups for both schemes have failed.
+#[derive(Debug, thiserror::Error)]
+#[error("dns lookup errors: {https} and {http}")]
+pub struct NoEndpoints {
+    pub https: LookupError,
+    pub http: LookupError,
+}
+
+/// The target of an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// Smaller values come first.
@@ -38,17 +61,17 @@ pub fn record_name(service: &str, suffix: &str, domain: &str) -> String {
 }
 
 /// Asks the name servers of `/etc/resolv.conf` for the targets of a name.
-pub async fn lookup(name: &str) -> Result<Vec<Target>, String> {
-    let resolver = resolver().map_err(|error| format!("read {RESOLV_CONF}: {error}"))?;
+pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
+    let resolver = resolver().map_err(|error| LookupError::Resolver(error.into()))?;
     // ASCII comes first, because the rules for international names refuse underscores.
     let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
-    let parsed = parsed.map_err(|_| format!("lookup {name}: invalid domain name"))?;
+    let parsed = parsed.map_err(|_| LookupError::InvalidName(name.to_owned()))?;
     let found = resolver
         .srv_lookup(parsed)
         .await
         .map_err(|error| match error.is_no_records_found() {
-            true => format!("lookup {name}: no such host"),
-            false => format!("lookup {name}: {error}"),
+            true => LookupError::NotFound(name.to_owned()),
+            false => LookupError::Query(name.to_owned(), error.into()),
         })?;
     let target = |data: &RData| match data {
         // The target "." says that the domain has no such service (RFC 2782).
@@ -66,7 +89,7 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, String> {
         .filter_map(|record| target(&record.data))
         .collect();
     match targets.is_empty() {
-        true => Err(format!("lookup {name}: the records name no target")),
+        true => Err(LookupError::NoTarget(name.to_owned())),
         false => Ok(targets),
     }
 }
@@ -79,21 +102,20 @@ fn resolver() -> Result<TokioResolver, NetError> {
 
 /// The endpoints of a cluster, as `--discovery-srv` and `--discovery-srv-name` name it, in the order in which a client
 /// should try them. Fails if DNS has none.
-pub async fn endpoints(domain: &str, suffix: &str) -> Result<Vec<String>, String> {
-    let mut endpoints = Vec::new();
-    let mut reasons = Vec::new();
-    for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
-        match lookup(&record_name(service, suffix, domain)).await {
-            Ok(targets) => {
-                let urls = in_order(targets, rand::random);
-                endpoints.extend(urls.iter().map(|target| format!("{scheme}://{}", target.authority())));
-            }
-            Err(reason) => reasons.push(reason),
-        }
-    }
-    match endpoints.is_empty() {
-        true => Err(format!("dns lookup errors: {}", reasons.join(" and "))),
-        false => Ok(endpoints),
+pub async fn endpoints(domain: &str, suffix: &str) -> Result<Vec<String>, NoEndpoints> {
+    let urls = async |scheme: &str, service: &str| {
+        let targets = in_order(lookup(&record_name(service, suffix, domain)).await?, rand::random);
+        let urls = targets
+            .iter()
+            .map(|target| format!("{scheme}://{}", target.authority()));
+        Ok(urls.collect::<Vec<_>>())
+    };
+    match (
+        urls("https", "etcd-client-ssl").await,
+        urls("http", "etcd-client").await,
+    ) {
+        (Err(https), Err(http)) => Err(NoEndpoints { https, http }),
+        (https, http) => Ok(https.into_iter().chain(http).flatten().collect()),
     }
 }
 

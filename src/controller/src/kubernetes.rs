@@ -10,6 +10,7 @@ use kube::api::{
     Preconditions,
 };
 use kube::{Api, Client, Resource};
+use quorate_runtime::error_chain::with_causes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -67,20 +68,6 @@ impl Error {
             message,
         }
     }
-}
-
-/// An error with those causes that its text does not repeat.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        let more = next.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = next.source();
-    }
-    text
 }
 
 /// A kind of object that belongs to a namespace.

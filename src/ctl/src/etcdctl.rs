@@ -30,7 +30,7 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use prost::Message;
-use quorate_client::{Call, Client, Status, UNREACHABLE};
+use quorate_client::{Call, Client, Status, StatusExt};
 use quorate_types::Error;
 
 pub use self::cluster::kind;
@@ -151,13 +151,13 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         // etcdctl logs in while it connects.
-        let code = match status.message() == Error::AuthFailed.text() {
+        let code = match status.is(Error::AuthFailed) {
             true => BAD_CONNECTION,
             false => FAILED,
         };
         match status.message() {
             // Scripts look for the words of etcdctl. The reason follows them.
-            text if text.starts_with(UNREACHABLE) => Self::new(code, format!("context deadline exceeded: {text}")),
+            text if status.is_unreachable() => Self::new(code, format!("context deadline exceeded: {text}")),
             text => Self::new(code, text),
         }
     }
@@ -186,14 +186,15 @@ pub struct Session<'a> {
 impl Session<'_> {
     /// Sends a request to any endpoint.
     async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Failure> {
-        let client = match self.client.get() {
-            Some(client) => client.clone(),
-            None => self.global.client().await?,
-        };
-        let answer = client.send(request).await;
-        // It is there already after the first request.
-        let _ = self.client.set(client);
-        Ok(answer?)
+        Ok(self.client().await?.send(request).await?)
+    }
+
+    async fn client(&self) -> Result<&Client, Failure> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
+        let client = self.global.client().await?;
+        Ok(self.client.get_or_init(|| client))
     }
 
     /// Prints `line` in the simple format, and the answer in the others.

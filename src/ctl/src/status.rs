@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use futures_util::future::try_join_all;
-use quorate_client::{Client, ClientTls, endpoint, http};
+use quorate_client::{Client, ClientTls, endpoint, server_certificate};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
@@ -141,7 +141,7 @@ impl Arguments {
         };
         let client = v2::Client::of(&settings).await.ok()?.with_timeout(PATIENCE);
         let response = client
-            .send(::http::Method::GET, "/quorate/member", v2::Body::None)
+            .send(http::Method::GET, "/quorate/member", v2::Body::None)
             .await
             .ok()?;
         let report: serde_json::Value = v2::read(&response).ok()?;
@@ -158,7 +158,7 @@ impl Arguments {
             Some(tls) => tls,
             None => ClientTls::load(Default::default()).map(std::sync::Arc::new).ok()?,
         };
-        let found = tokio::time::timeout(PATIENCE, http::certificate(&url, &tls))
+        let found = tokio::time::timeout(PATIENCE, server_certificate(&url, &tls))
             .await
             .ok()??;
         let (_, certificate) = x509_parser::parse_x509_certificate(&found).ok()?;

@@ -5,6 +5,7 @@
 //! * [`budget`]: a limit on memory that many requests share.
 //! * [`metrics`]: the metrics registry and the page for Prometheus.
 //! * [`tls`]: TLS configuration, reloaded when its files change.
+//! * [`error_chain`]: an error and its causes on one line.
 //! * [`panics`]: a panic aborts the process in every build.
 //! * [`pause`]: detects that the process was frozen or suspended.
 //! * [`bulk`]: low-priority threads for large background work.
@@ -14,6 +15,7 @@
 
 pub mod budget;
 pub mod bulk;
+pub mod error_chain;
 pub mod memory;
 pub mod metrics;
 pub mod panics;

@@ -15,7 +15,7 @@ use quorate_runtime::tls::explain;
 use quorate_types::Url;
 
 use super::location::host_header;
-use super::{Dial, Error, Stream};
+use super::{Dial, DialError, Error, Stream};
 
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -44,7 +44,7 @@ impl Connection {
     /// Uses a stream as it is, without adding TLS.
     pub(super) async fn handshake(server: &Url, stream: Box<dyn Stream>) -> Result<Self, Error> {
         let host = HeaderValue::try_from(host_header(server));
-        let host = host.map_err(|_| unreachable(server, "invalid host name".to_owned()))?;
+        let host = host.map_err(|_| unreachable(server, DialError::HostHeader))?;
         let mut builder = http1::Builder::new();
         // Names of headers are written as Go writes them.
         builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
@@ -98,7 +98,7 @@ async fn read(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
     Ok(whole.into())
 }
 
-fn unreachable(server: &Url, reason: String) -> Error {
+fn unreachable(server: &Url, reason: DialError) -> Error {
     let server = server.clone();
     Error::Connect { server, reason }
 }

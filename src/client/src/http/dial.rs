@@ -6,13 +6,10 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions};
 use quorate_types::Url;
-use rustls::pki_types::ServerName;
 
-use super::Stream;
-use crate::connection;
+use crate::socket::{self, DialError, Stream};
 
-/// The error is the reason, without the name of the server.
-pub type Dialing<'a> = BoxFuture<'a, Result<Box<dyn Stream>, String>>;
+pub type Dialing<'a> = BoxFuture<'a, Result<Box<dyn Stream>, DialError>>;
 
 /// Opens connections in two steps, because a proxy's tunnel may come between them.
 pub trait Dial: Send + Sync {
@@ -40,7 +37,7 @@ impl Direct {
 
 impl Dial for Direct {
     fn connect<'a>(&'a self, server: &'a Url) -> Dialing<'a> {
-        Box::pin(connection::socket(server, self.address))
+        Box::pin(socket::connect(server, self.address))
     }
 
     fn secure<'a>(&'a self, server: &'a Url, stream: Box<dyn Stream>) -> Dialing<'a> {
@@ -48,20 +45,11 @@ impl Dial for Direct {
             let tls = match &self.tls {
                 None if server.is_tls() => {
                     let tls = ClientTls::load(ClientTlsOptions::default());
-                    Some(Arc::new(tls.map_err(|error| error.to_string())?))
+                    Some(Arc::new(tls.map_err(|error| DialError::SystemRoots(error.into()))?))
                 }
                 tls => tls.clone(),
             };
-            connection::secure(server, tls.as_ref(), Alpn::None, stream).await
+            socket::secure(server, tls.as_ref(), Alpn::None, stream).await
         })
     }
-}
-
-/// The certificate that the server at `url` shows, in DER. `None` if there is no connection or no certificate.
-pub async fn certificate(url: &Url, tls: &Arc<ClientTls>) -> Option<Vec<u8>> {
-    let name = ServerName::try_from(url.host.clone()).ok()?;
-    let stream = connection::socket_or_tunnel(url, None).await.ok()?;
-    let stream = tls.connect(name, Alpn::None, stream).await.ok()?;
-    let (_, session) = stream.get_ref();
-    Some(session.peer_certificates()?.first()?.to_vec())
 }

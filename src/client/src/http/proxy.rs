@@ -15,7 +15,7 @@ use tonic::codegen::Service;
 
 use super::connection::describe;
 use super::location::{Login, absolute, server_of};
-use super::{Connection, Dial, Error, InvalidUrl, Stream, no_proxy};
+use super::{Connection, Dial, DialError, Error, InvalidUrl, Stream, no_proxy};
 
 /// Which proxy leads to which server. By default there is none.
 #[derive(Clone, Default)]
@@ -153,7 +153,7 @@ impl Proxy {
     }
 
     async fn dial(&self, dialer: &dyn Dial) -> Result<Box<dyn Stream>, Error> {
-        let failed = |reason| self.failed(reason);
+        let failed = |error: DialError| self.failed(error.to_string());
         let stream = dialer.connect(&self.server).await.map_err(failed)?;
         dialer.secure(&self.server, stream).await.map_err(failed)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use quorate_client::Client;
@@ -364,19 +365,17 @@ async fn memory(session: &mut Session<'_>, when: &str) -> Result<f64, Failure> {
     Err(Failure::shown(FAILED))
 }
 
-async fn metrics(session: &Session<'_>) -> Result<String, String> {
-    let text = |failure: Failure| failure.text;
+async fn metrics(session: &Session<'_>) -> anyhow::Result<String> {
+    let text = |failure: Failure| anyhow!(failure.text);
     let endpoints = session.global.endpoints().await.map_err(text)?;
-    let first = endpoints.first().ok_or("there is no endpoint")?;
+    let first = endpoints.first().context("there is no endpoint")?;
     let tls = session.global.tls_client().map_err(text)?;
     let url = quorate_client::endpoint::parse(first, tls.is_some())?;
-    let request = http::Request::get("/metrics").body(Default::default());
-    let request = request.map_err(|error| error.to_string())?;
+    let request = http::Request::get("/metrics").body(Default::default())?;
     let client = HttpClient::new(Direct::new(tls))
         .with_proxies(Proxies::from_env())
         .with_redirects();
-    let answer = client.send(&url, request, CLEANUP_TIME).await;
-    let answer = answer.map_err(|failure| failure.to_string())?;
+    let answer = client.send(&url, request, CLEANUP_TIME).await?;
     Ok(String::from_utf8_lossy(answer.body()).into_owned())
 }
 

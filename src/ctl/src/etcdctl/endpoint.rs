@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::go::GoDuration;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
@@ -132,7 +133,7 @@ async fn ill(session: &Session<'_>, endpoint: &str) -> Result<(), String> {
         ..Default::default()
     };
     match client.send(key).await {
-        Err(status) if status.message() != Error::PermissionDenied.text() => return Err(status.message().to_owned()),
+        Err(status) if !status.is(Error::PermissionDenied) => return Err(status.message().to_owned()),
         _ => {}
     }
     let list = AlarmRequest {

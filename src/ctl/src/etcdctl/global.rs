@@ -287,7 +287,7 @@ impl Global {
     pub async fn endpoints(&self) -> Result<Vec<String>, Failure> {
         if let Some(domain) = &self.discovery_srv {
             let found = srv::endpoints(domain, self.discovery_srv_name.as_deref().unwrap_or_default()).await;
-            let mut found = found.map_err(|error| Failure::new(FAILED, error))?;
+            let mut found = found.map_err(|error| Failure::new(FAILED, error.to_string()))?;
             if self.verified_domain()?.is_some() {
                 found.retain(|endpoint| endpoint.starts_with("https://"));
             }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use prost::Message;
-use quorate_client::UNREACHABLE;
+use quorate_client::StatusExt;
 use quorate_types::go;
 use quorate_types::proto::etcdserverpb::*;
 
@@ -136,7 +136,7 @@ async fn keep_alive(
     while let Some(answer) = renewal.next().await {
         match answer {
             Ok(answer) => printer.show(&answer, out)?,
-            Err(status) if once || is_first && status.message().contains(UNREACHABLE) => {
+            Err(status) if once || is_first && status.is_unreachable() => {
                 return Err(Failure::new(BAD_CONNECTION, status.message()));
             }
             Err(_) => break,

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Subcommand;
+use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::proto::authpb::permission::Type;
 use quorate_types::proto::authpb::{Permission, UserAddOptions};
@@ -122,11 +123,8 @@ impl Auth {
     pub async fn run(self, mut session: Session<'_>) -> Done {
         match self {
             Self::Enable => {
-                let enabled = session.send(AuthEnableRequest {}).await;
-                if enabled
-                    .as_ref()
-                    .is_err_and(|failure| failure.text == Error::RootRoleNotExist.text())
-                {
+                let enabled = session.client().await?.send(AuthEnableRequest {}).await;
+                if enabled.as_ref().is_err_and(|status| status.is(Error::RootRoleNotExist)) {
                     let root = || "root".to_owned();
                     // The role may exist without having been granted.
                     let _ = session.send(AuthRoleAddRequest { name: root() }).await;

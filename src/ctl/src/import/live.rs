@@ -12,7 +12,7 @@ mod room;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use quorate_client::{Client, Status, Watch};
+use quorate_client::{Client, Status, StatusExt, Watch};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
@@ -305,13 +305,13 @@ async fn lease_again(copy: &Copy) -> Result<usize> {
         match copy.to.send(grant).await {
             Ok(_) => {}
             // An earlier import may have granted it.
-            Err(status) if status.message() == quorate_types::Error::LeaseExists.text() => {}
+            Err(status) if status.is(quorate_types::Error::LeaseExists) => {}
             Err(status) => return Err(text(status)),
         }
         for put in puts {
             // A key that was deleted meanwhile is no fault.
             match copy.write(vec![Request::RequestPut(put)]).await {
-                Err(status) if status.message() != quorate_types::Error::KeyNotFound.text() => {
+                Err(status) if !status.is(quorate_types::Error::KeyNotFound) => {
                     return Err(text(status));
                 }
                 _ => {}

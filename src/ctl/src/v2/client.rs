@@ -41,6 +41,8 @@ pub enum Error {
     TimedOut,
     /// Etcd's error for a key.
     Key(KeyError),
+    /// The server does not serve the v2 API. Holds the text of its 404 page.
+    ApiMissing(String),
     /// The message of the server.
     Refused(String),
 }
@@ -71,7 +73,7 @@ impl fmt::Display for Error {
                 cause,
                 index,
             }) => write!(f, "{code}: {message} ({cause}) [{index}]"),
-            Self::Refused(message) => f.write_str(message),
+            Self::ApiMissing(message) | Self::Refused(message) => f.write_str(message),
         }
     }
 }
@@ -104,7 +106,7 @@ impl Error {
 
     /// Whether the server does not serve the v2 API.
     pub fn is_api_missing(&self) -> bool {
-        matches!(self, Self::Refused(message) if message.starts_with("404 "))
+        matches!(self, Self::ApiMissing(_))
     }
 
     /// What etcdctl prints below the error.
@@ -218,7 +220,7 @@ impl Client {
             Credentials::None | Credentials::Token(_) => None,
         };
         Ok(Self {
-            endpoints: endpoints.map_err(failed)?,
+            endpoints: endpoints.map_err(|error| failed(error.to_string()))?,
             http: http_client(tls),
             authorization,
             timeout: Duration::from_secs(60),
@@ -346,7 +348,7 @@ impl Client {
 
     /// Asks one URL for the health of its member.
     pub async fn health(&self, url: &str) -> Result<Bytes, String> {
-        let parsed = endpoint::parse(url, false)?;
+        let parsed = endpoint::parse(url, false).map_err(|error| error.to_string())?;
         let request = self.request(&Method::GET, "/health", &Body::None);
         let request = request.map_err(|error| error.to_string())?;
         match self.http.send(&parsed, request, self.total_timeout).await {
@@ -408,7 +410,7 @@ fn trusts_dns(global: &Global) -> bool {
 async fn discovered(global: &Global, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
     let mut found = srv::endpoints(domain, "")
         .await
-        .map_err(|error| Failure::new(BAD_ARGS, error))?;
+        .map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
     if !trusts_dns(global) {
         for endpoint in found.extract_if(.., |endpoint| endpoint.starts_with("http://")) {
             writeln!(err, "ignoring discovered insecure endpoint {endpoint:?}")?;
@@ -429,14 +431,18 @@ fn judged(answer: Response<Bytes>) -> Result<Response<Bytes>, Error> {
     struct Message {
         message: String,
     }
-    let message = serde_json::from_slice(answer.body()).map(|Message { message }| message);
-    Err(Error::Refused(message.unwrap_or_else(|_| {
-        let text = String::from_utf8_lossy(answer.body()).trim().to_owned();
-        match text.is_empty() {
-            true => answer.status().to_string(),
-            false => text,
-        }
-    })))
+    if let Ok(Message { message }) = serde_json::from_slice(answer.body()) {
+        return Err(Error::Refused(message));
+    }
+    let page = match String::from_utf8_lossy(answer.body()).trim() {
+        "" => answer.status().to_string(),
+        page => page.to_owned(),
+    };
+    // Members send `404 page not found`. A proxy's HTML page does not prove that the member behind it has no v2 keys.
+    Err(match page.split_once(' ') {
+        Some(("404", _)) => Error::ApiMissing(page),
+        _ => Error::Refused(page),
+    })
 }
 
 pub fn read<'a, T: Deserialize<'a>>(answer: &'a Response<Bytes>) -> Result<T, Error> {

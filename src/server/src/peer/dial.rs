@@ -21,7 +21,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_client::http::{Dial, Dialing};
+use quorate_client::http::{Dial, DialError, Dialing};
 use quorate_runtime::tls::handshake_error::is_tls;
 use quorate_runtime::tls::{Alpn, ClientTls, ClientTlsOptions, explain};
 use rustls::pki_types::ServerName;
@@ -151,14 +151,14 @@ impl Dialer {
 
 impl Dial for Dialer {
     fn connect<'a>(&'a self, server: &'a Url) -> Dialing<'a> {
-        Box::pin(async { self.socket(server).await.map_err(|error| explain(&error)) })
+        Box::pin(async { self.socket(server).await.map_err(DialError::Transport) })
     }
 
     fn secure<'a>(&'a self, server: &'a Url, stream: Box<dyn PeerStream>) -> Dialing<'a> {
         Box::pin(async {
             self.handshake(server, Alpn::None, stream)
                 .await
-                .map_err(|error| explain(&error))
+                .map_err(DialError::Transport)
         })
     }
 }
