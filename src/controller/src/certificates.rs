@@ -24,15 +24,11 @@ use jiff::civil::DateTime;
 use quorate_pki::authority::{certificate_of, new_key, read_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::names::Host;
+pub use quorate_pki::secret::{CA, CERTIFICATE, ENDPOINTS, KEY};
 use quorate_pki::{Authority, Certificate, Role, bundle, certificate};
 
 /// How long a new CA is valid.
 const CA_LIFETIME: SignedDuration = SignedDuration::from_hours(3650 * 24);
-
-pub const CERTIFICATE: &str = "tls.crt";
-pub const KEY: &str = "tls.key";
-pub const CA: &str = "ca.crt";
-pub const ENDPOINTS: &str = "endpoints";
 
 /// The entries of a Secret. They have no `Debug`, so that no log can contain them.
 pub type Entries = BTreeMap<String, String>;

@@ -375,7 +375,7 @@ fn over_time(name: &str, case: Case, samples: &Samples) -> Chart {
     let points = samples.over_time(parts, [0.5, 0.99, 1.0]).into_iter();
     Chart {
         title: format!("{name}, {}", case.shown()),
-        x: "seconds".to_owned(),
+        x_label: "seconds".to_owned(),
         series: series(points.map(|(at, latencies)| (at.as_secs_f64(), latencies)).collect()),
     }
 }
@@ -392,7 +392,7 @@ fn over_cases(name: &str, results: &[(Case, Measured)]) -> Chart {
     });
     Chart {
         title: name.to_owned(),
-        x: if is_rate { "operations per second" } else { "clients" }.to_owned(),
+        x_label: if is_rate { "operations per second" } else { "clients" }.to_owned(),
         series: series(points.collect()),
     }
 }
@@ -400,7 +400,7 @@ fn over_cases(name: &str, results: &[(Case, Measured)]) -> Chart {
 fn draw(chart: &Chart, file: &Path) -> Result<()> {
     match file.extension().and_then(|extension| extension.to_str()) {
         Some("png") => write(file, &chart.png()?),
-        _ => write(file, chart.svg().as_bytes()),
+        _ => write(file, chart.svg()?.as_bytes()),
     }
 }
 

@@ -15,13 +15,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::Secret;
 use quorate_pki::names::Name;
-use serde_json::{Value, json};
+use quorate_pki::secret::{CA, CERTIFICATE, ENDPOINTS, KEY};
 
 use super::folder::{Folder, Staged};
 use super::{init, renew};
 use crate::Output;
-use crate::kubernetes::{Api, entry};
+use crate::kubernetes::{SecretsClient, entry};
 
 // Without a group of its own, because the flattened arguments have one with the same name.
 #[derive(Debug, clap::Args)]
@@ -45,17 +46,17 @@ struct Kept {
     name: String,
     files: Vec<(&'static str, PathBuf)>,
     /// As it was read.
-    found: Option<Value>,
+    found: Option<Secret>,
 }
 
 impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
-        let api = Api::of_this_pod()?;
+        let api = SecretsClient::in_cluster()?;
         let folder = Folder::create(dir)?;
         let mut secrets = self.kept(&folder)?;
         drop(folder);
         for kept in &mut secrets {
-            kept.found = api.secret(&kept.name)?;
+            kept.found = api.get(&kept.name)?;
             kept.unpack()?;
         }
         let mut said = Output::default();
@@ -67,7 +68,7 @@ impl Arguments {
             let what = match &kept.found {
                 Some(found) if is_same(found, &content)? => "has not changed",
                 found => {
-                    api.store(&kept.name, &kept.secret(found.as_ref(), content, &self.labels))?;
+                    api.store(&kept.name, &kept.updated(content, &self.labels))?;
                     if found.is_some() { "was renewed" } else { "was made" }
                 }
             };
@@ -82,16 +83,12 @@ impl Arguments {
         let client = folder.client(&"root".parse::<Name>().map_err(anyhow::Error::msg)?);
         let leaf = |suffix: &str, leaf: &super::folder::Leaf| Kept {
             name: format!("{}-{suffix}", self.secrets),
-            files: vec![
-                ("tls.crt", leaf.cert()),
-                ("tls.key", leaf.key()),
-                ("ca.crt", folder.bundle()),
-            ],
+            files: vec![(CERTIFICATE, leaf.cert()), (KEY, leaf.key()), (CA, folder.bundle())],
             found: None,
         };
         let ca = Kept {
             name: format!("{}-ca", self.secrets),
-            files: vec![("tls.crt", folder.bundle()), ("tls.key", folder.ca_key())],
+            files: vec![(CERTIFICATE, folder.bundle()), (KEY, folder.ca_key())],
             found: None,
         };
         Ok(vec![
@@ -107,9 +104,9 @@ impl Kept {
     /// Writes the entries into the folder. The CA's certificate comes from its own Secret.
     fn unpack(&self) -> Result<()> {
         let Some(found) = &self.found else { return Ok(()) };
-        for (key, path) in self.files.iter().filter(|(key, _)| *key != "ca.crt") {
+        for (key, path) in self.files.iter().filter(|(key, _)| *key != CA) {
             if let Some(text) = entry(found, key)? {
-                Staged::key(path, &text)?.place()?;
+                Staged::key(path, text)?.place()?;
             }
         }
         Ok(())
@@ -122,39 +119,29 @@ impl Kept {
         };
         let mut content = self.files.iter().map(read).collect::<Result<Vec<_>>>()?;
         if self.name.ends_with("-client") {
-            content.push(("endpoints", endpoints.to_owned()));
+            content.push((ENDPOINTS, endpoints.to_owned()));
         }
         Ok(content)
     }
 
-    fn secret(&self, found: Option<&Value>, content: Vec<(&str, String)>, labels: &[String]) -> Value {
-        let labels: serde_json::Map<String, Value> = labels
-            .iter()
-            .filter_map(|label| label.split_once('='))
-            .map(|(key, value)| (key.to_owned(), value.into()))
-            .collect();
-        let content: serde_json::Map<String, Value> = content
-            .into_iter()
-            .map(|(key, text)| (key.to_owned(), text.into()))
-            .collect();
-        let mut secret = json!({
-            "apiVersion": "v1",
-            "kind": "Secret",
-            "type": "kubernetes.io/tls",
-            "metadata": { "name": self.name, "labels": labels },
-            "stringData": content,
+    /// An existing Secret keeps its metadata and its other entries.
+    fn updated(&self, content: Vec<(&str, String)>, labels: &[String]) -> Secret {
+        let mut secret = self.found.clone().unwrap_or_else(|| {
+            let labels = labels.iter().filter_map(|label| label.split_once('='));
+            let mut secret = Secret::default();
+            secret.metadata.name = Some(self.name.clone());
+            secret.metadata.labels = Some(labels.map(|(key, value)| (key.into(), value.into())).collect());
+            secret
         });
-        if let Some(found) = found {
-            secret["metadata"] = found["metadata"].clone();
-            secret["data"] = found["data"].clone();
-        }
+        secret.type_ = Some("kubernetes.io/tls".to_owned());
+        secret.string_data = Some(content.into_iter().map(|(key, text)| (key.to_owned(), text)).collect());
         secret
     }
 }
 
-fn is_same(found: &Value, content: &[(&'static str, String)]) -> Result<bool> {
+fn is_same(found: &Secret, content: &[(&'static str, String)]) -> Result<bool> {
     for (key, text) in content {
-        if entry(found, key)?.as_ref() != Some(text) {
+        if entry(found, key)? != Some(text) {
             return Ok(false);
         }
     }
@@ -163,25 +150,28 @@ fn is_same(found: &Value, content: &[(&'static str, String)]) -> Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_secret_that_exists_keeps_what_others_wrote() {
-        let kept = Kept {
+        let mut kept = Kept {
             name: "kv-client".to_owned(),
             files: Vec::new(),
             found: None,
         };
-        let made = kept.secret(None, vec![("tls.crt", "new".to_owned())], &["app=kv".to_owned()]);
+        let made = json!(kept.updated(vec![("tls.crt", "new".to_owned())], &["app=kv".to_owned()]));
         assert_eq!(made["metadata"]["labels"]["app"], "kv");
         assert_eq!(made["stringData"]["tls.crt"], "new");
         let found = json!({
             "metadata": { "name": "kv-client", "resourceVersion": "7", "annotations": { "a": "b" } },
             "data": { "more": "eA==", "tls.crt": "b2xk" },
         });
-        assert!(!is_same(&found, &[("tls.crt", "new".to_owned())]).unwrap());
-        assert!(is_same(&found, &[("tls.crt", "old".to_owned())]).unwrap());
-        let changed = kept.secret(Some(&found), vec![("tls.crt", "new".to_owned())], &[]);
+        let secret = kept.found.insert(serde_json::from_value(found.clone()).unwrap());
+        assert!(!is_same(secret, &[("tls.crt", "new".to_owned())]).unwrap());
+        assert!(is_same(secret, &[("tls.crt", "old".to_owned())]).unwrap());
+        let changed = json!(kept.updated(vec![("tls.crt", "new".to_owned())], &[]));
         assert_eq!(changed["metadata"], found["metadata"]);
         assert_eq!(changed["data"]["more"], "eA==");
     }
