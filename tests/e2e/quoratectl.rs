@@ -1,28 +1,33 @@
-//! What `quoratectl` does beside the commands of etcdctl, with real members on both sides.
+//! Tests of `quoratectl`, with real members on both sides.
 //!
-//! - [`offline`]: the data directory of a stopped member is checked, mended and made smaller;
-//! - [`repair`]: a lost log or identity; [`owner`]: the same commands, run by root;
-//! - [`moving`]: keys go from one running cluster to another; [`guards`]: that destroys nothing;
-//! - [`comfort`]: status, templates, measurements, completions;
+//! - [`offline`]: the data directory of a stopped member is checked, repaired and defragmented;
+//! - [`repair`]: a lost log or identity; [`file_owner`]: the same commands, run by root;
+//! - [`import`]: keys go from one running cluster to another; [`import_safety`]: that destroys nothing;
+//! - [`status`], [`template`], [`bench`], [`completion`], [`mirror`], [`snapshot`]: one command each;
 //! - [`confd`]: templates behave as in confd; [`messages`]: help, errors and member names;
-//! - [`turns`]: locks, elections, mirrors and snapshots.
+//! - [`lock_elect`]: locks and elections.
 
-mod comfort;
+mod bench;
+mod completion;
 mod confd;
-mod guards;
+mod file_owner;
+mod import;
+mod import_safety;
+mod lock_elect;
 mod messages;
-mod moving;
+mod mirror;
 mod offline;
-mod owner;
 mod repair;
-mod turns;
+mod snapshot;
+mod status;
+mod template;
 
 use std::process::{Command, Output};
 
-/// Runs the program to its end. Returns whether it succeeded, and all that it said.
+/// Runs the program to its end. Returns whether it succeeded, and all that it printed.
 fn call(arguments: &[&str]) -> (bool, String) {
     let ended = program(arguments).output().unwrap();
-    (ended.status.success(), said(&ended))
+    (ended.status.success(), printed(&ended))
 }
 
 fn program(arguments: &[&str]) -> Command {
@@ -31,19 +36,19 @@ fn program(arguments: &[&str]) -> Command {
     command
 }
 
-fn said(ended: &Output) -> String {
+fn printed(ended: &Output) -> String {
     let all = [&ended.stdout[..], &ended.stderr].concat();
     String::from_utf8(all).unwrap()
 }
 
 pub fn ok(arguments: &[&str]) -> String {
-    let (done, said) = call(arguments);
-    assert!(done, "{arguments:?}: {said}");
-    said
+    let (done, printed) = call(arguments);
+    assert!(done, "{arguments:?}: {printed}");
+    printed
 }
 
 pub fn fails(arguments: &[&str]) -> String {
-    let (done, said) = call(arguments);
-    assert!(!done, "{arguments:?}: {said}");
-    said
+    let (done, printed) = call(arguments);
+    assert!(!done, "{arguments:?}: {printed}");
+    printed
 }

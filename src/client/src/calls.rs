@@ -1,19 +1,19 @@
-//! The requests of the v3 API that have one answer: the method of each, and whether it may be repeated when the outcome
-//! of an attempt is unknown. The table follows etcd's Go client.
+//! The requests of the v3 API that have one response: the method of each, and whether it may be retried when the
+//! outcome of an attempt is unknown. The table follows etcd's Go client.
 
 use prost::Message;
 use quorate_types::proto::etcdserverpb::*;
 
 /// A request that [`Client::send`](crate::Client::send) can send.
 pub trait Call: Message + Clone + 'static {
-    type Answer: Message + Default + 'static;
+    type Response: Message + Default + 'static;
     /// The path of the HTTP request.
     const PATH: &'static str;
     /// Whether a second execution does no harm.
-    const REPEATABLE: bool;
+    const IDEMPOTENT: bool;
 }
 
-/// A request whose answer comes in parts. [`Client::stream`](crate::Client::stream) can send it.
+/// A request whose response comes in parts. [`Client::stream`](crate::Client::stream) can send it.
 pub trait StreamCall: Message + Clone + 'static {
     type Part: Message + Default + 'static;
     /// The path of the HTTP request.
@@ -31,12 +31,12 @@ impl StreamCall for RangeRequest {
 }
 
 macro_rules! calls {
-    ($($service:ident { $($method:ident($request:ty) -> $answer:ty $(, $repeatable:ident)?;)* })*) => {
+    ($($service:ident { $($method:ident($request:ty) -> $response:ty $(, $idempotent:ident)?;)* })*) => {
         $($(
             impl Call for $request {
-                type Answer = $answer;
+                type Response = $response;
                 const PATH: &'static str = concat!("/etcdserverpb.", stringify!($service), "/", stringify!($method));
-                const REPEATABLE: bool = [$(stringify!($repeatable),)? ""].len() > 1;
+                const IDEMPOTENT: bool = [$(stringify!($idempotent),)? ""].len() > 1;
             }
         )*)*
     };
@@ -44,32 +44,32 @@ macro_rules! calls {
 
 calls! {
     KV {
-        Range(RangeRequest) -> RangeResponse, repeatable;
+        Range(RangeRequest) -> RangeResponse, idempotent;
         Put(PutRequest) -> PutResponse;
         DeleteRange(DeleteRangeRequest) -> DeleteRangeResponse;
         Txn(TxnRequest) -> TxnResponse;
         Compact(CompactionRequest) -> CompactionResponse;
     }
     Lease {
-        LeaseGrant(LeaseGrantRequest) -> LeaseGrantResponse, repeatable;
-        LeaseRevoke(LeaseRevokeRequest) -> LeaseRevokeResponse, repeatable;
-        LeaseTimeToLive(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse, repeatable;
-        LeaseLeases(LeaseLeasesRequest) -> LeaseLeasesResponse, repeatable;
+        LeaseGrant(LeaseGrantRequest) -> LeaseGrantResponse, idempotent;
+        LeaseRevoke(LeaseRevokeRequest) -> LeaseRevokeResponse, idempotent;
+        LeaseTimeToLive(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse, idempotent;
+        LeaseLeases(LeaseLeasesRequest) -> LeaseLeasesResponse, idempotent;
     }
     Cluster {
         MemberAdd(MemberAddRequest) -> MemberAddResponse;
         MemberRemove(MemberRemoveRequest) -> MemberRemoveResponse;
         MemberUpdate(MemberUpdateRequest) -> MemberUpdateResponse;
-        MemberList(MemberListRequest) -> MemberListResponse, repeatable;
+        MemberList(MemberListRequest) -> MemberListResponse, idempotent;
         MemberPromote(MemberPromoteRequest) -> MemberPromoteResponse;
     }
     Maintenance {
-        Alarm(AlarmRequest) -> AlarmResponse, repeatable;
-        Status(StatusRequest) -> StatusResponse, repeatable;
+        Alarm(AlarmRequest) -> AlarmResponse, idempotent;
+        Status(StatusRequest) -> StatusResponse, idempotent;
         Defragment(DefragmentRequest) -> DefragmentResponse;
-        Hash(HashRequest) -> HashResponse, repeatable;
-        HashKV(HashKvRequest) -> HashKvResponse, repeatable;
-        MoveLeader(MoveLeaderRequest) -> MoveLeaderResponse, repeatable;
+        Hash(HashRequest) -> HashResponse, idempotent;
+        HashKV(HashKvRequest) -> HashKvResponse, idempotent;
+        MoveLeader(MoveLeaderRequest) -> MoveLeaderResponse, idempotent;
         Downgrade(DowngradeRequest) -> DowngradeResponse;
     }
     Auth {
@@ -78,15 +78,15 @@ calls! {
         AuthStatus(AuthStatusRequest) -> AuthStatusResponse;
         Authenticate(AuthenticateRequest) -> AuthenticateResponse;
         UserAdd(AuthUserAddRequest) -> AuthUserAddResponse;
-        UserGet(AuthUserGetRequest) -> AuthUserGetResponse, repeatable;
-        UserList(AuthUserListRequest) -> AuthUserListResponse, repeatable;
+        UserGet(AuthUserGetRequest) -> AuthUserGetResponse, idempotent;
+        UserList(AuthUserListRequest) -> AuthUserListResponse, idempotent;
         UserDelete(AuthUserDeleteRequest) -> AuthUserDeleteResponse;
         UserChangePassword(AuthUserChangePasswordRequest) -> AuthUserChangePasswordResponse;
         UserGrantRole(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse;
         UserRevokeRole(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse;
         RoleAdd(AuthRoleAddRequest) -> AuthRoleAddResponse;
-        RoleGet(AuthRoleGetRequest) -> AuthRoleGetResponse, repeatable;
-        RoleList(AuthRoleListRequest) -> AuthRoleListResponse, repeatable;
+        RoleGet(AuthRoleGetRequest) -> AuthRoleGetResponse, idempotent;
+        RoleList(AuthRoleListRequest) -> AuthRoleListResponse, idempotent;
         RoleDelete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse;
         RoleGrantPermission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse;
         RoleRevokePermission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse;

@@ -1,4 +1,4 @@
-//! Sends requests, and repeats them where that is safe.
+//! Sends requests, and retries them where that is safe.
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -17,20 +17,20 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::auth::{Authenticator, Credentials, InvalidToken, TOKEN, Token};
 use crate::calls::{Call, StreamCall};
 use crate::endpoint::{self, InvalidEndpoint};
-use crate::fate::Fate;
-use crate::login::{Credentials, InvalidToken, Login, TOKEN, Token};
-use crate::pool::{Line, Pool};
+use crate::pool::{Pool, PooledChannel};
+use crate::retry::FailureKind;
 
 /// Attempts for one request. etcd's client has the same limit.
-const ATTEMPTS: usize = 100;
+const ATTEMPTS_MAX: usize = 100;
 /// The pause after attempts at a majority of the endpoints. Up to a tenth is added, so that clients spread.
-const PAUSE: Duration = Duration::from_millis(25);
-/// New tokens that one request may ask for. More can't help, and each costs the server a password check.
-const RENEWALS: usize = 3;
+const RETRY_BACKOFF: Duration = Duration::from_millis(25);
+/// New tokens that one request may fetch. More can't help, and each costs the server a password check.
+const TOKEN_RENEWALS_MAX: usize = 3;
 
-/// What a client needs to know.
+/// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `https://host:port`, `http://host:port`, `unix:///path` or `host:port`, at least one.
@@ -42,7 +42,7 @@ pub struct Config {
     pub connect_timeout: Duration,
     /// How long a request may take, all attempts together. [`Client::within`] changes it.
     pub request_timeout: Duration,
-    /// Where hosts are. The client asks DNS only for those that are not here.
+    /// Addresses of hosts. The client queries DNS only for those that are not here.
     pub addresses: HashMap<String, IpAddr>,
 }
 
@@ -59,7 +59,7 @@ impl Config {
     }
 }
 
-/// Why a client can't be made.
+/// Invalid settings for a client.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("no endpoint is given")]
@@ -76,29 +76,29 @@ pub enum ConfigError {
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
-    limit: Duration,
+    request_timeout: Duration,
 }
 
 #[derive(Debug)]
 struct Shared {
     pool: Pool,
-    login: Login,
-    patience: Duration,
+    auth: Authenticator,
+    connect_timeout: Duration,
 }
 
-/// A call whose requests and answers are streams.
+/// A call whose requests and responses are streams.
 #[derive(Debug)]
 pub(crate) struct Duplex<Q, A> {
     /// Dropping it ends the stream of requests.
     pub requests: mpsc::Sender<Q>,
-    pub answers: Streaming<A>,
+    pub responses: Streaming<A>,
     /// The token that the stream was opened with.
     pub token: Option<Token>,
 }
 
-/// Why a stream ended.
+/// The reason why a stream ended.
 #[derive(Debug)]
-pub(crate) struct Broken {
+pub(crate) struct StreamError {
     pub status: Status,
     /// Whether a new stream can go on where this one ended.
     pub resumable: bool,
@@ -131,35 +131,39 @@ impl Client {
             }
             tls => tls,
         };
-        let login = Login::new(config.credentials)?;
+        let auth = Authenticator::new(config.credentials)?;
         let shared = Shared {
             pool: Pool::new(urls, tls, config.addresses),
-            login,
-            patience: config.connect_timeout,
+            auth,
+            connect_timeout: config.connect_timeout,
         };
         Ok(Self {
             shared: Arc::new(shared),
-            limit: config.request_timeout,
+            request_timeout: config.request_timeout,
         })
     }
 
-    /// The same client with another limit for each request.
+    /// The same client with another timeout for each request.
     #[must_use]
-    pub fn within(&self, limit: Duration) -> Self {
+    pub fn within(&self, request_timeout: Duration) -> Self {
         let shared = self.shared.clone();
-        Self { shared, limit }
+        Self {
+            shared,
+            request_timeout,
+        }
     }
 
-    pub(crate) fn limit(&self) -> Duration {
-        self.limit
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.request_timeout
     }
 
-    /// Why no endpoint can be reached, if that is so.
+    /// The reason why no endpoint can be reached, if that is so.
     pub(crate) fn connection_failure(&self) -> Option<Status> {
         self.shared.pool.failure()
     }
 
-    /// The error for a request that has timed out. It starts with the text of etcd's client, because scripts look for it.
+    /// The error for a request that has timed out. It starts with the text of etcd's client, because scripts look for
+    /// it.
     pub fn timeout_error(&self) -> Status {
         Status::deadline_exceeded(match self.connection_failure() {
             Some(cause) => format!("context deadline exceeded: {}", cause.message()),
@@ -167,63 +171,71 @@ impl Client {
         })
     }
 
-    /// Sends a request and returns its answer. A write is sent again only if no server can have applied it.
-    pub async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Status> {
-        let ask = |channel, token: &Option<Token>| unary(channel, with(token, request.clone()));
-        let answer = tokio::time::timeout(self.limit, self.attempts(C::REPEATABLE, ask)).await;
-        answer.unwrap_or_else(|_| Err(self.timeout_error()))
+    /// Sends a request and returns its response. A write is sent again only if no server can have applied it.
+    pub async fn send<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        let send_once = |channel, token: &Option<Token>| unary(channel, with_token(token, request.clone()));
+        let response = tokio::time::timeout(self.request_timeout, self.with_retries(C::IDEMPOTENT, send_once)).await;
+        response.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
-    /// Sends a request whose answer comes in parts. The limit of a request holds until the first of them; a stream that
+    /// Sends a request whose response comes in parts. The request timeout holds until the first of them; a stream that
     /// breaks later is not opened again.
     pub async fn stream<C: StreamCall>(&self, request: C) -> Result<Streaming<C::Part>, Status> {
-        let ask = |channel, token: &Option<Token>| parts(channel, with(token, request.clone()));
-        let opened = tokio::time::timeout(self.limit, self.attempts(true, ask)).await;
+        let send_once = |channel, token: &Option<Token>| server_streaming(channel, with_token(token, request.clone()));
+        let opened = tokio::time::timeout(self.request_timeout, self.with_retries(true, send_once)).await;
         opened.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
-    /// `repeatable`: a second execution of the request does no harm.
-    async fn attempts<A, F>(&self, repeatable: bool, ask: impl Fn(Channel, &Option<Token>) -> F) -> Result<A, Status>
+    /// `idempotent`: a second execution of the request does no harm.
+    async fn with_retries<A, F>(
+        &self,
+        idempotent: bool,
+        send_once: impl Fn(Channel, &Option<Token>) -> F,
+    ) -> Result<A, Status>
     where
         F: Future<Output = Result<A, Status>>,
     {
-        let Shared { pool, login, patience } = &*self.shared;
+        let Shared {
+            pool,
+            auth,
+            connect_timeout,
+        } = &*self.shared;
         let mut renewals = 0;
         let mut attempt = 1;
         loop {
-            let line = pool.next(*patience).await?;
-            let token = login.token(&line.channel).await;
-            let answer = match &token {
-                Ok(token) => ask(line.channel.clone(), token).await,
+            let pooled = pool.next(*connect_timeout).await?;
+            let token = auth.token(&pooled.channel).await;
+            let response = match &token {
+                Ok(token) => send_once(pooled.channel.clone(), token).await,
                 Err(status) => Err(status.clone()),
             };
-            let status = match answer {
-                Ok(answer) => return Ok(answer),
+            let status = match response {
+                Ok(response) => return Ok(response),
                 Err(status) => status,
             };
-            let again = match Fate::of(&status) {
-                Fate::NotSent | Fate::NotProcessed => {
-                    pool.lose(&line);
+            let should_retry = match FailureKind::of(&status) {
+                FailureKind::NotSent | FailureKind::NotProcessed => {
+                    pool.evict(&pooled);
                     true
                 }
-                Fate::TokenRefused => {
+                FailureKind::TokenRefused => {
                     renewals += 1;
-                    renewals <= RENEWALS && login.renew(&token.unwrap_or_default()).await
+                    renewals <= TOKEN_RENEWALS_MAX && auth.renew(&token.unwrap_or_default()).await
                 }
-                Fate::RightsChanged => {
+                FailureKind::PermissionsChanged => {
                     renewals += 1;
-                    login.renew(&token.unwrap_or_default()).await;
-                    renewals <= RENEWALS
+                    auth.renew(&token.unwrap_or_default()).await;
+                    renewals <= TOKEN_RENEWALS_MAX
                 }
                 // If the login failed, the request was not sent.
-                Fate::Unavailable => repeatable || token.is_err(),
-                Fate::Refused => false,
+                FailureKind::Unavailable => idempotent || token.is_err(),
+                FailureKind::Refused => false,
             };
-            if !again || attempt == ATTEMPTS {
-                return Err(in_words(status));
+            if !should_retry || attempt == ATTEMPTS_MAX {
+                return Err(explain_transport_error(status));
             }
             if attempt % (pool.len() / 2 + 1) == 0 {
-                tokio::time::sleep(PAUSE.mul_f64(1.0 + rand::random::<f64>() / 10.0)).await;
+                tokio::time::sleep(RETRY_BACKOFF.mul_f64(1.0 + rand::random::<f64>() / 10.0)).await;
             }
             attempt += 1;
         }
@@ -231,91 +243,103 @@ impl Client {
 
     /// Opens a stream in both directions on one connection, and sends the first request at once, because etcd's server
     /// sends no headers before it. Makes one attempt.
-    pub(crate) async fn open<Q, A>(&self, path: &'static str, first: Q) -> Result<Duplex<Q, A>, Broken>
+    pub(crate) async fn open<Q, A>(&self, path: &'static str, first: Q) -> Result<Duplex<Q, A>, StreamError>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let Shared { pool, login, patience } = &*self.shared;
-        let line = match pool.next(*patience).await {
-            Ok(line) => line,
-            Err(status) => return Err(self.broken(status, &None).await),
+        let Shared {
+            pool,
+            auth,
+            connect_timeout,
+        } = &*self.shared;
+        let pooled = match pool.next(*connect_timeout).await {
+            Ok(pooled) => pooled,
+            Err(status) => return Err(self.classify_stream_error(status, &None).await),
         };
-        let token = match login.token(&line.channel).await {
+        let token = match auth.token(&pooled.channel).await {
             Ok(token) => token,
-            Err(status) => return Err(self.broken(status, &None).await),
+            Err(status) => return Err(self.classify_stream_error(status, &None).await),
         };
-        let opened = tokio::time::timeout(self.limit, duplex(&line, token.clone(), path, first)).await;
+        let opened = tokio::time::timeout(self.request_timeout, duplex(&pooled, token.clone(), path, first)).await;
         match opened {
             Ok(Ok(duplex)) => Ok(duplex),
             Ok(Err(status)) => {
-                if matches!(Fate::of(&status), Fate::NotSent | Fate::NotProcessed) {
-                    pool.lose(&line);
+                if matches!(
+                    FailureKind::of(&status),
+                    FailureKind::NotSent | FailureKind::NotProcessed
+                ) {
+                    pool.evict(&pooled);
                 }
-                Err(self.broken(status, &token).await)
+                Err(self.classify_stream_error(status, &token).await)
             }
-            // Another member may answer.
-            Err(_) => Err(Broken {
+            // Another member may respond.
+            Err(_) => Err(StreamError {
                 status: self.timeout_error(),
                 resumable: true,
             }),
         }
     }
 
-    /// Judges the error with which a stream ended. Renews a refused token.
-    pub(crate) async fn broken(&self, status: Status, token: &Option<Token>) -> Broken {
-        let resumable = match Fate::of(&status) {
-            Fate::NotSent | Fate::NotProcessed | Fate::Unavailable => true,
-            Fate::TokenRefused => self.shared.login.renew(token).await,
-            Fate::RightsChanged => {
-                self.shared.login.renew(token).await;
+    /// Classifies the error with which a stream ended. Renews a refused token.
+    pub(crate) async fn classify_stream_error(&self, status: Status, token: &Option<Token>) -> StreamError {
+        let resumable = match FailureKind::of(&status) {
+            FailureKind::NotSent | FailureKind::NotProcessed | FailureKind::Unavailable => true,
+            FailureKind::TokenRefused => self.shared.auth.renew(token).await,
+            FailureKind::PermissionsChanged => {
+                self.shared.auth.renew(token).await;
                 true
             }
-            Fate::Refused => false,
+            FailureKind::Refused => false,
         };
-        Broken { status, resumable }
+        StreamError { status, resumable }
     }
 }
 
 /// Sends one request on one connection.
-pub(crate) async fn unary<C: Call>(channel: Channel, request: Request<C>) -> Result<C::Answer, Status> {
+pub(crate) async fn unary<C: Call>(channel: Channel, request: Request<C>) -> Result<C::Response, Status> {
     let mut grpc = ready(channel).await?;
     let path = PathAndQuery::from_static(C::PATH);
-    let answer = grpc.unary(request, path, ProstCodec::default()).await?;
-    Ok(answer.into_inner())
+    let response = grpc.unary(request, path, ProstCodec::default()).await?;
+    Ok(response.into_inner())
 }
 
-/// Sends one request on one connection, and returns the stream of its answer.
-async fn parts<C: StreamCall>(channel: Channel, request: Request<C>) -> Result<Streaming<C::Part>, Status> {
+/// Sends one request on one connection, and returns the stream of its response.
+async fn server_streaming<C: StreamCall>(channel: Channel, request: Request<C>) -> Result<Streaming<C::Part>, Status> {
     let mut grpc = ready(channel).await?;
     let path = PathAndQuery::from_static(C::PATH);
-    let answer = grpc.server_streaming(request, path, ProstCodec::default()).await?;
-    Ok(answer.into_inner())
+    let response = grpc.server_streaming(request, path, ProstCodec::default()).await?;
+    Ok(response.into_inner())
 }
 
-async fn duplex<Q, A>(line: &Line, token: Option<Token>, path: &'static str, first: Q) -> Result<Duplex<Q, A>, Status>
+async fn duplex<Q, A>(
+    pooled: &PooledChannel,
+    token: Option<Token>,
+    path: &'static str,
+    first: Q,
+) -> Result<Duplex<Q, A>, Status>
 where
     Q: Message + 'static,
     A: Message + Default + 'static,
 {
     let (requests, mut queue) = mpsc::channel(8);
     let _ = requests.try_send(first); // there is room, because nothing else was sent
-    let mut request = with(&token, stream::poll_fn(move |context| queue.poll_recv(context)));
+    let mut request = with_token(&token, stream::poll_fn(move |context| queue.poll_recv(context)));
     // A member that has no leader ends the stream then, so that the client can go to another one.
     let yes = MetadataValue::from_static("true");
     request.metadata_mut().insert("hasleader", yes);
-    let mut grpc = ready(line.channel.clone()).await?;
+    let mut grpc = ready(pooled.channel.clone()).await?;
     let path = PathAndQuery::from_static(path);
-    let answer = grpc.streaming(request, path, ProstCodec::default()).await?;
+    let response = grpc.streaming(request, path, ProstCodec::default()).await?;
     Ok(Duplex {
         requests,
-        answers: answer.into_inner(),
+        responses: response.into_inner(),
         token,
     })
 }
 
 /// tonic calls each failure of a connection a transport error.
-fn in_words(status: Status) -> Status {
+fn explain_transport_error(status: Status) -> Status {
     if let Some((_, status)) = status
         .message()
         .split_once("grpc-status header missing, mapped from HTTP status code ")
@@ -344,7 +368,7 @@ async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
     Ok(grpc)
 }
 
-fn with<T>(token: &Option<Token>, message: T) -> Request<T> {
+fn with_token<T>(token: &Option<Token>, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(token) = token {
         request.metadata_mut().insert(TOKEN, token.clone());
@@ -361,7 +385,7 @@ mod tests {
 
     use super::*;
     use crate::StatusExt;
-    use crate::stand_in::{Behavior, member};
+    use crate::mock_server::{Behavior, member};
 
     /// A client of such members, and how many requests each has read.
     async fn client(behaviors: [Behavior; 2]) -> (Client, [Arc<AtomicUsize>; 2]) {
@@ -373,7 +397,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_a_leaving_member_refuses_goes_to_another() {
-        let (client, seen) = client([Behavior::ExcludesSecond, Behavior::Answers]).await;
+        let (client, seen) = client([Behavior::ExcludesSecond, Behavior::Responds]).await;
         for _ in 0..8 {
             client.send(PutRequest::default()).await.unwrap();
         }
@@ -383,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_that_may_have_been_applied_is_not_sent_again() {
-        let (client, seen) = client([Behavior::ClosesOnFirst, Behavior::Answers]).await;
+        let (client, seen) = client([Behavior::ClosesOnFirst, Behavior::Responds]).await;
         let mut failed = 0;
         for _ in 0..8 {
             failed += usize::from(client.send(PutRequest::default()).await.is_err());
@@ -394,7 +418,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_whose_connection_broke_is_sent_again() {
-        let (client, seen) = client([Behavior::ClosesOnFirst, Behavior::Answers]).await;
+        let (client, seen) = client([Behavior::ClosesOnFirst, Behavior::Responds]).await;
         for _ in 0..8 {
             client.send(RangeRequest::default()).await.unwrap();
         }
@@ -410,11 +434,11 @@ mod tests {
         let client = Client::new(Config::new([address])).unwrap();
         let pool = &client.shared.pool;
         let (_first, _) = listener.accept().await.unwrap();
-        let line = pool.next(Duration::from_secs(30)).await.unwrap();
-        pool.lose(&line);
+        let pooled = pool.next(Duration::from_secs(30)).await.unwrap();
+        pool.evict(&pooled);
         let second = tokio::time::timeout(Duration::from_secs(30), listener.accept()).await;
         second.expect("the client has not dialled again").unwrap();
-        drop(line);
+        drop(pooled);
     }
 
     #[tokio::test]

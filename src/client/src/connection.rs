@@ -1,6 +1,6 @@
 //! Opens an HTTP/2 connection, and reports its end.
 //!
-//! tonic can dial by itself, but it does not say when a connection has ended, and dials again only for the next
+//! tonic can dial by itself, but it does not say when a connection has closed, and dials again only for the next
 //! request. So this module dials, and hands tonic the open connection once. When tonic asks for another one, it gets an
 //! error, and the request goes to another endpoint.
 
@@ -28,13 +28,13 @@ use crate::http::{Direct, Proxies};
 use crate::preface::{self, Preface};
 use crate::socket::{self, DialError, Stream};
 
-/// How often an idle request stream asks whether the server is still there. etcd's server refuses clients that ask more
+/// How often an idle request stream pings the server. etcd's server refuses clients that ping more
 /// often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Resolves when the connection has ended.
-pub type Ended = oneshot::Receiver<Infallible>;
+/// Resolves when the connection has closed.
+pub type Closed = oneshot::Receiver<Infallible>;
 
 /// A failure to open a connection. The text includes the causes.
 #[derive(Debug, thiserror::Error)]
@@ -53,19 +53,19 @@ pub enum Error {
 
 /// The server to connect to.
 #[derive(Clone)]
-pub struct End {
+pub struct Target {
     pub url: Url,
     /// `None`: DNS knows it.
     pub address: Option<IpAddr>,
     pub tls: Option<Arc<ClientTls>>,
 }
 
-/// Connects to `end`. The caller sets the deadline.
-pub async fn open(end: &End) -> Result<(Channel, Ended), Error> {
-    let url = &end.url;
-    let io = socket_or_tunnel(url, end.address).await?;
-    let io = socket::secure(url, end.tls.as_ref(), Alpn::H2, io).await?;
-    let (alive, ended) = oneshot::channel();
+/// Connects to `target`. The caller sets the deadline.
+pub async fn open(target: &Target) -> Result<(Channel, Closed), Error> {
+    let url = &target.url;
+    let io = socket_or_tunnel(url, target.address).await?;
+    let io = socket::secure(url, target.tls.as_ref(), Alpn::H2, io).await?;
+    let (alive, closed) = oneshot::channel();
     let authority = match url.socket_path() {
         Some(_) => "localhost".to_owned(), // as in gRPC's Go library
         None => url.authority(),
@@ -85,10 +85,12 @@ pub async fn open(end: &End) -> Result<(Channel, Ended), Error> {
         preface,
         _alive: alive,
     };
-    let channel = endpoint.connect_with_connector(Once(Some(connection))).await;
+    let channel = endpoint
+        .connect_with_connector(SingleUseConnector(Some(connection)))
+        .await;
     let channel = channel.map_err(Error::Handshake)?;
     accepted.await?;
-    Ok((channel, ended))
+    Ok((channel, closed))
 }
 
 /// Uses the proxy of the environment, as gRPC's Go library does. A given address is dialled directly.
@@ -156,9 +158,9 @@ impl AsyncWrite for Connection {
 }
 
 /// Hands out its connection once, and an error afterwards.
-struct Once(Option<Connection>);
+struct SingleUseConnector(Option<Connection>);
 
-impl Service<Uri> for Once {
+impl Service<Uri> for SingleUseConnector {
     type Response = TokioIo<Connection>;
     type Error = io::Error;
     type Future = Ready<io::Result<Self::Response>>;

@@ -33,7 +33,7 @@ const REDIRECTS_MAX: usize = 10;
 /// The default limit of a response. It is enough for everything but listings of keys.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Why a request got no response.
+/// The reason why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("dial {server}: {reason}")]

@@ -8,49 +8,49 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::client::{Broken, Client, Duplex};
+use crate::client::{Client, Duplex, StreamError};
 
 const PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-/// How long a server may take for the first answer. The TTL is not known before it.
-const FIRST_MAX: Duration = Duration::from_secs(5);
+/// How long a server may take for the first response. The TTL is not known before it.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a new stream.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Answers that wait for the holder. Further ones are dropped: the lease is renewed also if the holder never looks.
-const ANSWERS_MAX: usize = 16;
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+/// Responses that wait for the holder. Further ones are dropped: the lease is renewed also if the holder never looks.
+const RESPONSES_MAX: usize = 16;
 
 /// A lease that is being renewed. Dropping it ends the renewal, but not the lease.
 #[derive(Debug)]
 pub struct KeepAlive {
-    answers: mpsc::Receiver<Result<LeaseKeepAliveResponse, Status>>,
+    responses: mpsc::Receiver<Result<LeaseKeepAliveResponse, Status>>,
 }
 
 impl KeepAlive {
-    /// The answer to the next renewal. An error says why the lease is lost, or may be; nothing follows it.
+    /// The response to the next renewal. An error says why the lease is lost, or may be; nothing follows it.
     pub async fn next(&mut self) -> Option<Result<LeaseKeepAliveResponse, Status>> {
-        self.answers.recv().await
+        self.responses.recv().await
     }
 }
 
 impl Client {
     /// Renews the lease `id` now, and whenever a third of its TTL has passed.
     pub fn keep_alive(&self, id: i64) -> KeepAlive {
-        let (out, answers) = mpsc::channel(ANSWERS_MAX);
+        let (out, responses) = mpsc::channel(RESPONSES_MAX);
         let renewal = Renewal {
             client: self.clone(),
             id,
-            end: Instant::now() + FIRST_MAX,
+            expiry: Instant::now() + FIRST_RESPONSE_TIMEOUT,
             out,
         };
         tokio::spawn(renewal.run());
-        KeepAlive { answers }
+        KeepAlive { responses }
     }
 }
 
 struct Renewal {
     client: Client,
     id: i64,
-    /// When the lease has ended, if no further renewal succeeds.
-    end: Instant,
+    /// The time at which the lease expires, if no further renewal succeeds.
+    expiry: Instant,
     out: mpsc::Sender<Result<LeaseKeepAliveResponse, Status>>,
 }
 
@@ -69,62 +69,62 @@ impl Renewal {
     /// Returns why the lease can't be renewed any more.
     async fn renew(&mut self) -> Status {
         loop {
-            let broken = self.use_one_stream().await;
-            if !broken.resumable {
-                return broken.status;
+            let error = self.use_one_stream().await;
+            if !error.resumable {
+                return error.status;
             }
-            let next = Instant::now() + PAUSE;
-            if next >= self.end {
-                return self.client.connection_failure().unwrap_or(broken.status);
+            let next = Instant::now() + RECONNECT_DELAY;
+            if next >= self.expiry {
+                return self.client.connection_failure().unwrap_or(error.status);
             }
             sleep_until(next).await;
         }
     }
 
-    /// Renews until the stream breaks, or a member does not answer for a third of the time that is left.
-    async fn use_one_stream(&mut self) -> Broken {
+    /// Renews until the stream breaks, or a member does not respond for a third of the time that is left.
+    async fn use_one_stream(&mut self) -> StreamError {
         let request = LeaseKeepAliveRequest { id: self.id };
-        let mut asked = Instant::now();
-        let opened = timeout_at(self.patience(asked), self.client.open(PATH, request)).await;
+        let mut sent_at = Instant::now();
+        let opened = timeout_at(self.response_deadline(sent_at), self.client.open(PATH, request)).await;
         let mut stream: Duplex<_, LeaseKeepAliveResponse> = match opened {
             Ok(Ok(stream)) => stream,
-            Ok(Err(broken)) => return broken,
-            Err(_) => return silent(),
+            Ok(Err(error)) => return error,
+            Err(_) => return no_response(),
         };
         loop {
-            let answer = match timeout_at(self.patience(asked), stream.answers.message()).await {
-                Ok(Ok(Some(answer))) => answer,
-                Ok(Ok(None)) => return silent(),
-                Ok(Err(status)) => return self.client.broken(status, &stream.token).await,
-                Err(_) => return silent(),
+            let response = match timeout_at(self.response_deadline(sent_at), stream.responses.message()).await {
+                Ok(Ok(Some(response))) => response,
+                Ok(Ok(None)) => return no_response(),
+                Ok(Err(status)) => return self.client.classify_stream_error(status, &stream.token).await,
+                Err(_) => return no_response(),
             };
-            let Some(ttl) = u64::try_from(answer.ttl).ok().filter(|ttl| *ttl > 0) else {
-                return Broken {
+            let Some(ttl) = u64::try_from(response.ttl).ok().filter(|ttl| *ttl > 0) else {
+                return StreamError {
                     status: Status::not_found(Error::LeaseNotFound.text()),
                     resumable: false,
                 };
             };
             let ttl = Duration::from_secs(ttl);
-            // Counted from the request, because the server may have renewed the lease long before its answer came.
-            self.end = asked + ttl;
-            // If the holder does not read, the answer is dropped.
-            let _ = self.out.try_send(Ok(answer));
-            sleep_until(asked + ttl / 3).await;
-            asked = Instant::now();
+            // Counted from the request, because the server may have renewed the lease long before its response came.
+            self.expiry = sent_at + ttl;
+            // If the holder does not read, the response is dropped.
+            let _ = self.out.try_send(Ok(response));
+            sleep_until(sent_at + ttl / 3).await;
+            sent_at = Instant::now();
             if stream.requests.send(request).await.is_err() {
-                return silent();
+                return no_response();
             }
         }
     }
 
-    /// Until when to wait for an answer. A third of the rest leaves time to ask other members.
-    fn patience(&self, asked: Instant) -> Instant {
-        asked + self.end.saturating_duration_since(asked) / 3
+    /// The deadline for a response. A third of the remaining time leaves enough to try other members.
+    fn response_deadline(&self, sent_at: Instant) -> Instant {
+        sent_at + self.expiry.saturating_duration_since(sent_at) / 3
     }
 }
 
-fn silent() -> Broken {
-    Broken {
+fn no_response() -> StreamError {
+    StreamError {
         status: Status::unavailable("the lease may have ended: no member renewed it in time"),
         resumable: true,
     }

@@ -1,4 +1,4 @@
-//! One connection to each endpoint, used in turn.
+//! One connection to each endpoint, used round-robin.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::connection::{self, End};
+use crate::connection::{self, Target};
 use crate::status;
 
 /// How long a dial may take, with the TLS handshake.
-const DIAL_MAX: Duration = Duration::from_secs(20);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause after a failed dial. Each further failure makes it longer, up to the maximum, as in gRPC's Go library.
 const REDIAL_FIRST: Duration = Duration::from_secs(1);
 const REDIAL_GROWTH: f64 = 1.6;
@@ -28,14 +28,14 @@ const REDIAL_MAX: Duration = Duration::from_secs(120);
 enum Link {
     /// The first dial has not ended yet, or the connection was lost.
     Dialling,
-    Open(Line),
+    Open(PooledChannel),
     /// The last dial failed for this reason.
     Down(String),
 }
 
 /// An open connection.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct PooledChannel {
     pub channel: Channel,
     /// The endpoint's index, and which of its connections this is.
     id: (usize, u64),
@@ -47,30 +47,30 @@ type Links = Arc<watch::Sender<Vec<Link>>>;
 pub struct Pool {
     urls: Vec<Url>,
     links: Links,
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
     /// One task per endpoint, which keeps its connection open. The tasks end with the pool.
-    _keepers: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 impl Pool {
     /// Begins to connect to all endpoints. Needs a tokio runtime.
     pub fn new(urls: Vec<Url>, tls: Option<Arc<ClientTls>>, addresses: HashMap<String, IpAddr>) -> Self {
         let links = Arc::new(watch::Sender::new(vec![Link::Dialling; urls.len()]));
-        let mut keepers = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for (at, url) in urls.iter().enumerate() {
             let address = addresses.get(&url.host).copied();
-            let end = End {
+            let target = Target {
                 url: url.clone(),
                 address,
                 tls: tls.clone(),
             };
-            keepers.spawn(keep(at, end, links.clone()));
+            tasks.spawn(maintain_connection(at, target, links.clone()));
         }
         Self {
             urls,
             links,
-            turn: AtomicUsize::new(0),
-            _keepers: keepers,
+            round_robin: AtomicUsize::new(0),
+            _tasks: tasks,
         }
     }
 
@@ -78,33 +78,33 @@ impl Pool {
         self.urls.len()
     }
 
-    /// The next open connection. If there is none, waits for one as long as `patience`, and then says why each endpoint
-    /// can't be reached.
-    pub async fn next(&self, patience: Duration) -> Result<Line, Status> {
+    /// The next open connection. If there is none, waits for one as long as `connect_timeout`, and then says why each
+    /// endpoint can't be reached.
+    pub async fn next(&self, connect_timeout: Duration) -> Result<PooledChannel, Status> {
         let mut links = self.links.subscribe();
         let is_any_open = |links: &Vec<Link>| links.iter().any(|link| matches!(link, Link::Open(_)));
-        match tokio::time::timeout(patience, links.wait_for(is_any_open)).await {
+        match tokio::time::timeout(connect_timeout, links.wait_for(is_any_open)).await {
             Ok(Ok(links)) => {
-                let lines = links.iter().filter_map(|link| match link {
-                    Link::Open(line) => Some(line),
+                let channels = links.iter().filter_map(|link| match link {
+                    Link::Open(pooled) => Some(pooled),
                     Link::Dialling | Link::Down(_) => None,
                 });
-                let open: Vec<_> = lines.collect();
-                Ok(open[self.turn.fetch_add(1, Ordering::Relaxed) % open.len()].clone())
+                let open: Vec<_> = channels.collect();
+                Ok(open[self.round_robin.fetch_add(1, Ordering::Relaxed) % open.len()].clone())
             }
             Ok(Err(_)) | Err(_) => Err(self.unreachable()),
         }
     }
 
-    /// Takes a connection out of use. Its keeper may not have noticed yet that it has ended.
-    pub fn lose(&self, line: &Line) {
+    /// Takes a connection out of use. Its task may not have noticed yet that it has ended.
+    pub fn evict(&self, pooled: &PooledChannel) {
         self.links.send_if_modified(|links| {
-            let link = &mut links[line.id.0];
-            let is_it = matches!(link, Link::Open(now) if now.id == line.id);
-            if is_it {
+            let link = &mut links[pooled.id.0];
+            let is_current = matches!(link, Link::Open(now) if now.id == pooled.id);
+            if is_current {
                 *link = Link::Dialling;
             }
-            is_it
+            is_current
         });
     }
 
@@ -116,7 +116,7 @@ impl Pool {
         links.wait_for(are_open).await.unwrap();
     }
 
-    /// Why there is no connection, if a dial has failed and none is open.
+    /// The error for requests, if a dial has failed and none is open.
     pub fn failure(&self) -> Option<Status> {
         let any = |test: fn(&Link) -> bool| self.links.borrow().iter().any(test);
         let is_down = any(|link| matches!(link, Link::Down(_))) && !any(|link| matches!(link, Link::Open(_)));
@@ -135,33 +135,33 @@ impl Pool {
 }
 
 /// Keeps a connection to one endpoint open.
-async fn keep(at: usize, end: End, links: Links) {
+async fn maintain_connection(at: usize, target: Target, links: Links) {
     let set = |link| links.send_modify(|links| links[at] = link);
-    let mut pause = REDIAL_FIRST;
+    let mut backoff = REDIAL_FIRST;
     for number in 0.. {
         let began = Instant::now();
-        match tokio::time::timeout(DIAL_MAX, connection::open(&end)).await {
-            Ok(Ok((channel, ended))) => {
+        match tokio::time::timeout(DIAL_TIMEOUT, connection::open(&target)).await {
+            Ok(Ok((channel, closed))) => {
                 let id = (at, number);
-                set(Link::Open(Line { channel, id }));
+                set(Link::Open(PooledChannel { channel, id }));
                 // A connection that was taken out of use may stay open, for example under a watch.
                 let mut links = links.subscribe();
-                let is_lost = |links: &Vec<Link>| !matches!(&links[at], Link::Open(line) if line.id == id);
+                let is_lost = |links: &Vec<Link>| !matches!(&links[at], Link::Open(pooled) if pooled.id == id);
                 tokio::select! {
-                    _ = ended => {}
+                    _ = closed => {}
                     () = async { drop(links.wait_for(is_lost).await) } => {}
                 }
                 set(Link::Dialling);
                 if began.elapsed() >= REDIAL_FIRST {
-                    pause = REDIAL_FIRST;
+                    backoff = REDIAL_FIRST;
                     continue;
                 }
                 // A server that closes each connection at once must not be dialled in a tight loop.
             }
             Ok(Err(error)) => set(Link::Down(error.to_string())),
-            Err(_) => set(Link::Down(format!("no connection within {DIAL_MAX:?}"))),
+            Err(_) => set(Link::Down(format!("no connection within {DIAL_TIMEOUT:?}"))),
         }
-        tokio::time::sleep(pause).await;
-        pause = pause.mul_f64(REDIAL_GROWTH).min(REDIAL_MAX);
+        tokio::time::sleep(backoff).await;
+        backoff = backoff.mul_f64(REDIAL_GROWTH).min(REDIAL_MAX);
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 /// Without TLS, a silent server gets requests after this time. It may be starting, and the request's timeout decides
 /// how long to wait for it.
-const SILENCE_MAX: Duration = Duration::from_millis(500);
+const PREFACE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The reason why the server's preface did not arrive.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ impl Preface {
             tokio::select! {
                 biased;
                 outcome = receiver => outcome.unwrap_or(Err(Error::Dropped)),
-                () = tokio::time::sleep(SILENCE_MAX), if !is_tls => Ok(()),
+                () = tokio::time::sleep(PREFACE_TIMEOUT), if !is_tls => Ok(()),
             }
         };
         let outcome = Some(sender);
@@ -55,7 +55,7 @@ impl Preface {
     pub fn on_read(&mut self, result: Result<&[u8], &io::Error>) {
         if let Some(sender) = self.outcome.take() {
             // The dial may have stopped waiting.
-            let _ = sender.send(self.judge(result));
+            let _ = sender.send(self.check(result));
         }
     }
 
@@ -67,7 +67,7 @@ impl Preface {
         }
     }
 
-    fn judge(&self, first: Result<&[u8], &io::Error>) -> Result<(), Error> {
+    fn check(&self, first: Result<&[u8], &io::Error>) -> Result<(), Error> {
         match first {
             // A TLS alert.
             Ok([21, 3, ..]) => Err(Error::ExpectsTls),

@@ -1,4 +1,5 @@
-//! Endpoints from DNS: the SRV records `_etcd-client-ssl._tcp.DOMAIN` for https and `_etcd-client._tcp.DOMAIN` for http.
+//! Endpoints from DNS: the SRV records `_etcd-client-ssl._tcp.DOMAIN` for https and `_etcd-client._tcp.DOMAIN` for
+//! http.
 
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
@@ -60,7 +61,7 @@ pub fn record_name(service: &str, suffix: &str, domain: &str) -> String {
     }
 }
 
-/// Asks the name servers of `/etc/resolv.conf` for the targets of a name.
+/// Queries the name servers of `/etc/resolv.conf` for the targets of a name.
 pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
     let resolver = resolver().map_err(|error| LookupError::Resolver(error.into()))?;
     // ASCII comes first, because the rules for international names refuse underscores.
@@ -104,7 +105,7 @@ fn resolver() -> Result<TokioResolver, NetError> {
 /// should try them. Fails if DNS has none.
 pub async fn endpoints(domain: &str, suffix: &str) -> Result<Vec<String>, NoEndpoints> {
     let urls = async |scheme: &str, service: &str| {
-        let targets = in_order(lookup(&record_name(service, suffix, domain)).await?, rand::random);
+        let targets = sort_targets(lookup(&record_name(service, suffix, domain)).await?, rand::random);
         let urls = targets
             .iter()
             .map(|target| format!("{scheme}://{}", target.authority()));
@@ -119,9 +120,9 @@ pub async fn endpoints(domain: &str, suffix: &str) -> Result<Vec<String>, NoEndp
     }
 }
 
-/// Sorts by priority. Among equals, a target comes first as often as its weight says. `random` returns numbers from 0 to
-/// 1.
-fn in_order(targets: Vec<Target>, mut random: impl FnMut() -> f64) -> Vec<Target> {
+/// Sorts by priority. Among equals, a target comes first as often as its weight says. `random` returns numbers from 0
+/// to 1.
+fn sort_targets(targets: Vec<Target>, mut random: impl FnMut() -> f64) -> Vec<Target> {
     let mut drawn: Vec<_> = targets
         .into_iter()
         .map(|target| {
@@ -153,7 +154,7 @@ mod tests {
         let mut random = StdRng::seed_from_u64(7);
         let mut first = 0;
         for _ in 0..1000 {
-            let order = in_order(targets.to_vec(), || random.random());
+            let order = sort_targets(targets.to_vec(), || random.random());
             assert_eq!(order[2].host, "late");
             first += u32::from(order[0].host == "often");
         }

@@ -7,12 +7,12 @@ use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tonic::{Code, Status};
 
-use crate::client::{Broken, Client, Duplex};
+use crate::client::{Client, Duplex, StreamError};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
-/// The pause before a new stream. It doubles until a stream brings an answer.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause before a new stream. It doubles until a stream brings a response.
+const BACKOFF_FIRST: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The events of a key range, in order and each once. Dropping it ends the watch.
 #[derive(Debug)]
@@ -22,9 +22,9 @@ pub struct Watch {
     request: WatchCreateRequest,
     /// `None` between two streams.
     stream: Option<Duplex<WatchRequest, WatchResponse>>,
-    /// The parts of an answer that the server sends in several messages.
-    parts: Option<WatchResponse>,
-    pause: Duration,
+    /// The parts of a response that the server sends in several messages.
+    fragments: Option<WatchResponse>,
+    backoff: Duration,
     ended: bool,
 }
 
@@ -35,66 +35,66 @@ impl Client {
             client: self.clone(),
             request,
             stream: None,
-            parts: None,
-            pause: PAUSE_FIRST,
+            fragments: None,
+            backoff: BACKOFF_FIRST,
             ended: false,
         };
         let created = async {
             loop {
                 match watch.create().await {
                     Ok(()) => return Ok(()),
-                    Err(Broken { status, resumable }) if !resumable => return Err(status),
-                    Err(_) => watch.rest().await,
+                    Err(StreamError { status, resumable }) if !resumable => return Err(status),
+                    Err(_) => watch.back_off().await,
                 }
             }
         };
-        let created = tokio::time::timeout(self.limit(), created).await;
+        let created = tokio::time::timeout(self.request_timeout(), created).await;
         created.unwrap_or_else(|_| Err(self.timeout_error()))?;
         Ok(watch)
     }
 }
 
 impl Watch {
-    /// The next events, or a progress notice without events if the request asked for them. After an error, which says
+    /// The next events, or a progress notice without events if the request enables them. After an error, which says
     /// why the server ended the watch, there is nothing more. It can be dropped while it waits, and called again.
     pub async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         while !self.ended {
             let Some(stream) = &mut self.stream else {
                 match self.create().await {
                     Ok(()) => {}
-                    Err(Broken { status, resumable }) if !resumable => return self.end(status),
-                    Err(_) => self.rest().await,
+                    Err(StreamError { status, resumable }) if !resumable => return self.end(status),
+                    Err(_) => self.back_off().await,
                 }
                 continue;
             };
-            match stream.answers.message().await {
-                Ok(Some(answer)) if answer.canceled => return self.end(reason(&answer)),
-                Ok(Some(answer)) => {
-                    if let Some(whole) = self.take(answer) {
+            match stream.responses.message().await {
+                Ok(Some(response)) if response.canceled => return self.end(reason(&response)),
+                Ok(Some(response)) => {
+                    if let Some(whole) = self.take(response) {
                         return Some(Ok(whole));
                     }
                 }
                 // The server ended the stream without a reason. It is probably stopping.
                 Ok(None) => {
                     self.stream = None;
-                    self.rest().await;
+                    self.back_off().await;
                 }
                 Err(status) => {
                     let token = stream.token.clone();
                     self.stream = None;
-                    let Broken { status, resumable } = self.client.broken(status, &token).await;
+                    let StreamError { status, resumable } = self.client.classify_stream_error(status, &token).await;
                     if !resumable {
                         return self.end(status);
                     }
-                    self.rest().await;
+                    self.back_off().await;
                 }
             }
         }
         None
     }
 
-    /// Asks the server to say up to which revision it has sent all events. [`next`](Self::next) returns that, without
-    /// events. Between two streams the server is not asked.
+    /// Requests the revision up to which the server has sent all events. [`next`](Self::next) returns that, without
+    /// events. Between two streams no request is sent.
     pub async fn request_progress(&self) {
         if let Some(stream) = &self.stream {
             let request = RequestUnion::ProgressRequest(Default::default());
@@ -105,24 +105,24 @@ impl Watch {
     }
 
     /// Opens a stream and waits until the server has created the watch.
-    async fn create(&mut self) -> Result<(), Broken> {
-        self.parts = None;
+    async fn create(&mut self) -> Result<(), StreamError> {
+        self.fragments = None;
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(self.request.clone())),
         };
         let mut stream = self.client.open::<_, WatchResponse>(PATH, request).await?;
-        let first = match stream.answers.message().await {
+        let first = match stream.responses.message().await {
             Ok(Some(first)) => first,
             Ok(None) => {
-                return Err(Broken {
+                return Err(StreamError {
                     status: Status::unavailable("the server ended the stream before it created the watch"),
                     resumable: true,
                 });
             }
-            Err(status) => return Err(self.client.broken(status, &stream.token).await),
+            Err(status) => return Err(self.client.classify_stream_error(status, &stream.token).await),
         };
         if first.canceled {
-            return Err(self.client.broken(reason(&first), &stream.token).await);
+            return Err(self.client.classify_stream_error(reason(&first), &stream.token).await);
         }
         if self.request.start_revision == 0 {
             // The watch begins after this revision, also if it is created again before the first event.
@@ -132,19 +132,19 @@ impl Watch {
         Ok(())
     }
 
-    /// Adds a message to the parts. Returns the answer when it is whole.
-    fn take(&mut self, answer: WatchResponse) -> Option<WatchResponse> {
-        let is_whole = !answer.fragment;
-        let whole = match self.parts.take() {
-            None => answer,
-            Some(mut parts) => {
-                parts.events.extend(answer.events);
-                parts.fragment = answer.fragment;
-                parts
+    /// Adds a message to the parts. Returns the response when it is whole.
+    fn take(&mut self, response: WatchResponse) -> Option<WatchResponse> {
+        let is_whole = !response.fragment;
+        let whole = match self.fragments.take() {
+            None => response,
+            Some(mut fragments) => {
+                fragments.events.extend(response.events);
+                fragments.fragment = response.fragment;
+                fragments
             }
         };
         if !is_whole {
-            self.parts = Some(whole);
+            self.fragments = Some(whole);
             return None;
         }
         let last = whole.events.last().and_then(|event| event.kv.as_ref());
@@ -154,13 +154,13 @@ impl Watch {
             None => whole.header.as_ref().map_or(0, |header| header.revision),
         };
         self.request.start_revision = self.request.start_revision.max(seen + 1);
-        self.pause = PAUSE_FIRST;
+        self.backoff = BACKOFF_FIRST;
         Some(whole)
     }
 
-    async fn rest(&mut self) {
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+    async fn back_off(&mut self) {
+        tokio::time::sleep(self.backoff).await;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
     fn end(&mut self, status: Status) -> Option<Result<WatchResponse, Status>> {
@@ -170,12 +170,12 @@ impl Watch {
     }
 }
 
-/// Why the server ended a watch.
-fn reason(answer: &WatchResponse) -> Status {
-    if answer.compact_revision != 0 {
+/// The reason why the server ended a watch.
+fn reason(response: &WatchResponse) -> Status {
+    if response.compact_revision != 0 {
         return Status::out_of_range(Error::Compacted.text());
     }
-    let reason = &answer.cancel_reason[..];
+    let reason = &response.cancel_reason[..];
     // Some versions of etcd send the error as Go prints it.
     let reason = match reason.strip_prefix("rpc error: code = ") {
         Some(rest) => rest.split_once(" desc = ").map_or(reason, |(_code, text)| text),

@@ -1,13 +1,13 @@
 //! `quoratectl bench`: loads a cluster, and shows rate, latency, and what the server used.
 //!
-//! * [`clients`] — what one client does; [`watchers`] — the same for watches;
+//! * [`workloads`] — what one client does; [`watchers`] — the same for watches;
 //! * [`run`] — one measurement, with the keys that it needs;
-//! * [`chart`] — draws the results.
+//! * [`plot`] — draws the results.
 
-mod chart;
-mod clients;
+mod plot;
 mod run;
 mod watchers;
+mod workloads;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,12 +18,12 @@ use quorate_load::paced::Samples;
 use quorate_types::go;
 use serde_json::{Value, json};
 
-use self::chart::{Chart, Series};
-use self::run::{Measured, Target};
+use self::plot::{Chart, Series};
+use self::run::{Measurement, Target};
 use crate::dialect::Dialect;
-use crate::etcdctl::Global;
+use crate::etcdctl::GlobalFlags;
 use crate::progress::note;
-use crate::{Misuse, Output};
+use crate::{Output, UsageError};
 
 /// Load a cluster, and measure it
 ///
@@ -93,7 +93,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
     #[command(flatten)]
-    there: Global,
+    global: GlobalFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ struct Case {
 }
 
 impl Case {
-    fn shown(self) -> String {
+    fn label(self) -> String {
         match self.rate {
             Some(rate) => format!("{} clients, {rate} ops/s", self.clients),
             None => format!("{} clients", self.clients),
@@ -136,8 +136,8 @@ impl Case {
     }
 }
 
-fn misuse(text: String) -> anyhow::Error {
-    Misuse(text).into()
+fn usage_error(text: String) -> anyhow::Error {
+    UsageError(text).into()
 }
 
 impl Arguments {
@@ -145,12 +145,16 @@ impl Arguments {
         let (name, is_comparison) = match &self.words[..] {
             [name] => (name.clone(), false),
             [compare, name] if compare == "compare" => (name.clone(), true),
-            _ => return Err(misuse("give one workload, or `compare` and one workload".to_owned())),
+            _ => {
+                return Err(usage_error(
+                    "give one workload, or `compare` and one workload".to_owned(),
+                ));
+            }
         };
         let known = WORKLOADS.iter().find(|(known, _)| *known == name);
         let names = WORKLOADS.map(|(name, _)| name).join(", ");
         let workload = known
-            .ok_or_else(|| misuse(format!("there is no workload {name:?}: use {names}")))?
+            .ok_or_else(|| usage_error(format!("there is no workload {name:?}: use {names}")))?
             .1;
         let plot = self
             .plot
@@ -158,15 +162,15 @@ impl Arguments {
             .map(Path::extension)
             .map(|extension| extension.and_then(|text| text.to_str()));
         if !matches!(plot, None | Some(Some("svg" | "png"))) {
-            return Err(misuse("the file of --plot must end with .svg or .png".to_owned()));
+            return Err(usage_error("the file of --plot must end with .svg or .png".to_owned()));
         }
         if self.clients.contains(&0) || self.rate.iter().any(|rate| rate.is_nan() || *rate <= 0.0) || self.keys == 0 {
-            return Err(misuse("--clients, --rate and --keys must be above 0".to_owned()));
+            return Err(usage_error("--clients, --rate and --keys must be above 0".to_owned()));
         }
         if !(0.0..=1.0).contains(&self.reads) {
-            return Err(misuse("--reads is a share from 0 to 1".to_owned()));
+            return Err(usage_error("--reads is a share from 0 to 1".to_owned()));
         }
-        self.there
+        self.global
             .fill(Dialect::Quoratectl)
             .map_err(|failure| anyhow!(failure.text))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -185,9 +189,9 @@ impl Arguments {
         if let Some(total) = self.total {
             return Ok(Limit::Ops(total));
         }
-        let nanos = go::parse_duration(&self.duration).map_err(|why| misuse(format!("--duration: {why}")))?;
+        let nanos = go::parse_duration(&self.duration).map_err(|why| usage_error(format!("--duration: {why}")))?;
         let nanos = u64::try_from(nanos).ok().filter(|nanos| *nanos > 0);
-        let nanos = nanos.ok_or_else(|| misuse("--duration must be above 0".to_owned()))?;
+        let nanos = nanos.ok_or_else(|| usage_error("--duration must be above 0".to_owned()))?;
         Ok(Limit::Time(Duration::from_nanos(nanos)))
     }
 
@@ -208,25 +212,25 @@ impl Arguments {
     }
 
     async fn measure_all(&self, name: &str, workload: Workload, output: &mut Output) -> Result<()> {
-        let target = Target::new(&self.there, self.pid.clone()).await?;
+        let target = Target::new(&self.global, self.pid.clone()).await?;
         let mut results = Vec::new();
-        output.line(head());
+        output.line(table_header());
         for case in self.cases() {
-            note(format_args!("measuring {name} with {}", case.shown()));
-            let measured = run::measure(self, workload, case, &target).await?;
-            output.line(row(case, &measured));
-            results.push((case, measured));
+            note(format_args!("measuring {name} with {}", case.label()));
+            let measurement = run::measure(self, workload, case, &target).await?;
+            output.line(row(case, &measurement));
+            results.push((case, measurement));
         }
         if let Some(file) = &self.json {
             let all: Vec<_> = results
                 .iter()
-                .map(|(case, measured)| as_json(name, *case, measured))
+                .map(|(case, measurement)| as_json(name, *case, measurement))
                 .collect();
             write(file, json!(all).to_string().as_bytes())?;
         }
         if let Some(file) = &self.plot {
             let chart = match &results[..] {
-                [(case, measured)] => over_time(name, *case, &measured.samples),
+                [(case, measurement)] => over_time(name, *case, &measurement.samples),
                 results => over_cases(name, results),
             };
             draw(&chart, file)?;
@@ -239,10 +243,10 @@ impl Arguments {
         let Some(with) = &self.with else {
             bail!("`bench compare` needs --with: the endpoints of the second cluster");
         };
-        let other = self.there.with_endpoints(with.clone());
-        let one = Target::new(&self.there, self.pid.clone()).await?;
+        let other = self.global.with_endpoints(with.clone());
+        let one = Target::new(&self.global, self.pid.clone()).await?;
         let other = Target::new(&other, self.with_pid.clone()).await?;
-        output.line(head());
+        output.line(table_header());
         let mut results = Vec::new();
         for case in self.cases() {
             let mut figures = [Vec::new(), Vec::new()];
@@ -251,11 +255,11 @@ impl Arguments {
                 for turn in 0..2 {
                     let at = (round + turn) % 2;
                     let target = [&one, &other][at];
-                    note(format_args!("round {}: {}, {}", round + 1, target.name, case.shown()));
-                    let measured = run::measure(self, workload, case, target).await?;
-                    output.line(format_args!("{} {}", row(case, &measured), target.name));
-                    results.push(as_json(&target.name, case, &measured));
-                    figures[at].push(measured.figures());
+                    note(format_args!("round {}: {}, {}", round + 1, target.name, case.label()));
+                    let measurement = run::measure(self, workload, case, target).await?;
+                    output.line(format_args!("{} {}", row(case, &measurement), target.name));
+                    results.push(as_json(&target.name, case, &measurement));
+                    figures[at].push(measurement.figures());
                 }
             }
             let [one, other] = figures.map(medians);
@@ -267,7 +271,7 @@ impl Arguments {
                     false => format!("{name} -"),
                 });
             let ratios: Vec<_> = ratios.collect();
-            output.line(format_args!("second / first, {}: {}", case.shown(), ratios.join(", ")));
+            output.line(format_args!("second / first, {}: {}", case.label(), ratios.join(", ")));
         }
         match &self.json {
             Some(file) => write(file, json!(results).to_string().as_bytes()),
@@ -279,7 +283,7 @@ impl Arguments {
 /// Names and values of what is compared.
 type Figures = [(&'static str, f64); 5];
 
-impl Measured {
+impl Measurement {
     fn figures(&self) -> Figures {
         let [p50, p99] = self.samples.quantiles([0.5, 0.99]).map(|latency| latency.as_secs_f64());
         [
@@ -310,33 +314,33 @@ fn medians(rounds: Vec<Figures>) -> Figures {
     medians
 }
 
-fn head() -> String {
+fn table_header() -> String {
     format!(
         "{:>8} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>10} {:>9}",
         "clients", "rate", "ops/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms", "CPU µs/op", "peak MiB"
     )
 }
 
-fn row(case: Case, measured: &Measured) -> String {
+fn row(case: Case, measurement: &Measurement) -> String {
     let rate = case.rate.map_or_else(|| "closed".to_owned(), |rate| rate.to_string());
-    let latencies = measured.samples.quantiles([0.5, 0.9, 0.99, 0.999, 1.0]);
+    let latencies = measurement.samples.quantiles([0.5, 0.9, 0.99, 0.999, 1.0]);
     let latencies = latencies.map(|latency| format!("{:>9.2}", latency.as_secs_f64() * 1e3));
-    let ops = measured.samples.all.len().max(1) as f64;
-    let cpu = measured
+    let ops = measurement.samples.all.len().max(1) as f64;
+    let cpu = measurement
         .cpu
         .map_or("-".to_owned(), |cpu| format!("{:.1}", cpu.as_secs_f64() * 1e6 / ops));
-    let memory = measured
+    let memory = measurement
         .memory
         .map_or("-".to_owned(), |bytes| (bytes >> 20).to_string());
-    let (clients, per_second) = (case.clients, measured.rate());
+    let (clients, per_second) = (case.clients, measurement.rate());
     format!(
         "{clients:>8} {rate:>9} {per_second:>9.0} {} {cpu:>10} {memory:>9}",
         latencies.join(" ")
     )
 }
 
-fn as_json(name: &str, case: Case, measured: &Measured) -> Value {
-    let [p50, p90, p99, p999, max] = measured
+fn as_json(name: &str, case: Case, measurement: &Measurement) -> Value {
+    let [p50, p90, p99, p999, max] = measurement
         .samples
         .quantiles([0.5, 0.9, 0.99, 0.999, 1.0])
         .map(|latency| latency.as_secs_f64() * 1e3);
@@ -344,16 +348,16 @@ fn as_json(name: &str, case: Case, measured: &Measured) -> Value {
         "name": name,
         "clients": case.clients,
         "rate": case.rate,
-        "operations": measured.samples.all.len(),
-        "seconds": measured.samples.elapsed.as_secs_f64(),
-        "opsPerSecond": measured.rate(),
+        "operations": measurement.samples.all.len(),
+        "seconds": measurement.samples.elapsed.as_secs_f64(),
+        "opsPerSecond": measurement.rate(),
         "p50Ms": p50, "p90Ms": p90, "p99Ms": p99, "p999Ms": p999, "maxMs": max,
-        "serverCpuSeconds": measured.cpu.map(|cpu| cpu.as_secs_f64()),
-        "serverPeakBytes": measured.memory,
+        "serverCpuSeconds": measurement.cpu.map(|cpu| cpu.as_secs_f64()),
+        "serverPeakBytes": measurement.memory,
     })
 }
 
-const SHOWN: [&str; 3] = ["p50", "p99", "longest"];
+const SERIES_NAMES: [&str; 3] = ["p50", "p99", "longest"];
 
 fn millis(latency: Duration) -> f64 {
     latency.as_secs_f64() * 1e3
@@ -363,32 +367,32 @@ fn series(points: Vec<(f64, [Duration; 3])>) -> Vec<Series> {
     let line = |at: usize| {
         let points = points.iter().map(|(x, latencies)| (*x, millis(latencies[at])));
         Series {
-            name: SHOWN[at],
+            name: SERIES_NAMES[at],
             points: points.collect(),
         }
     };
-    (0..SHOWN.len()).map(line).collect()
+    (0..SERIES_NAMES.len()).map(line).collect()
 }
 
 fn over_time(name: &str, case: Case, samples: &Samples) -> Chart {
     let parts = (samples.elapsed.as_secs_f64() * 2.0).clamp(10.0, 200.0) as usize;
     let points = samples.over_time(parts, [0.5, 0.99, 1.0]).into_iter();
     Chart {
-        title: format!("{name}, {}", case.shown()),
+        title: format!("{name}, {}", case.label()),
         x_label: "seconds".to_owned(),
         series: series(points.map(|(at, latencies)| (at.as_secs_f64(), latencies)).collect()),
     }
 }
 
-fn over_cases(name: &str, results: &[(Case, Measured)]) -> Chart {
+fn over_cases(name: &str, results: &[(Case, Measurement)]) -> Chart {
     let is_rate = results.iter().any(|(case, _)| case.rate != results[0].0.rate);
-    let points = results.iter().map(|(case, measured)| {
+    let points = results.iter().map(|(case, measurement)| {
         let x = if is_rate {
             case.rate.unwrap_or(0.0)
         } else {
             case.clients as f64
         };
-        (x, measured.samples.quantiles([0.5, 0.99, 1.0]))
+        (x, measurement.samples.quantiles([0.5, 0.99, 1.0]))
     });
     Chart {
         title: name.to_owned(),

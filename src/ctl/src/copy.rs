@@ -15,24 +15,24 @@ use self::claim::{Claim, is_marker, key_of};
 
 /// Servers accept 1.5 MiB by default, and a request has more than keys and values.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// The answers that are asked for have about this size, also where values are large.
+/// Pages have about this size, also where values are large.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_KEYS: i64 = 1000;
 
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
-pub struct Copy {
+pub struct Copier {
     pub from: Client,
     pub to: Client,
     /// Only keys that begin with this.
     pub prefix: Vec<u8>,
-    /// What they begin with at the destination.
+    /// Their prefix at the destination.
     pub new_prefix: Vec<u8>,
     /// Most keys that one transaction may write.
     pub ops_max: usize,
     /// How long the destination may refuse writes because it has no leader.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// With a claim, no key of a client is overwritten. It adds one operation to each transaction.
     pub claim: Option<Mutex<Claim>>,
 }
@@ -93,41 +93,41 @@ impl Pages {
             min_mod_revision: self.modified_after.map_or(0, |revision| revision + 1),
             ..Default::default()
         };
-        let answer = self.client.send(request).await?;
+        let response = self.client.send(request).await?;
         if self.revision == 0 {
-            self.revision = answer.header.unwrap_or_default().revision;
+            self.revision = response.header.unwrap_or_default().revision;
         }
-        self.count = self.count.max(answer.count);
-        let bytes: usize = answer.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        self.count = self.count.max(response.count);
+        let bytes: usize = response.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         match bytes {
             bytes if bytes > PAGE_BYTES => self.limit = (self.limit / 2).max(1),
             bytes if bytes < PAGE_BYTES / 2 => self.limit = (self.limit * 2).min(PAGE_KEYS),
             _ => {}
         }
-        if let Some(last) = answer.kvs.last().filter(|_| answer.more) {
+        if let Some(last) = response.kvs.last().filter(|_| response.more) {
             self.next = Some([&last.key[..], &[0]].concat());
         }
-        Ok(Some(answer.kvs))
+        Ok(Some(response.kvs))
     }
 }
 
-impl Copy {
-    /// Copies all keys as they are at one revision, and returns it. `copied` gets the number of keys that were copied, and
-    /// of all that will be.
+impl Copier {
+    /// Copies all keys as they are at one revision, and returns it. `copied` gets the number of keys that were copied,
+    /// and of all that will be.
     pub async fn all(&self, mut copied: impl FnMut(u64, u64)) -> Result<i64, Status> {
         let mut pages = Pages::new(&self.from, &self.prefix, 0);
         let mut done = 0;
         while let Some(page) = pages.next().await? {
             done += page.len() as u64;
-            let pairs = page.into_iter().filter(|kv| self.takes(kv));
+            let pairs = page.into_iter().filter(|kv| self.includes(kv));
             self.write(pairs.map(|kv| self.put(kv)).collect()).await?;
             copied(done, pages.count as u64);
         }
         Ok(pages.revision)
     }
 
-    /// Copies the changes after `revision`, until the source ends the watch. Returns why it did. `copied` gets the revision
-    /// of the source up to which all changes are copied, and the number of changes.
+    /// Copies the changes after `revision`, until the source ends the watch. Returns why it did. `copied` gets the
+    /// revision of the source up to which all changes are copied, and the number of changes.
     pub async fn changes(&self, revision: i64, mut copied: impl FnMut(i64, u64)) -> Result<(), Status> {
         let (key, range_end) = range_of(&self.prefix);
         let request = WatchCreateRequest {
@@ -138,11 +138,11 @@ impl Copy {
             ..Default::default()
         };
         let mut watch = self.from.watch(request).await?;
-        while let Some(answer) = watch.next().await {
-            let answer = answer?;
-            let header = answer.header.unwrap_or_default();
-            let count = answer.events.len() as u64;
-            self.apply(answer.events).await?;
+        while let Some(response) = watch.next().await {
+            let response = response?;
+            let header = response.header.unwrap_or_default();
+            let count = response.events.len() as u64;
+            self.apply(response.events).await?;
             copied(header.revision, count);
         }
         Ok(())
@@ -150,8 +150,8 @@ impl Copy {
 
     /// Writes the changes of each revision in a transaction of its own, because a key may change in several of them.
     pub async fn apply(&self, events: Vec<Event>) -> Result<(), Status> {
-        let is_taken = |event: &Event| event.kv.as_ref().is_none_or(|kv| self.takes(kv));
-        let mut events = events.into_iter().filter(is_taken).peekable();
+        let is_included = |event: &Event| event.kv.as_ref().is_none_or(|kv| self.includes(kv));
+        let mut events = events.into_iter().filter(is_included).peekable();
         while let Some(first) = events.next() {
             let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             let at = revision(&first);
@@ -165,7 +165,7 @@ impl Copy {
     }
 
     /// The marker of an import into the source means nothing in the destination.
-    fn takes(&self, kv: &KeyValue) -> bool {
+    fn includes(&self, kv: &KeyValue) -> bool {
         self.claim.is_none() || !is_marker(&kv.key)
     }
 
@@ -226,17 +226,17 @@ impl Copy {
             success,
             ..Default::default()
         };
-        self.retried(request).await.map(drop)
+        self.send_with_retries(request).await.map(drop)
     }
 
     /// Sends a transaction that may run twice.
-    pub async fn retried(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+    pub async fn send_with_retries(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
         let begun = Instant::now();
         loop {
             match self.to.send(request.clone()).await {
                 Ok(response) => return Ok(response),
-                Err(status) if is_passing(&status) && begun.elapsed() < self.patience => {
-                    tokio::time::sleep(PAUSE).await;
+                Err(status) if is_transient(&status) && begun.elapsed() < self.retry_timeout => {
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(status) => return Err(status),
             }
@@ -245,7 +245,7 @@ impl Copy {
 }
 
 /// Whether the same request may succeed a little later.
-fn is_passing(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::Unavailable | Code::DeadlineExceeded | Code::Unknown

@@ -3,7 +3,7 @@
 use clap::error::{ContextKind, ContextValue};
 use quorate_pki::text::printable_lines;
 
-/// What to do about an error that contains one of these texts. The first match counts.
+/// The hint for an error that contains one of these texts. The first match counts.
 const HINTS: [(&[&str], &str); 6] = [
     (
         &["tls: certificate required"],

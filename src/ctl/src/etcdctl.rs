@@ -1,25 +1,27 @@
-//! The commands of etcd's client, with its flags, environment, outputs and exit codes, so that scripts need no change. They
-//! are commands of `quoratectl`, and all that the program offers under the name `etcdctl`.
+//! The commands of etcd's client, with its flags, environment, outputs and exit codes, so that scripts need no change.
+//! They are commands of `quoratectl`, and all that the program offers under the name `etcdctl`.
 //!
-//! * [`global`] — the flags that all commands share, and the client that follows from them;
+//! * [`global_flags`] — the flags that all commands share, and the client that follows from them;
 //! * [`output`] — the formats, and how keys, headers and tables are shown; [`json`] — JSON as Go writes it;
-//! * [`keys`], [`script`] (transactions), [`watch`], [`lease`], [`turn`] (locks and elections) — commands for keys;
-//! * [`member`], [`endpoint`], [`cluster`], [`snapshot`], [`users`], [`mirror`], [`check`] — those for clusters.
+//! * [`kv`], [`txn`], [`watch`], [`lease`], [`lock`], [`elect`] — commands for keys; the last two share [`wait_queue`];
+//! * [`member`], [`endpoint`], [`maintenance`], [`snapshot`], [`auth`], [`mirror`], [`check`] — those for clusters.
 
+mod auth;
 mod check;
-mod cluster;
+mod elect;
 mod endpoint;
-mod global;
+mod global_flags;
 pub mod json;
-mod keys;
+mod kv;
 mod lease;
+mod lock;
+mod maintenance;
 mod member;
 mod mirror;
 mod output;
-mod script;
 mod snapshot;
-pub mod turn;
-mod users;
+mod txn;
+mod wait_queue;
 mod watch;
 
 use std::cell::OnceCell;
@@ -33,14 +35,14 @@ use prost::Message;
 use quorate_client::{Call, Client, Status, StatusExt};
 use quorate_types::Error;
 
-pub use self::cluster::kind;
-pub use self::global::{Global, ask_password, command_first};
-pub use self::keys::prefix_end;
+pub use self::global_flags::{GlobalFlags, command_first, prompt_password};
+pub use self::kv::prefix_end;
+pub use self::maintenance::kind;
 use self::output::{Format, Printer, Show};
 use crate::dialect::{Dialect, usage_error};
-use crate::{shells, switches, terminal};
+use crate::{bool_flags, completion, terminal};
 
-/// What etcdctl's exit codes mean.
+/// The exit codes of etcdctl.
 const FAILED: u8 = 1;
 const BAD_CONNECTION: u8 = 2;
 const BAD_INPUT: u8 = 3;
@@ -59,7 +61,7 @@ const BAD_ARGS: u8 = 128;
 )]
 struct CommandLine {
     #[command(flatten)]
-    global: Global,
+    global: GlobalFlags,
     #[command(subcommand)]
     command: Command,
 }
@@ -67,15 +69,15 @@ struct CommandLine {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Get the key or a range of keys
-    Get(keys::Get),
+    Get(kv::Get),
     /// Put the key with this value
-    Put(keys::Put),
+    Put(kv::Put),
     /// Delete the key or a range of keys
-    Del(keys::Del),
+    Del(kv::Del),
     /// Run the requests of standard input in one transaction
-    Txn(script::Txn),
+    Txn(txn::Txn),
     /// Forget the history before a revision
-    Compaction(keys::Compaction),
+    Compaction(kv::Compaction),
     /// Show the changes of keys as they happen
     Watch(watch::Watch),
     /// Grant, renew, show and revoke leases
@@ -88,27 +90,27 @@ enum Command {
     Endpoint(endpoint::Endpoint),
     /// List and disarm alarms
     #[command(subcommand)]
-    Alarm(cluster::Alarm),
+    Alarm(maintenance::Alarm),
     /// Give free space of endpoints back to their disks
-    Defrag(cluster::Defrag),
+    Defrag(maintenance::Defrag),
     /// Let another member lead
-    MoveLeader(cluster::MoveLeader),
+    MoveLeader(maintenance::MoveLeader),
     /// Lower the version that the cluster reports
     #[command(subcommand)]
-    Downgrade(cluster::Downgrade),
+    Downgrade(maintenance::Downgrade),
     /// Say whether users have to log in, and change that
     #[command(subcommand)]
-    Auth(users::Auth),
+    Auth(auth::Auth),
     /// Manage users
     #[command(subcommand)]
-    User(users::User),
+    User(auth::User),
     /// Manage roles
     #[command(subcommand)]
-    Role(users::Role),
+    Role(auth::Role),
     /// Hold a lock, or run a program while it is held
-    Lock(turn::Lock),
+    Lock(lock::Lock),
     /// Be a candidate for a leader among clients, or see who leads
-    Elect(turn::Elect),
+    Elect(elect::Elect),
     /// Write the database of a member to a file
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
@@ -118,14 +120,14 @@ enum Command {
     #[command(subcommand)]
     Check(check::Check),
     /// Print the script that lets a shell complete commands and flags
-    Completion(shells::Completion),
+    Completion(completion::Completion),
     /// Print the versions
     Version,
     /// Show the flags that all commands take
     Options,
 }
 
-/// Why a command ends without success.
+/// The exit code and message of a failed command.
 #[derive(Debug)]
 pub struct Failure {
     code: u8,
@@ -143,7 +145,7 @@ impl Failure {
     }
 
     /// The command has already printed why.
-    fn shown(code: u8) -> Self {
+    fn already_printed(code: u8) -> Self {
         Self::new(code, "")
     }
 }
@@ -170,13 +172,13 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-pub type Done = Result<(), Failure>;
+pub type CommandResult = Result<(), Failure>;
 
-/// What a command needs besides its own flags.
+/// The global flags, client and outputs of a command.
 pub struct Session<'a> {
-    global: &'a Global,
+    global: &'a GlobalFlags,
     dialect: Dialect,
-    /// Made for the first request, so that a command logs in once.
+    /// Created for the first request, so that a command logs in once.
     client: OnceCell<Client>,
     printer: Printer,
     out: &'a mut dyn Write,
@@ -185,7 +187,7 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     /// Sends a request to any endpoint.
-    async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Failure> {
+    async fn send<C: Call>(&self, request: C) -> Result<C::Response, Failure> {
         Ok(self.client().await?.send(request).await?)
     }
 
@@ -197,11 +199,11 @@ impl Session<'_> {
         Ok(self.client.get_or_init(|| client))
     }
 
-    /// Prints `line` in the simple format, and the answer in the others.
-    fn tell<A: Show + Message>(&mut self, line: &str, answer: &A) -> Done {
+    /// Prints `line` in the simple format, and the response in the others.
+    fn print_result<A: Show + Message>(&mut self, line: &str, response: &A) -> CommandResult {
         match self.printer.format {
             Format::Simple => Ok(writeln!(self.out, "{line}")?),
-            _ => self.printer.show(answer, self.out),
+            _ => self.printer.show(response, self.out),
         }
     }
 }
@@ -214,21 +216,21 @@ pub fn command(name: &str) -> clap::Command {
 /// The word of a command below this one: `save` in `snapshot save`.
 fn word_after(words: &[OsString], at: usize) -> Option<&str> {
     let rest = &words[at + 1..];
-    rest[global::command_at(rest)?].to_str()
+    rest[global_flags::command_at(rest)?].to_str()
 }
 
-/// Whether these words, without the program's name, ask for one of the commands that moved from etcdctl to etcdutl.
+/// Whether these words, without the program's name, select one of the commands that moved from etcdctl to etcdutl.
 pub fn is_offline(words: &[OsString]) -> bool {
-    let Some(at) = global::command_at(words) else {
+    let Some(at) = global_flags::command_at(words) else {
         return false;
     };
     words[at] == "snapshot" && matches!(word_after(words, at), Some("status" | "restore"))
 }
 
-/// Whether these words, without the program's name, ask for a command of this module. `quoratectl` has some more of its
+/// Whether these words, without the program's name, select a command of this module. `quoratectl` has some more of its
 /// own, and those below `snapshot` and `check` that need no server.
-pub fn knows(words: &[OsString]) -> bool {
-    let Some(at) = global::command_at(words) else {
+pub fn has_command(words: &[OsString]) -> bool {
+    let Some(at) = global_flags::command_at(words) else {
         return false;
     };
     let next = word_after(words, at);
@@ -253,7 +255,10 @@ const HELP: ErrorKind = ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
 pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let name = Path::new(&words[0]).file_name().unwrap_or_default().to_string_lossy();
     let dialect = Dialect::of(&name);
-    let mut line = match switches::resolve(&command_first(&global::one_list(words)), &command(&name)) {
+    let mut line = match bool_flags::resolve(
+        &command_first(&global_flags::merge_endpoint_flags(words)),
+        &command(&name),
+    ) {
         Ok(line) => line,
         Err(text) => {
             let _ = writeln!(err, "{}", dialect.error(&text));
@@ -288,7 +293,7 @@ pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         Err(error) if !error.use_stderr() || error.kind() == HELP => {
             write!(out, "{}", error.render()).map_err(Failure::from)
         }
-        Err(error) => Err(Failure::new(FAILED, misuse(&error, dialect))),
+        Err(error) => Err(Failure::new(FAILED, explain_usage_error(&error, dialect))),
     };
     match done {
         Ok(()) => 0,
@@ -301,8 +306,8 @@ pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     }
 }
 
-/// What is wrong with the command line, in the words of etcdctl where it has some.
-fn misuse(error: &clap::Error, dialect: Dialect) -> String {
+/// Explains a usage error, in the words of etcdctl where it has some.
+fn explain_usage_error(error: &clap::Error, dialect: Dialect) -> String {
     use clap::error::{ContextKind, ContextValue};
     let named = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
@@ -330,14 +335,14 @@ fn misuse(error: &clap::Error, dialect: Dialect) -> String {
 }
 
 impl CommandLine {
-    fn run(mut self, name: &str, out: &mut dyn Write, err: &mut dyn Write) -> Done {
+    fn run(mut self, name: &str, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
         match &self.command {
             Command::Version => return Ok(write!(out, "{}", versions())?),
             Command::Completion(completion) => {
                 let script = completion.script(command(name), name);
                 return Ok(out.write_all(&script.map_err(|text| Failure::new(FAILED, text))?)?);
             }
-            Command::Options => return Ok(write!(out, "{}", global::usage())?),
+            Command::Options => return Ok(write!(out, "{}", global_flags::usage())?),
             _ => self.global.fill(Dialect::of(name))?,
         }
         if self.global.is_debugging()? {
@@ -357,7 +362,7 @@ impl CommandLine {
 }
 
 impl Command {
-    async fn run(self, session: Session<'_>) -> Done {
+    async fn run(self, session: Session<'_>) -> CommandResult {
         match self {
             Self::Get(get) => get.run(session).await,
             Self::Put(put) => put.run(session).await,
@@ -433,7 +438,7 @@ mod tests {
             "snapshot --command-timeout=1s save a",
             "check perf",
         ] {
-            assert!(knows(&words(line)), "{line}");
+            assert!(has_command(&words(line)), "{line}");
         }
         for line in [
             "pki init",
@@ -443,7 +448,7 @@ mod tests {
             "snapshot status save",
             "defrag --data-dir=a",
         ] {
-            assert!(!knows(&words(line)), "{line}");
+            assert!(!has_command(&words(line)), "{line}");
         }
     }
 
@@ -503,7 +508,7 @@ mod tests {
     #[test]
     fn the_last_of_equal_flags_counts_but_endpoints_add_up() {
         let line = words("etcdctl --endpoints=a:1 get k -w json --rev=3 --endpoints b:1,c:1 -w fields --rev=4");
-        let line = CommandLine::try_parse_from(global::one_list(&line)).unwrap();
+        let line = CommandLine::try_parse_from(global_flags::merge_endpoint_flags(&line)).unwrap();
         assert_eq!(line.global.write_out.as_deref(), Some("fields"));
         assert_eq!(line.global.endpoints.as_deref(), Some("a:1,b:1,c:1"));
     }

@@ -1,4 +1,4 @@
-//! What the program does under the name `etcdutl`: the same commands, with the messages and exit codes of etcd's tool, so
+//! The program under the name `etcdutl`: the same commands, with the messages and exit codes of etcd's tool, so
 //! that scripts need no change.
 
 use std::ffi::OsString;
@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser};
 use serde_json::json;
 
 use crate::snapshot::{Command, Format};
-use crate::{Misuse, Output, offline, shells, switches};
+use crate::{Output, UsageError, bool_flags, completion, offline};
 
 /// Exit code for a wrong number of arguments, and for flags that don't go together.
 const BAD_ARGS: u8 = 128;
@@ -23,11 +23,11 @@ struct CommandLine {
     #[arg(long, global = true, hide = true)]
     timeout: Option<String>,
     #[command(subcommand)]
-    command: Called,
+    command: Subcommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Called {
+enum Subcommand {
     /// Check a snapshot, or make a data directory from it
     Snapshot {
         #[command(subcommand)]
@@ -39,7 +39,7 @@ enum Called {
     Check(offline::Check),
     Repair(offline::Repair),
     /// Print the script that lets a shell complete commands and flags
-    Completion(shells::Completion),
+    Completion(completion::Completion),
     /// Print the versions
     Version,
 }
@@ -47,7 +47,7 @@ enum Called {
 /// Runs one command. `words` begins with the name of the program.
 pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result<(), (u8, String)> {
     let words: Vec<_> = words.collect();
-    let words = switches::resolve(&words, &CommandLine::command()).map_err(|text| (1, format!("Error: {text}\n")))?;
+    let words = bool_flags::resolve(&words, &CommandLine::command()).map_err(|text| (1, format!("Error: {text}\n")))?;
     let line = match CommandLine::try_parse_from(words) {
         Ok(line) => line,
         Err(error) if error.use_stderr() => {
@@ -59,13 +59,13 @@ pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result
         }
     };
     let done = match line.command {
-        Called::Snapshot { command } => command.run(line.write_out, output),
-        Called::Defrag(defrag) => defrag.run(output),
-        Called::Hashkv(hash) => hash.run(line.write_out, output),
-        Called::Migrate(migrate) => migrate.run(output),
-        Called::Check(check) => check.run(output),
-        Called::Repair(repair) => repair.run(output),
-        Called::Completion(completion) => {
+        Subcommand::Snapshot { command } => command.run(line.write_out, output),
+        Subcommand::Defrag(defrag) => defrag.run(output),
+        Subcommand::Hashkv(hash) => hash.run(line.write_out, output),
+        Subcommand::Migrate(migrate) => migrate.run(output),
+        Subcommand::Check(check) => check.run(output),
+        Subcommand::Repair(repair) => repair.run(output),
+        Subcommand::Completion(completion) => {
             let script = completion
                 .script(CommandLine::command(), "etcdutl")
                 .map_err(|text| anyhow!(text));
@@ -74,7 +74,7 @@ pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result
                 Ok(())
             })
         }
-        Called::Version => {
+        Subcommand::Version => {
             use quorate_types::version::{CLUSTER_VERSION, ETCD_VERSION};
             output.line(format_args!(
                 "etcdutl version: {ETCD_VERSION}\nAPI version: {CLUSTER_VERSION}"
@@ -83,7 +83,7 @@ pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result
         }
     };
     done.map_err(|error| {
-        let code = if error.is::<Misuse>() { BAD_ARGS } else { 1 };
+        let code = if error.is::<UsageError>() { BAD_ARGS } else { 1 };
         (code, format!("Error: {error:#}\n"))
     })
 }

@@ -48,12 +48,12 @@ come from the environment: ETCDCTL_ENDPOINTS, ETCDCTL_CACERT and so on.
   quoratectl --endpoints=https://kv.example:2379 --cacert=ca.crt status
 ";
 
-pub fn page(whole: &Command) -> String {
+pub fn page(all_commands: &Command) -> String {
     let mut text = HEAD.to_owned();
     for (title, names) in GROUPS {
         text += &format!("{title}:\n");
         for name in names {
-            let about = whole.find_subcommand(name).and_then(Command::get_about);
+            let about = all_commands.find_subcommand(name).and_then(Command::get_about);
             text += &help_entry(
                 &format!("  {name:12} "),
                 &about.map(ToString::to_string).unwrap_or_default(),
@@ -64,18 +64,33 @@ pub fn page(whole: &Command) -> String {
     text + TAIL
 }
 
+/// Flags that all commands share are hidden in the help of each, but not in completions and manual pages.
+pub fn unhide_global_flags(command: Command) -> Command {
+    let is_shared = |argument: &clap::Arg| argument.is_global_set();
+    command
+        .mut_args(|argument| match is_shared(&argument) {
+            true => argument.hide(false),
+            false => argument,
+        })
+        .mut_subcommands(unhide_global_flags)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_page_has_each_command_once() {
-        let whole = crate::whole();
+        let all_commands = crate::all_commands();
         let mut listed: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-        let mut all: Vec<_> = whole.get_subcommands().map(Command::get_name).collect();
+        let mut all: Vec<_> = all_commands.get_subcommands().map(Command::get_name).collect();
         listed.sort_unstable();
         all.sort_unstable();
         assert_eq!(listed, all);
-        assert!(whole.get_subcommands().all(|command| command.get_about().is_some()));
+        assert!(
+            all_commands
+                .get_subcommands()
+                .all(|command| command.get_about().is_some())
+        );
     }
 }

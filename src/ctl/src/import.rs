@@ -1,7 +1,8 @@
 //! `quoratectl import`: takes over the data of another cluster.
 //!
-//! * From the files of a stopped member it makes a data directory.
-//! * From a running cluster it copies the keys to another running one, follows their changes, and compares both at the end:
+//! * From the files of a stopped member it creates a data directory.
+//! * From a running cluster it copies the keys to another running one, follows their changes, and compares both at the
+//!   end:
 //!   [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
 
 mod flags;
@@ -13,11 +14,11 @@ use std::path::PathBuf;
 use anyhow::{Result, anyhow, bail};
 use quorate_datadir::restore::{self, Input};
 
-use self::flags::Given;
+use self::flags::GivenFlags;
 use crate::dialect::Dialect;
-use crate::etcdctl::Global;
+use crate::etcdctl::GlobalFlags;
 use crate::new_member::{NewMember, report};
-use crate::{Misuse, Output};
+use crate::{Output, UsageError};
 
 const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
 
@@ -41,7 +42,7 @@ const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
 pub struct Arguments {
     // First, because clap removes each flag from the matches when it fills its field.
     #[command(flatten)]
-    given: Given,
+    given: GivenFlags,
     /// Data directory of the stopped member
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
@@ -54,10 +55,10 @@ pub struct Arguments {
     #[command(flatten)]
     member: NewMember,
     #[command(flatten)]
-    live: Live,
+    live: LiveFlags,
     /// The cluster that gets the keys
     #[command(flatten)]
-    there: Global,
+    destination: GlobalFlags,
 }
 
 /// Removes the defaults of `snapshot restore`, because an imported member keeps what it had.
@@ -68,9 +69,9 @@ fn inherited(flag: clap::Arg) -> clap::Arg {
     }
 }
 
-/// What concerns running clusters.
+/// The flags for running clusters.
 #[derive(Debug, clap::Args)]
-struct Live {
+struct LiveFlags {
     /// Endpoints of the running cluster that has the keys
     #[arg(long, value_name = "LIST", conflicts_with_all = ["data_dir", "to"])]
     from: Option<String>,
@@ -118,11 +119,11 @@ struct Live {
     stop_writes: bool,
 }
 
-impl Live {
+impl LiveFlags {
     /// The settings for the old cluster.
-    fn source(&self, from: &str, there: &Global) -> Global {
+    fn source(&self, from: &str, destination: &GlobalFlags) -> GlobalFlags {
         let password = self.from_password.clone();
-        Global {
+        GlobalFlags {
             endpoints: Some(from.to_owned()),
             cacert: self.from_cacert.clone(),
             cert: self.from_cert.clone(),
@@ -130,9 +131,9 @@ impl Live {
             insecure_skip_tls_verify: self.from_insecure_skip_tls_verify.then(|| "true".to_owned()),
             user: self.from_user.clone(),
             password: password.or_else(|| std::env::var("QUORATECTL_FROM_PASSWORD").ok()),
-            dial_timeout: there.dial_timeout.clone(),
-            command_timeout: there.command_timeout.clone(),
-            ..Global::default()
+            dial_timeout: destination.dial_timeout.clone(),
+            command_timeout: destination.command_timeout.clone(),
+            ..GlobalFlags::default()
         }
     }
 
@@ -159,26 +160,26 @@ impl Live {
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
         let Some(from) = self.live.from.clone() else {
-            return self.make_files(output);
+            return self.import_data_dir(output);
         };
         self.given.check_for_clusters(&self.live, output)?;
-        self.there
+        self.destination
             .fill(Dialect::Quoratectl)
             .map_err(|failure| anyhow!(failure.text))?;
-        let source = self.live.source(&from, &self.there);
+        let source = self.live.source(&from, &self.destination);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             match self.live.v2 || self.live.v2_to_v3 {
-                true => v2::run(&self.live, &source, &self.there, output).await,
-                false => live::run(&self.live, &source, &self.there, output).await,
+                true => v2::run(&self.live, &source, &self.destination, output).await,
+                false => live::run(&self.live, &source, &self.destination, output).await,
             }
         })
     }
 
-    fn make_files(self, output: &mut Output) -> Result<()> {
+    fn import_data_dir(self, output: &mut Output) -> Result<()> {
         let (Some(data_dir), Some(to)) = (self.data_dir, self.to) else {
             let text = "give --from and --endpoints for running clusters, or --data-dir and --to for files";
-            return Err(Misuse(text.to_owned()).into());
+            return Err(UsageError(text.to_owned()).into());
         };
         self.given.check_for_files(output)?;
         let input = Input::Member {
@@ -202,7 +203,7 @@ fn occupied(count: impl std::fmt::Display) -> String {
     format!("the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them")
 }
 
-/// What a comparison of two clusters has found.
+/// The result of comparing two clusters.
 #[derive(Debug, Default)]
 struct Difference {
     equal: u64,
@@ -220,7 +221,7 @@ impl Difference {
         }
     }
 
-    fn judge(self, output: &mut Output) -> Result<()> {
+    fn report(self, output: &mut Output) -> Result<()> {
         if self.count > 0 {
             let more = if self.count > self.different.len() as u64 {
                 ", ..."

@@ -5,20 +5,24 @@
 //! * [`new_member`] — the flags that these two share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
-//! * [`staged`] — replaces a file at once or not at all;
-//! * [`offline`] — checks, mends and defragments the data directory of a stopped member;
+//! * [`atomic_file`] — replaces a file atomically;
+//! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes;
 //! * [`etcdctl`] — the commands of etcd's client; [`copy`] — copies keys between clusters;
 //! * [`v2`] — the commands of etcdctl's older half, for the v2 API;
 //! * [`etcdutl`] — the program under that name;
-//! * [`help`] — the first page of the help; [`shells`] — completions and manual pages; [`progress`] — bars;
-//! * [`switches`] — flags that are on or off; [`dialect`] — the wording of errors; [`terminal`] — line widths.
+//! * [`help`] — the first page of the help; [`completion`] — shell completions; [`man`] — manual pages;
+//! * [`progress`] — progress bars; [`signals`] — Ctrl-C and SIGTERM;
+//! * [`bool_flags`] — flags that are on or off; [`dialect`] — the wording of errors; [`terminal`] — line widths.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod atomic_file;
 mod bench;
+mod bool_flags;
+mod completion;
 mod copy;
 mod dialect;
 mod etcdctl;
@@ -26,15 +30,14 @@ mod etcdutl;
 mod help;
 mod import;
 mod kubernetes;
+mod man;
 mod new_member;
 mod offline;
 mod pki;
 mod progress;
-mod shells;
+mod signals;
 mod snapshot;
-mod staged;
 mod status;
-mod switches;
 mod template;
 mod terminal;
 mod text_file;
@@ -91,8 +94,8 @@ enum Command {
     Hashkv(offline::HashKv),
     Migrate(offline::Migrate),
     /// Print the script that lets a shell complete commands and flags
-    Completion(shells::Completion),
-    Man(shells::Man),
+    Completion(completion::Completion),
+    Man(man::Man),
     /// Print the versions
     Version,
     /// Print this, or the help of a command
@@ -102,20 +105,20 @@ enum Command {
 /// The command line was wrong, which only showed when the command ran.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Misuse(String);
+struct UsageError(String);
 
-/// What a command says. It is printed when the command has ended, so that a closed output does not stop a command
+/// The output of a command. It is printed when the command has ended, so that a closed output does not stop a command
 /// halfway.
 #[derive(Debug, Default)]
 struct Output {
     text: String,
     /// The text has colours, and the command has made its other parts printable.
-    is_painted: bool,
+    is_coloured: bool,
     /// Printed with the errors, where a cron job or a script notices it.
     warnings: String,
     /// Ids and peer URLs of the members of a new cluster, for the log lines of `etcdutl`.
     added: Vec<(MemberId, Vec<String>)>,
-    /// What `etcdutl` logs besides.
+    /// Further log messages of `etcdutl`.
     logged: Vec<&'static str>,
 }
 
@@ -145,11 +148,11 @@ pub fn run(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut
     if args.first().is_some_and(|word| word == "v2") {
         return ExitCode::from(v2::run("quoratectl v2", &args[1..], out, err));
     }
-    if etcdctl::knows(&args) {
+    if etcdctl::has_command(&args) {
         let words: Vec<_> = std::iter::once("quoratectl".into()).chain(args).collect();
         return ExitCode::from(etcdctl::run(&words, out, err));
     }
-    ExitCode::from(status(args.into_iter(), out, err))
+    ExitCode::from(run_own_command(args.into_iter(), out, err))
 }
 
 /// Like [`run`], with the program's name first. Under the name `etcdutl`, it behaves as that program.
@@ -183,7 +186,7 @@ pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, e
     ExitCode::from(code)
 }
 
-fn status(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> u8 {
+fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let words: Vec<_> = std::iter::once(OsString::from("quoratectl")).chain(args).collect();
     // Flags may stand before the command, as in etcdctl.
     let words = etcdctl::command_first(&words);
@@ -204,7 +207,7 @@ fn status(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut 
             Ok(())
         }
     };
-    let printed = match output.is_painted {
+    let printed = match output.is_coloured {
         true => out.write_all(output.text.as_bytes()).and_then(|()| out.flush()),
         false => print(out, &output.text),
     };
@@ -214,7 +217,7 @@ fn status(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut 
         Ok(()) => FAILED,
         Err(error) => {
             let _ = print(err, &(Dialect::Quoratectl.error(&format!("{error:#}")) + "\n"));
-            match error.is::<Misuse>() {
+            match error.is::<UsageError>() {
                 true => WRONG_COMMAND_LINE,
                 false => FAILED,
             }
@@ -234,7 +237,9 @@ fn parse(words: &[OsString]) -> Result<CommandLine, clap::Error> {
                     | ErrorKind::MissingSubcommand
             )
         };
-        let parsed = whole().override_help(help::page(&whole())).try_get_matches_from(words);
+        let parsed = all_commands()
+            .override_help(help::page(&all_commands()))
+            .try_get_matches_from(words);
         parsed.err().filter(lists_commands).unwrap_or(own)
     })
 }
@@ -256,38 +261,38 @@ impl CommandLine {
             Some(Command::Hashkv(hash)) => return hash.run(snapshot::Format::Simple, output),
             Some(Command::Migrate(migrate)) => return migrate.run(output),
             Some(Command::Completion(completion)) => {
-                let script = completion.script(whole(), "quoratectl").map_err(Misuse)?;
+                let script = completion.script(all_commands(), "quoratectl").map_err(UsageError)?;
                 output.text = String::from_utf8(script)?;
             }
-            Some(Command::Man(man)) => return man.run(whole(), output),
-            Some(Command::Help) | None => output.text = help::page(&whole()),
+            Some(Command::Man(man)) => return man.run(all_commands(), output),
+            Some(Command::Help) | None => output.text = help::page(&all_commands()),
         }
         Ok(())
     }
 }
 
 /// All commands: those of this program, and those of etcdctl that it has, too.
-fn whole() -> clap::Command {
-    let mut whole = CommandLine::command();
+fn all_commands() -> clap::Command {
+    let mut all_commands = CommandLine::command();
     for theirs in etcdctl::command("quoratectl").get_subcommands() {
-        whole = match whole.find_subcommand(theirs.get_name()) {
-            None => whole.subcommand(theirs.clone()),
+        all_commands = match all_commands.find_subcommand(theirs.get_name()) {
+            None => all_commands.subcommand(theirs.clone()),
             // For example, `snapshot` has commands in both, and `defrag` works with and without a server.
-            Some(_) => whole.mut_subcommand(theirs.get_name(), |ours| {
+            Some(_) => all_commands.mut_subcommand(theirs.get_name(), |ours| {
                 let known = |flag: &clap::Arg| ours.get_arguments().any(|own| own.get_id() == flag.get_id());
                 let flags: Vec<_> = theirs.get_arguments().filter(|flag| !known(flag)).cloned().collect();
                 ours.subcommands(theirs.get_subcommands().cloned()).args(flags)
             }),
         };
     }
-    // Without the flag, `defrag` asks the endpoints.
-    whole = whole.mut_subcommand("defrag", |defrag| {
+    // Without the flag, `defrag` contacts the endpoints.
+    all_commands = all_commands.mut_subcommand("defrag", |defrag| {
         defrag.mut_arg("data_dir", |flag| flag.hide_default_value(true))
     });
     // Its name as a program would confuse the completions.
     let v2 = v2::command("v2").bin_name(clap::builder::Resettable::Reset);
-    whole = whole.subcommand(v2);
-    whole.args(etcdctl::command("quoratectl").get_arguments().cloned())
+    all_commands = all_commands.subcommand(v2);
+    all_commands.args(etcdctl::command("quoratectl").get_arguments().cloned())
 }
 
 /// Prints the text without the control characters that paths, names and arguments may contain.
@@ -342,7 +347,7 @@ mod tests {
     fn versions_name_both_the_program_and_the_api() {
         for asked in ["version", "--version"] {
             let mut out = Vec::new();
-            assert_eq!(status(words(&[asked]), &mut out, &mut Closed), 0);
+            assert_eq!(run_own_command(words(&[asked]), &mut out, &mut Closed), 0);
             assert_eq!(
                 String::from_utf8(out).unwrap(),
                 format!("quoratectl version: {}\nAPI version: 3.7\n", env!("CARGO_PKG_VERSION"))
@@ -361,24 +366,24 @@ mod tests {
             &["pki", "init", "-h"],
         ] {
             let mut out = Vec::new();
-            assert_eq!(status(words(asked), &mut out, &mut Closed), 0, "{asked:?}");
+            assert_eq!(run_own_command(words(asked), &mut out, &mut Closed), 0, "{asked:?}");
             assert!(String::from_utf8(out).unwrap().contains("Usage:"), "{asked:?}");
         }
     }
 
     #[test]
-    fn outputs_that_went_away_are_failures_and_no_more() {
-        assert_eq!(status(words(&["--help"]), &mut Closed, &mut Closed), 1);
-        assert_eq!(status(words(&["nope"]), &mut Closed, &mut Closed), 2);
+    fn a_closed_output_is_a_failure_and_no_panic() {
+        assert_eq!(run_own_command(words(&["--help"]), &mut Closed, &mut Closed), 1);
+        assert_eq!(run_own_command(words(&["nope"]), &mut Closed, &mut Closed), 2);
     }
 
     #[test]
     fn unknown_commands_are_named_without_their_control_characters() {
         let mut err = Vec::new();
-        assert_eq!(status(words(&["no\u{1b}[2Jpe"]), &mut Closed, &mut err), 2);
+        assert_eq!(run_own_command(words(&["no\u{1b}[2Jpe"]), &mut Closed, &mut err), 2);
         let text = String::from_utf8(err).unwrap();
         assert!(text.contains(r"no\u{1b}[2Jpe"), "{text:?}");
         let word = OsString::from_vec(b"ver\xff".to_vec());
-        assert_eq!(status(std::iter::once(word), &mut Closed, &mut Closed), 2);
+        assert_eq!(run_own_command(std::iter::once(word), &mut Closed, &mut Closed), 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The flags of the commands that make the data directory of a member from existing data.
+//! The flags of the commands that create the data directory of a member from existing data.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub struct NewMember {
 
 impl NewMember {
     /// `data_dir`: by default NAME.etcd.
-    pub fn make(
+    pub fn restore(
         self,
         input: Input,
         data_dir: Option<PathBuf>,

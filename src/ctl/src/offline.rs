@@ -9,13 +9,13 @@ use quorate_datadir::restore;
 use serde_json::json;
 
 use crate::snapshot::{Format, size, table};
-use crate::{Misuse, Output};
+use crate::{Output, UsageError};
 
 /// How often `repair` looks for what a change has revealed: once for each kind of change, and once more.
 const ROUNDS: usize = 8;
 
 #[derive(Debug, Args)]
-struct Where {
+struct DirFlags {
     /// The member's --data-dir
     #[arg(long, default_value = "default.etcd", value_name = "FOLDER")]
     data_dir: PathBuf,
@@ -24,7 +24,7 @@ struct Where {
     wal_dir: Option<PathBuf>,
 }
 
-impl Where {
+impl DirFlags {
     fn location(&self) -> Location {
         Location {
             data_dir: self.data_dir.clone(),
@@ -39,7 +39,7 @@ impl Where {
 #[derive(Debug, Args)]
 pub struct Check {
     #[command(flatten)]
-    place: Where,
+    dirs: DirFlags,
 }
 
 /// Repair the data directory of a stopped member
@@ -48,7 +48,7 @@ pub struct Check {
 #[derive(Debug, Args)]
 pub struct Repair {
     #[command(flatten)]
-    place: Where,
+    dirs: DirFlags,
     /// Only say what would be done
     #[arg(long)]
     dry_run: bool,
@@ -61,7 +61,7 @@ pub struct Repair {
 #[derive(Debug, Args)]
 pub struct Defrag {
     #[command(flatten)]
-    place: Where,
+    dirs: DirFlags,
 }
 
 /// Compute the hash of all keys, by which members are compared
@@ -81,7 +81,7 @@ pub struct HashKv {
 #[derive(Debug, Args)]
 pub struct Migrate {
     #[command(flatten)]
-    place: Where,
+    dirs: DirFlags,
     /// The version, as 3.6
     #[arg(long, value_name = "VERSION")]
     target_version: String,
@@ -92,7 +92,7 @@ pub struct Migrate {
 
 impl Check {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let found = offline::examine(&self.place.location())?;
+        let found = offline::examine(&self.dirs.location())?;
         for (name, value) in &found.facts {
             output.line(format_args!("{name}: {value}"));
         }
@@ -100,18 +100,18 @@ impl Check {
             output.line("all data can be read, and fit together");
             return Ok(());
         }
-        tell(&found.faults, output);
+        print_faults(&found.faults, output);
         let repairable = found.faults.iter().any(|fault| fault.fix.is_some());
         let hint = if repairable {
             ": `quoratectl repair --dry-run` says what can be done"
         } else {
             ""
         };
-        bail!("{} has faults{hint}", self.place.data_dir.display())
+        bail!("{} has faults{hint}", self.dirs.data_dir.display())
     }
 }
 
-fn tell(faults: &[Fault], output: &mut Output) {
+fn print_faults(faults: &[Fault], output: &mut Output) {
     for Fault { what, remedy, fix } in faults {
         let loses = fix.as_ref().is_some_and(offline::Fix::loses_writes);
         let loss = if loses {
@@ -125,7 +125,7 @@ fn tell(faults: &[Fault], output: &mut Output) {
 
 impl Repair {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let location = self.place.location();
+        let location = self.dirs.location();
         let repair = (!self.dry_run).then(|| offline::Repair::begin(&location)).transpose()?;
         for _ in 0..ROUNDS {
             let found = match &repair {
@@ -136,7 +136,7 @@ impl Repair {
                 output.line("all data can be read, and fit together");
                 return Ok(());
             }
-            tell(&found.faults, output);
+            print_faults(&found.faults, output);
             let Some(repair) = &repair else { return Ok(()) };
             let possible = found.faults.iter().find_map(|fault| {
                 let fix = fault.fix.as_ref()?;
@@ -144,24 +144,24 @@ impl Repair {
             });
             match possible {
                 Some(fix) => output.line(format_args!("done: {}", repair.apply(fix)?)),
-                None => bail!("{} still has faults", self.place.data_dir.display()),
+                None => bail!("{} still has faults", self.dirs.data_dir.display()),
             }
         }
         bail!(
             "{} still has faults after several changes",
-            self.place.data_dir.display()
+            self.dirs.data_dir.display()
         )
     }
 }
 
 impl Defrag {
     pub fn run(self, output: &mut Output) -> Result<()> {
-        let data_dir = &self.place.data_dir;
+        let data_dir = &self.dirs.data_dir;
         if let Err(error) = std::fs::metadata(data_dir) {
             let (shown, why) = (data_dir.display(), crate::go_text(&error));
             bail!("Failed to defragment etcd data[{shown}] (stat {shown}: {why})");
         }
-        let (before, after) = offline::defragment(&self.place.location())?;
+        let (before, after) = offline::defragment(&self.dirs.location())?;
         output.line(format_args!(
             "{}: {} before, {} now",
             data_dir.display(),
@@ -207,18 +207,18 @@ impl Migrate {
             Some([major, minor]) => (*major, *minor),
             _ => {
                 let text = format!("wrong target version format, expected \"X.Y\", got {target:?}");
-                return Err(Misuse(text).into());
+                return Err(UsageError(text).into());
             }
         };
         if version < (3, 5) {
             let text = format!("target version {target:?} not supported. Minimal \"3.5\"");
-            return Err(Misuse(text).into());
+            return Err(UsageError(text).into());
         }
         if version > (3, 7) {
             bail!("cannot create migration plan: version \"{target}.0\" is not supported");
         }
         // Finds a directory that is none, or of etcd.
-        offline::examine(&self.place.location())?;
+        offline::examine(&self.dirs.location())?;
         output.line("storage version up-to-date: members of all versions use the same files");
         output.logged.push("storage version up-to-date");
         Ok(())

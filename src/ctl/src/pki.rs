@@ -13,20 +13,20 @@
 //!
 //! * [`init`], [`renew`], [`rotate`], [`show`] — the commands;
 //! * [`secrets`] — the same in Kubernetes;
-//! * [`folder`] — which files there are, and how they are replaced; [`files`] reads them;
-//! * [`issue`] — issues certificates into the folder;
+//! * [`directory`] — which files there are, and how they are replaced; [`load`] reads them;
+//! * [`issue`] — issues certificates into the directory;
 //! * [`flags`] — the node's flags for the files.
 //!
-//! What the certificates contain is in the package `quorate-pki`.
+//! The package `quorate-pki` defines the content of certificates.
 //!
-//! Invariants: a file is replaced as a whole. Renewal keeps the key, so a certificate and its key match at every moment.
-//! Private keys are never printed, and only their owner can read them.
+//! Invariants: a file is replaced as a whole. Renewal keeps the key, so a certificate and its key match at every
+//! moment. Private keys are never printed, and only their owner can read them.
 
-mod files;
+mod directory;
 mod flags;
-mod folder;
 mod init;
 mod issue;
+mod load;
 mod renew;
 mod rotate;
 mod secrets;
@@ -79,7 +79,7 @@ impl Arguments {
 }
 
 /// Warns if a certificate is valid for less time than intended, because its CA expires.
-fn warn_if_cut(issued: &Certificate, ca: &Certificate, output: &mut Output) {
+fn warn_if_truncated(issued: &Certificate, ca: &Certificate, output: &mut Output) {
     if issued.not_after == ca.not_after {
         output.warn(format_args!(
             "the CA expires on {}, and all certificates with it: replace it, beginning with `quoratectl pki rotate-ca \

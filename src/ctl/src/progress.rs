@@ -1,4 +1,4 @@
-//! Shows a person who watches how far long work is. Without a terminal behind the standard error there are no bars, and only
+//! Shows the progress of long operations. Without a terminal behind the standard error there are no bars, and only
 //! the texts of [`note`].
 
 use std::io::Write;
@@ -26,7 +26,7 @@ fn styled(total: u64, template: &str) -> ProgressBar {
     ProgressBar::new(total).with_style(style)
 }
 
-/// Says at once how far the work is. The other messages are printed at its end.
+/// Reports progress immediately. The other messages are printed at its end.
 pub fn note(text: std::fmt::Arguments<'_>) {
     // Without a standard error, the work goes on.
     let _ = writeln!(std::io::stderr(), "{text}");

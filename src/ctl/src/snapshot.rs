@@ -9,7 +9,7 @@ use quorate_etcdfile::snapshot::{HashError, Status, check_hash};
 use serde_json::json;
 
 use crate::new_member::NewMember;
-use crate::{Misuse, Output};
+use crate::{Output, UsageError};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -77,7 +77,7 @@ impl Command {
                 find(&file)?;
                 let status = Status::read(&file)?;
                 verify(&file, output)?;
-                output.line(shown(&status, format));
+                output.line(format_status(&status, format));
                 Ok(())
             }
             Command::Restore(flags) => flags.run(output),
@@ -89,7 +89,7 @@ impl Restore {
     fn run(self, output: &mut Output) -> Result<()> {
         if (self.bump_revision > 0) != self.mark_compacted {
             let text = "--mark-compacted required if --revision-bump > 0";
-            return Err(Misuse(text.to_owned()).into());
+            return Err(UsageError(text.to_owned()).into());
         }
         find(&self.file)?;
         let input = Input::Snapshot {
@@ -97,7 +97,7 @@ impl Restore {
             skip_hash_check: self.skip_hash_check,
             bump_revision: self.bump_revision,
         };
-        self.member.make(input, self.data_dir, self.wal_dir, output)
+        self.member.restore(input, self.data_dir, self.wal_dir, output)
     }
 }
 
@@ -124,7 +124,7 @@ fn find(file: &Path) -> Result<()> {
     found.with_context(|| format!("open {}", file.display()))
 }
 
-fn shown(status: &Status, format: Format) -> String {
+fn format_status(status: &Status, format: Format) -> String {
     let Status {
         hash,
         revision,

@@ -12,17 +12,17 @@ use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
 
 use crate::dialect::Dialect;
-use crate::etcdctl::{Failure, Global};
+use crate::etcdctl::{Failure, GlobalFlags};
 use crate::snapshot::size;
 use crate::v2::client as v2;
 use crate::{Output, etcdctl, terminal};
 
 /// How long a member may take. The others are shown all the same.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// A certificate that ends sooner is shown as a warning.
-const SOON_DAYS: i64 = 21;
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A certificate that expires sooner is shown as a warning.
+const EXPIRY_WARNING_DAYS: i64 = 21;
 /// A member that is so many entries behind is shown as a warning.
-const LAG: u64 = 1000;
+const LAG_WARNING_ENTRIES: u64 = 1000;
 /// Between two columns.
 const GAP: &str = "  ";
 
@@ -32,11 +32,11 @@ const GAP: &str = "  ";
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
-    there: Global,
+    global: GlobalFlags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mood {
+enum Severity {
     Plain,
     Good,
     Warning,
@@ -44,20 +44,20 @@ enum Mood {
 }
 
 /// A cell of the table.
-struct Cell(String, Mood);
+struct Cell(String, Severity);
 
 fn plain(text: impl Into<String>) -> Cell {
-    Cell(text.into(), Mood::Plain)
+    Cell(text.into(), Severity::Plain)
 }
 
-/// What a member has said of itself.
-struct Said {
+/// The status that a member has reported.
+struct MemberReport {
     member: Member,
     url: String,
     status: Result<StatusResponse, String>,
     /// `None` for etcd. The status has only the version of etcd that Quorate is compatible with.
     quorate_version: Option<String>,
-    /// Days until its certificate ends.
+    /// Days until its certificate expires.
     days: Option<i64>,
 }
 
@@ -67,39 +67,39 @@ fn text(failure: Failure) -> anyhow::Error {
 
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        self.there.fill(Dialect::Quoratectl).map_err(text)?;
+        self.global.fill(Dialect::Quoratectl).map_err(text)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(self.show(output))
     }
 
     async fn show(&self, output: &mut Output) -> Result<()> {
-        let client = self.there.client().await.map_err(text)?;
+        let client = self.global.client().await.map_err(text)?;
         let listed = client.send(MemberListRequest { linearizable: false }).await;
         let listed = listed.map_err(|status| anyhow!("{}", status.message()))?;
         // All at once, because each one that can't be reached takes some seconds.
-        let mut all = try_join_all(listed.members.into_iter().map(|member| self.ask(member))).await?;
-        all.sort_by_cached_key(|said| sort_key(&said.member.name));
+        let mut all = try_join_all(listed.members.into_iter().map(|member| self.query_member(member))).await?;
+        all.sort_by_cached_key(|report| sort_key(&report.member.name));
         let read = RangeRequest {
             key: vec![0].into(),
             ..Default::default()
         };
-        let quorum = client.within(PATIENCE).send(read).await;
-        let alarms = client.within(PATIENCE).send(AlarmRequest::default()).await;
-        let alarms = alarms.map(|answer| answer.alarms).unwrap_or_default();
+        let quorum = client.within(MEMBER_TIMEOUT).send(read).await;
+        let alarms = client.within(MEMBER_TIMEOUT).send(AlarmRequest::default()).await;
+        let alarms = alarms.map(|response| response.alarms).unwrap_or_default();
         let cluster = listed.header.unwrap_or_default().cluster_id;
-        if self.there.write_out.as_deref() == Some("json") {
+        if self.global.write_out.as_deref() == Some("json") {
             output.line(as_json(cluster, quorum.is_ok(), &all, &alarms));
         } else {
             print(cluster, quorum.is_ok(), &all, &alarms, output);
         }
-        let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|said| said.status.is_ok());
+        let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|report| report.status.is_ok());
         if !is_healthy {
             bail!("the cluster needs attention");
         }
         // A member that is cut off, or of another lineage, tells its status all the same.
         let leaders: BTreeSet<u64> = all
             .iter()
-            .flat_map(|said| &said.status)
+            .flat_map(|report| &report.status)
             .map(|status| status.leader)
             .collect();
         if leaders.len() > 1 || leaders.contains(&0) {
@@ -108,10 +108,10 @@ impl Arguments {
         Ok(())
     }
 
-    async fn ask(&self, member: Member) -> Result<Said> {
+    async fn query_member(&self, member: Member) -> Result<MemberReport> {
         let url = member.client_ur_ls.first().cloned().unwrap_or_default();
         if url.is_empty() {
-            return Ok(Said {
+            return Ok(MemberReport {
                 member,
                 url,
                 status: Err("it has not started yet".to_owned()),
@@ -119,14 +119,14 @@ impl Arguments {
                 days: None,
             });
         }
-        let client: Client = self.there.client_of(vec![url.clone()]).map_err(text)?;
-        let status = client.within(PATIENCE).send(StatusRequest {}).await;
-        Ok(Said {
+        let client: Client = self.global.client_for(vec![url.clone()]).map_err(text)?;
+        let status = client.within(MEMBER_TIMEOUT).send(StatusRequest {}).await;
+        Ok(MemberReport {
             quorate_version: match status {
                 Ok(_) => self.quorate_version(&url).await,
                 Err(_) => None,
             },
-            days: self.days(&url).await,
+            days: self.certificate_days(&url).await,
             member,
             url,
             status: status.map_err(|status| status.message().to_owned()),
@@ -134,12 +134,12 @@ impl Arguments {
     }
 
     async fn quorate_version(&self, url: &str) -> Option<String> {
-        // The page needs no login, so there is no reason to ask for the password again.
-        let settings = Global {
+        // The page needs no login, so there is no reason to prompt for the password again.
+        let settings = GlobalFlags {
             user: None,
-            ..self.there.with_endpoints(url.to_owned())
+            ..self.global.with_endpoints(url.to_owned())
         };
-        let client = v2::Client::of(&settings).await.ok()?.with_timeout(PATIENCE);
+        let client = v2::Client::of(&settings).await.ok()?.with_timeout(MEMBER_TIMEOUT);
         let response = client
             .send(http::Method::GET, "/quorate/member", v2::Body::None)
             .await
@@ -149,16 +149,16 @@ impl Arguments {
     }
 
     /// How long the certificate at `url` is valid.
-    async fn days(&self, url: &str) -> Option<i64> {
+    async fn certificate_days(&self, url: &str) -> Option<i64> {
         let url = endpoint::parse(url, true).ok()?;
         if !url.is_tls() {
             return None;
         }
-        let tls = match self.there.tls_client().ok()? {
+        let tls = match self.global.tls_client().ok()? {
             Some(tls) => tls,
             None => ClientTls::load(Default::default()).map(std::sync::Arc::new).ok()?,
         };
-        let found = tokio::time::timeout(PATIENCE, server_certificate(&url, &tls))
+        let found = tokio::time::timeout(MEMBER_TIMEOUT, server_certificate(&url, &tls))
             .await
             .ok()??;
         let (_, certificate) = x509_parser::parse_x509_certificate(&found).ok()?;
@@ -173,22 +173,22 @@ fn sort_key(name: &str) -> (bool, String, Option<u64>) {
     (name.is_empty(), stem.to_owned(), name[stem.len()..].parse().ok())
 }
 
-fn as_json(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember]) -> serde_json::Value {
-    let members = all.iter().map(|said| {
-        let status = said.status.as_ref();
+fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMember]) -> serde_json::Value {
+    let members = all.iter().map(|report| {
+        let status = report.status.as_ref();
         json!({
-            "id": format!("{:x}", said.member.id),
-            "name": said.member.name,
-            "endpoint": said.url,
+            "id": format!("{:x}", report.member.id),
+            "name": report.member.name,
+            "endpoint": report.url,
             "error": status.err(),
             "version": status.ok().map(|status| &status.version),
-            "quorateVersion": said.quorate_version,
-            "isLeader": status.ok().map(|status| status.leader == said.member.id),
-            "isLearner": said.member.is_learner,
+            "quorateVersion": report.quorate_version,
+            "isLeader": status.ok().map(|status| status.leader == report.member.id),
+            "isLearner": report.member.is_learner,
             "appliedIndex": status.ok().map(|status| status.raft_applied_index),
             "dbSize": status.ok().map(|status| status.db_size),
             "dbSizeInUse": status.ok().map(|status| status.db_size_in_use),
-            "certificateDays": said.days,
+            "certificateDays": report.days,
         })
     });
     let alarms = alarms
@@ -202,11 +202,11 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember])
     })
 }
 
-fn print(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember], output: &mut Output) {
+fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMember], output: &mut Output) {
     let is_coloured =
         std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    output.is_painted = true;
-    let newest = all.iter().filter_map(|said| said.status.as_ref().ok());
+    output.is_coloured = true;
+    let newest = all.iter().filter_map(|report| report.status.as_ref().ok());
     let newest = newest.map(|status| status.raft_index).max().unwrap_or(0);
     let heads = [
         "NAME",
@@ -220,34 +220,37 @@ fn print(cluster: u64, has_quorum: bool, all: &[Said], alarms: &[AlarmMember], o
         "ENDPOINT",
     ];
     let mut rows = vec![heads.map(plain)];
-    rows.extend(all.iter().map(|said| row(said, newest)));
+    rows.extend(all.iter().map(|report| row(report, newest)));
     let line_width = terminal::width().unwrap_or(usize::MAX);
     let quorum = match has_quorum {
-        true => Cell("it has a quorum".to_owned(), Mood::Good),
-        false => Cell("it has no quorum: writes wait".to_owned(), Mood::Bad),
+        true => Cell("it has a quorum".to_owned(), Severity::Good),
+        false => Cell("it has no quorum: writes wait".to_owned(), Severity::Bad),
     };
     output.line(format_args!(
         "cluster {cluster:x}: {}",
-        painted(&quorum, 0, is_coloured)
+        render_cell(&quorum, 0, is_coloured)
     ));
     for columns in layout(&rows, line_width) {
         output.line("");
         for row in &rows {
             let cells = columns
                 .iter()
-                .map(|&(column, width)| painted(&row[column], width, is_coloured));
+                .map(|&(column, width)| render_cell(&row[column], width, is_coloured));
             output.line(cells.collect::<Vec<_>>().join(GAP).trim_end());
         }
     }
-    for said in all {
-        if let Err(why) = &said.status {
-            let text = printable_lines(&format!("{}: {why}", shown_name(&said.member)));
+    for report in all {
+        if let Err(why) = &report.status {
+            let text = printable_lines(&format!("{}: {why}", shown_name(&report.member)));
             output.line(format_args!("\n{}", terminal::wrap("", &text, line_width)));
         }
     }
     for alarm in alarms {
         let text = format!("alarm {} of member {:x}", etcdctl::kind(alarm.alarm), alarm.member_id);
-        output.line(format_args!("\n{}", painted(&Cell(text, Mood::Bad), 0, is_coloured)));
+        output.line(format_args!(
+            "\n{}",
+            render_cell(&Cell(text, Severity::Bad), 0, is_coloured)
+        ));
     }
 }
 
@@ -274,18 +277,18 @@ fn shown_name(member: &Member) -> &str {
     if member.name.is_empty() { "(new)" } else { &member.name }
 }
 
-fn row(said: &Said, newest: u64) -> [Cell; 9] {
-    let Said {
+fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
+    let MemberReport {
         member,
         url,
         status,
         quorate_version,
         days,
-    } = said;
+    } = report;
     let certificate = match days {
         None => plain("-"),
-        Some(days) if *days < 0 => Cell("has ended".to_owned(), Mood::Bad),
-        Some(days) if *days < SOON_DAYS => Cell(format!("{days} days"), Mood::Warning),
+        Some(days) if *days < 0 => Cell("has ended".to_owned(), Severity::Bad),
+        Some(days) if *days < EXPIRY_WARNING_DAYS => Cell(format!("{days} days"), Severity::Warning),
         Some(days) => plain(format!("{days} days")),
     };
     let (name, id, url) = (
@@ -294,7 +297,7 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         plain(printable_lines(url)),
     );
     let Ok(status) = status else {
-        let role = Cell("unreachable".to_owned(), Mood::Bad);
+        let role = Cell("unreachable".to_owned(), Severity::Bad);
         let unknown = || plain("?");
         return [
             name,
@@ -309,7 +312,7 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         ];
     };
     let role = match (status.leader == member.id, member.is_learner) {
-        (true, _) => Cell("leader".to_owned(), Mood::Good),
+        (true, _) => Cell("leader".to_owned(), Severity::Good),
         (false, true) => plain("learner"),
         (false, false) => plain("follower"),
     };
@@ -317,7 +320,11 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         .clone()
         .unwrap_or_else(|| format!("api-{}", status.version));
     let behind = newest.saturating_sub(status.raft_applied_index);
-    let mood = if behind > LAG { Mood::Warning } else { Mood::Plain };
+    let severity = if behind > LAG_WARNING_ENTRIES {
+        Severity::Warning
+    } else {
+        Severity::Plain
+    };
     let bytes = |bytes: i64| size(u64::try_from(bytes).unwrap_or_default());
     let used = (status.db_size_in_use * 100).checked_div(status.db_size).unwrap_or(0);
     [
@@ -325,7 +332,7 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
         id,
         role,
         plain(printable_lines(&version)),
-        Cell(behind.to_string(), mood),
+        Cell(behind.to_string(), severity),
         plain(bytes(status.db_size)),
         plain(format!("{used}%")),
         certificate,
@@ -333,12 +340,12 @@ fn row(said: &Said, newest: u64) -> [Cell; 9] {
     ]
 }
 
-fn painted(Cell(text, mood): &Cell, width: usize, is_coloured: bool) -> String {
-    let code = match mood {
-        Mood::Good => 32,
-        Mood::Warning => 33,
-        Mood::Bad => 31,
-        Mood::Plain => 0,
+fn render_cell(Cell(text, severity): &Cell, width: usize, is_coloured: bool) -> String {
+    let code = match severity {
+        Severity::Good => 32,
+        Severity::Warning => 33,
+        Severity::Bad => 31,
+        Severity::Plain => 0,
     };
     let padding = " ".repeat(width.saturating_sub(text.chars().count()));
     match is_coloured && code > 0 {

@@ -32,15 +32,15 @@ use tokio::time::Instant;
 use self::resource::Resource;
 use self::selection::Selection;
 use self::source::{Api, Source};
-use crate::Misuse;
+use crate::UsageError;
 use crate::dialect::Dialect;
-use crate::etcdctl::Global;
+use crate::etcdctl::GlobalFlags;
 use crate::progress::note;
 
 /// Changes that come together are rendered together.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 /// The pause after a failure, for example while no member can be reached.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Render configuration files from keys, as confd does
 ///
@@ -96,15 +96,15 @@ pub struct Arguments {
     #[arg(long)]
     sync_only: bool,
     #[command(flatten)]
-    there: Global,
+    global: GlobalFlags,
 }
 
 impl Arguments {
     pub fn run(mut self) -> Result<()> {
-        let filled = self.there.fill(Dialect::Quoratectl);
+        let filled = self.global.fill(Dialect::Quoratectl);
         filled.map_err(|failure| anyhow!(failure.text))?;
         let mut resources = match self.confdir.clone() {
-            Some(folder) => confdir::load(&folder, &mut self)?,
+            Some(dir) => confdir::load(&dir, &mut self)?,
             None => vec![self.resource()?],
         };
         if self.sync_only {
@@ -114,7 +114,7 @@ impl Arguments {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let source = Source::connect(&self.there, self.api).await;
+            let source = Source::connect(&self.global, self.api).await;
             let source = Arc::new(source.map_err(|failure| anyhow!(failure.text))?);
             match self.once {
                 true => self.render_once(&resources, &source).await,
@@ -125,7 +125,7 @@ impl Arguments {
 
     fn resource(&self) -> Result<Resource> {
         let (Some(src), Some(dest)) = (&self.src, &self.dest) else {
-            return Err(Misuse("give --src and --dest, or --confdir".to_owned()).into());
+            return Err(UsageError("give --src and --dest, or --confdir".to_owned()).into());
         };
         Ok(Resource {
             src: src.clone(),
@@ -166,11 +166,11 @@ impl Arguments {
             due = self.refresh_each(resources, due, source).await;
             let deadline = match due.is_empty() {
                 true => next_round,
-                false => next_round.min(Instant::now() + RETRY),
+                false => next_round.min(Instant::now() + RETRY_DELAY),
             };
             if let Ok(index) = tokio::time::timeout_at(deadline, changes.recv()).await {
                 due.extend(index);
-                tokio::time::sleep(SETTLE).await;
+                tokio::time::sleep(DEBOUNCE).await;
                 due.extend(std::iter::from_fn(|| changes.try_recv().ok()));
             }
         }

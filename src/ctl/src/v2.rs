@@ -1,14 +1,14 @@
-//! The commands of etcdctl for the v2 API, as `quoratectl v2`, and as `etcdctl` with `ETCDCTL_API=2`. Outputs, errors and
-//! exit codes are those of etcdctl 3.4.
+//! The commands of etcdctl for the v2 API, as `quoratectl v2`, and as `etcdctl` with `ETCDCTL_API=2`. Outputs, errors
+//! and exit codes are those of etcdctl 3.4.
 //!
 //! * [`client`] — requests to one of several members;
-//! * [`keys`], [`watch`], [`cluster`], [`users`] — the commands; [`backup`] — the one that needs no server.
+//! * [`keys`], [`watch`], [`member`], [`auth`] — the commands; [`backup`] — the one that needs no server.
 
+mod auth;
 mod backup;
 pub mod client;
-mod cluster;
 pub mod keys;
-mod users;
+mod member;
 mod watch;
 
 use std::ffi::OsString;
@@ -20,9 +20,9 @@ use quorate_pki::text::printable_lines;
 
 use self::client::{Client, Error};
 use crate::dialect::Dialect;
-use crate::{switches, terminal};
+use crate::{bool_flags, terminal};
 
-/// What etcdctl's exit codes mean.
+/// The exit codes of etcdctl.
 const BAD_ARGS: u8 = 1;
 const BAD_CONNECTION: u8 = 2;
 const UNKNOWN_COMMAND: u8 = 3;
@@ -39,13 +39,13 @@ const NOT_HEALTHY: u8 = 5;
 )]
 struct CommandLine {
     #[command(flatten)]
-    global: Global,
+    global: GlobalFlags,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Debug, Args)]
-pub struct Global {
+pub struct GlobalFlags {
     /// Print the requests as commands of curl
     #[arg(long, global = true)]
     debug: bool,
@@ -121,25 +121,25 @@ enum Command {
     ExecWatch(watch::ExecWatch),
     /// List, add, remove and change members
     #[command(subcommand)]
-    Member(cluster::Member),
+    Member(member::Member),
     /// Ask each member for its health
-    ClusterHealth(cluster::Health),
+    ClusterHealth(member::Health),
     /// Manage users
     #[command(subcommand)]
-    User(users::User),
+    User(auth::User),
     /// Manage roles
     #[command(subcommand)]
-    Role(users::Role),
+    Role(auth::Role),
     /// Say that users have to log in, or need not
     #[command(subcommand)]
-    Auth(users::Auth),
+    Auth(auth::Auth),
     Backup(backup::Backup),
     /// Print this
     #[command(alias = "h")]
     Help,
 }
 
-/// Why a command ends without success.
+/// The exit code and message of a failed command.
 #[derive(Debug)]
 pub struct Failure {
     code: u8,
@@ -178,10 +178,10 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-pub type Done = Result<(), Failure>;
+pub type CommandResult = Result<(), Failure>;
 
 pub struct Session<'a> {
-    global: &'a Global,
+    global: &'a GlobalFlags,
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
 }
@@ -193,7 +193,7 @@ impl Session<'_> {
         if !self.global.no_sync {
             client.sync().await?;
         }
-        client.tell_endpoints();
+        client.log_endpoints();
         Ok(client)
     }
 }
@@ -233,13 +233,13 @@ pub fn run(name: &str, words: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
     let words: Vec<_> = std::iter::once(name.into())
         .chain(two_dashes(words, &command))
         .collect();
-    let done = switches::resolve(&words, &command)
+    let done = bool_flags::resolve(&words, &command)
         .map_err(|text| Failure::new(BAD_ARGS, text))
         .and_then(|words| {
             let parsed = command.clone().try_get_matches_from(words);
             match parsed.and_then(|found| CommandLine::from_arg_matches(&found)) {
                 Ok(line) => line.run(&command, out, err),
-                Err(error) => misuse(&error, &command, out),
+                Err(error) => usage_error(&error, &command, out),
             }
         });
     match done {
@@ -254,7 +254,7 @@ pub fn run(name: &str, words: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
     }
 }
 
-fn misuse(error: &clap::Error, command: &clap::Command, out: &mut dyn Write) -> Done {
+fn usage_error(error: &clap::Error, command: &clap::Command, out: &mut dyn Write) -> CommandResult {
     let named = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
         _ => String::new(),
@@ -290,7 +290,7 @@ fn versions() -> String {
 }
 
 impl CommandLine {
-    fn run(self, help: &clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> Done {
+    fn run(self, help: &clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
         let global = &self.global;
         let session = Session { global, out, err };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -9,16 +9,16 @@ use std::time::Duration;
 use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
 
-use super::{ok, program, said};
+use super::{ok, printed, program};
 use crate::support::{TestNode, start, start_with};
 
 /// Prints all keys of up to two levels.
 const DUMP: &str = r#"{{range gets "/*"}}{{.Key}}={{.Value}};{{end}}{{range gets "/*/*"}}{{.Key}}={{.Value}};{{end}}"#;
 
-/// A node, and a folder of confd with one resource that writes the file `out`.
-struct Site(TestNode);
+/// A node, and a directory of confd with one resource that writes the file `out`.
+struct Fixture(TestNode);
 
-impl Site {
+impl Fixture {
     fn path(&self, name: &str) -> PathBuf {
         self.0.dir.path().join(name)
     }
@@ -62,7 +62,7 @@ impl Site {
         if output.status.success() {
             Ok(self.read("out"))
         } else {
-            Err(said(&output))
+            Err(printed(&output))
         }
     }
 }
@@ -78,7 +78,7 @@ impl Drop for KillOnDrop {
 
 #[test]
 fn prefixes_and_keys_are_paths() {
-    let site = Site(start_with(|config| config.flag("--enable-v2=false")));
+    let site = Fixture(start_with(|config| config.flag("--enable-v2=false")));
     for key in ["/app/up/a", "/app/upper", "/odd//up/a/", "bare/up/a"] {
         site.ctl(&format!("put {key} 1"));
     }
@@ -102,7 +102,7 @@ fn prefixes_and_keys_are_paths() {
 
 #[test]
 fn v2_keys_are_read_and_followed_across_a_restart() {
-    let mut site = Site(start());
+    let mut site = Fixture(start());
     site.configure(DUMP, "prefix='/app'\nkeys=['/']");
     assert!(site.render(&["--api=v2"]).unwrap_err().contains("Key not found"));
     for line in ["v2 set /app/a 2", "v2 set /app/b 2", "put /app/b 3"] {
@@ -111,7 +111,7 @@ fn v2_keys_are_read_and_followed_across_a_restart() {
     assert_eq!(site.render(&["--api=v2"]).unwrap(), "/a=2;/b=2;");
     assert_eq!(site.render(&["--api=v3"]).unwrap(), "/b=3;");
     let _running = KillOnDrop(site.command().stderr(Stdio::null()).spawn().unwrap());
-    let shows = |site: &Site, text: &str| {
+    let shows = |site: &Fixture, text: &str| {
         until(text, Duration::from_secs(30), || {
             (site.read("out") == text).then_some(())
         })
@@ -127,7 +127,7 @@ fn v2_keys_are_read_and_followed_across_a_restart() {
 
 #[test]
 fn unreadable_v2_keys_do_not_empty_the_file() {
-    let site = Site(start_with(|config| config.flag("--bcrypt-cost=4")));
+    let site = Fixture(start_with(|config| config.flag("--bcrypt-cost=4")));
     site.configure(DUMP, "keys=['/a']");
     for line in [
         "v2 set /a 2",
@@ -144,7 +144,7 @@ fn unreadable_v2_keys_do_not_empty_the_file() {
 
 #[test]
 fn a_v3_user_needs_only_the_permission_for_the_prefix() {
-    let site = Site(start_with(|config| config.flag("--bcrypt-cost=4")));
+    let site = Fixture(start_with(|config| config.flag("--bcrypt-cost=4")));
     site.configure(DUMP, "keys=['/app/']");
     for line in [
         "put /app/a 3",
@@ -171,7 +171,7 @@ fn a_v3_user_needs_only_the_permission_for_the_prefix() {
 
 #[test]
 fn a_failed_reload_is_retried_until_it_succeeds() {
-    let site = Site(start());
+    let site = Fixture(start());
     let commands = "check_cmd='test -s \"{{ .src }}\"'\nreload_cmd='cat ready >>reloads'";
     site.configure(r#"{{getenv "EMPTY" "default"}}"#, commands);
     assert_eq!(site.render(&["--noop"]).unwrap(), "");
@@ -191,7 +191,7 @@ fn a_failed_reload_is_retried_until_it_succeeds() {
 #[test]
 fn mode_and_owner_are_applied_to_equal_content() {
     let Some(()) = require(tools::Root) else { return };
-    let site = Site(start());
+    let site = Fixture(start());
     site.write("out", "x");
     for (options, expected) in [("mode='0600'\nuid=-1", (0o600, 0)), ("mode=''\nuid=7", (0o600, 7))] {
         site.configure("x", options);
@@ -204,7 +204,7 @@ fn mode_and_owner_are_applied_to_equal_content() {
 #[test]
 fn a_mounted_file_is_overwritten() {
     let Some(()) = require(tools::Mounts) else { return };
-    let site = Site(start());
+    let site = Fixture(start());
     site.configure("new", "");
     site.write("out", "");
     site.write("mounted", "old content");
@@ -219,5 +219,5 @@ fn a_mounted_file_is_overwritten() {
     ]);
     command.arg(template.get_program()).args(template.get_args());
     let output = command.current_dir(site.0.dir.path()).output().unwrap();
-    assert_eq!(site.read("mounted"), "new", "{}", said(&output));
+    assert_eq!(site.read("mounted"), "new", "{}", printed(&output));
 }

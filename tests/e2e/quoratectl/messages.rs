@@ -1,11 +1,11 @@
-//! What a person reads and types: help, errors, suggestions and member names.
+//! Help, errors, suggestions and member names.
 
 use std::process::Stdio;
 
 use quorate_kit::tls::Material;
 use quorate_kit::{Cluster, Node};
 
-use super::{fails, ok, program, said};
+use super::{fails, ok, printed, program};
 use crate::support::{TestDir, binary, config, start};
 
 #[track_caller]
@@ -63,7 +63,7 @@ fn mistakes_get_one_prefix_and_a_way_out() {
         ("snapshot status /no/such/file", 1, "/no/such/file"),
     ] {
         let output = program(&line.split(' ').collect::<Vec<_>>()).output().unwrap();
-        let text = said(&output);
+        let text = printed(&output);
         assert!(text.starts_with("Error: ") && text.contains(part), "{line}: {text}");
         assert_eq!(output.status.code(), Some(code), "{line}");
     }
@@ -114,9 +114,9 @@ fn every_command_names_a_tls_failure() {
     for (child, line, cause) in children {
         let output = child.wait_with_output().unwrap();
         assert!(
-            !output.status.success() && said(&output).contains(cause),
+            !output.status.success() && printed(&output).contains(cause),
             "{line}: {}",
-            said(&output)
+            printed(&output)
         );
     }
 }
@@ -128,7 +128,7 @@ fn members_are_listed_and_changed_by_name() {
     let endpoints = format!("--endpoints={}", cluster.endpoints());
     let names = [0, 1, 2].map(|member| cluster[member].config.name.clone());
     let old = cluster.wait_leader();
-    let status = said(&program(&["status", &endpoints]).env("COLUMNS", "80").output().unwrap());
+    let status = printed(&program(&["status", &endpoints]).env("COLUMNS", "80").output().unwrap());
     assert_fits(&status);
     let rows = status.lines().filter(|line| line.contains(env!("CARGO_PKG_VERSION")));
     assert_eq!(
@@ -154,7 +154,7 @@ fn a_snapshot_is_saved_from_one_of_several_endpoints() {
     let both = format!("{},{url}", other.node.config.client_url());
     let save = |flags: &[&str]| {
         let mut command = program(&["snapshot", "save"]);
-        said(
+        printed(
             &command
                 .arg(&file)
                 .args(flags)

@@ -25,7 +25,7 @@ pub fn keys(node: &Node) -> String {
 }
 
 /// Changes a byte in every place where `text` is in the file, because some of them are in free pages of a store.
-pub fn damage(file: &Path, text: &str) {
+pub fn corrupt(file: &Path, text: &str) {
     let mut bytes = fs::read(file).unwrap();
     let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(text.as_bytes()));
     let places: Vec<usize> = places.collect();
@@ -35,7 +35,7 @@ pub fn damage(file: &Path, text: &str) {
 }
 
 #[test]
-fn a_whole_directory_is_only_read() {
+fn an_intact_directory_is_only_read() {
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let data_dir = node.config.data_dir();
@@ -51,14 +51,14 @@ fn a_whole_directory_is_only_read() {
         ["store.redb", "boot", "identity.json"].map(|name| fs::read(member.join(name)).unwrap())
     };
     let read = files();
-    let said = ok(&["check", &flag]);
+    let printed = ok(&["check", &flag]);
     for fact in [
         "revision: 42",
         "keys: 29",
         "last stop: in order",
         "all data can be read",
     ] {
-        assert!(said.contains(fact), "{fact} is not in {said}");
+        assert!(printed.contains(fact), "{fact} is not in {printed}");
     }
     assert!(ok(&["repair", &flag]).contains("all data can be read"));
     assert!(ok(&["hashkv", data_dir.to_str().unwrap()]).starts_with(&hash));
@@ -80,35 +80,41 @@ fn a_member_starts_again_after_a_repair() {
         node.terminate();
         match what {
             "boot" => fs::remove_file(member.join("boot")).unwrap(),
-            _ => damage(&member.join("store.redb"), VALUE),
+            _ => corrupt(&member.join("store.redb"), VALUE),
         }
-        let said = fails(&["check", &flag]);
-        assert!(said.contains("fault: ") && said.contains("quoratectl repair"), "{said}");
+        let printed = fails(&["check", &flag]);
+        assert!(
+            printed.contains("fault: ") && printed.contains("quoratectl repair"),
+            "{printed}"
+        );
         assert!(ok(&["repair", "--dry-run", &flag]).contains("fault: "));
         assert!(
             fails(&["check", &flag]).contains("fault: "),
             "the dry run has changed something"
         );
-        let said = ok(&["repair", &flag]);
-        assert!(said.contains("done: ") && said.ends_with("fit together\n"), "{said}");
+        let printed = ok(&["repair", &flag]);
+        assert!(
+            printed.contains("done: ") && printed.ends_with("fit together\n"),
+            "{printed}"
+        );
         node.restart();
         assert_eq!(keys(&node), before, "{what}");
     }
 }
 
-/// Only with leave to lose writes. The store has all but the last ones.
+/// The user must accept the loss of writes. The store has all but the last ones.
 #[test]
-fn a_damaged_log_is_replaced_only_with_accept_loss() {
+fn a_corrupt_log_is_replaced_only_with_accept_loss() {
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let log = node.config.data_dir().join("member/wal/0000000000000001.wal");
     let flag = format!("--data-dir={}", node.config.data_dir().display());
     node.terminate();
-    damage(&log, &format!("{VALUE} 20"));
-    let said = fails(&["repair", &flag]);
+    corrupt(&log, &format!("{VALUE} 20"));
+    let printed = fails(&["repair", &flag]);
     assert!(
-        said.contains("is damaged at offset") && said.contains("--accept-loss"),
-        "{said}"
+        printed.contains("is damaged at offset") && printed.contains("--accept-loss"),
+        "{printed}"
     );
     ok(&["repair", "--accept-loss", &flag]);
     node.restart();
@@ -147,7 +153,7 @@ fn a_stopped_member_can_be_copied() {
     new.terminate();
     let store = new.config.data_dir().join("member/store.redb");
     let flag = format!("--data-dir={}", new.config.data_dir().display());
-    damage(&store, VALUE);
+    corrupt(&store, VALUE);
     assert!(fails(&["repair", "--accept-loss", &flag]).contains("restore a snapshot"));
     fs::remove_file(&store).unwrap();
     assert!(fails(&["repair", "--accept-loss", &flag]).contains("restore a snapshot"));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Config, Node};
 
-use super::offline::{VALUE, damage, filled, keys};
+use super::offline::{VALUE, corrupt, filled, keys};
 use super::{fails, ok, program};
 use crate::support::{TestDir, binary};
 use crate::turn;
@@ -89,7 +89,7 @@ pub fn restore(snapshot: &Path, config: &Config) -> String {
 
 /// All faults hit one directory, so each repair also meets what the earlier ones left.
 #[test]
-fn a_sole_member_is_recovered_from_any_damage_to_log_and_identity() {
+fn a_sole_member_is_recovered_from_any_corruption_of_log_and_identity() {
     let (dir, other) = (TestDir::new(), TestDir::new());
     let mut stranger = Node::start(Config::new(binary(), other.path()));
     stranger.terminate();
@@ -164,7 +164,7 @@ fn entries_that_the_store_lacks_are_kept_up_to_the_first_gap() {
         ctl.ok(&["put", "key/later", "after the gap"]);
     });
     zero_first_block(&node);
-    damage(&file(&node, "wal/0000000000000002.wal"), "in the gap");
+    corrupt(&file(&node, "wal/0000000000000002.wal"), "in the gap");
     let output = ok(&["repair", "--accept-loss", &flag(&node)]);
     assert!(
         output.contains("revision 48. More than 1 later entries are lost"),
@@ -183,7 +183,7 @@ fn a_repair_that_is_killed_at_any_step_can_be_repeated() {
     let mut node = filled(dir.path());
     for step in 1.. {
         let mut expected = String::new();
-        // The damage must end before the entries that the store lacks.
+        // The corruption must end before the entries that the store lacks.
         node.etcdctl().ok(&["put", "filler", &"x".repeat(5000)]);
         stop_with_store_before(&mut node, |node| {
             node.etcdctl()
@@ -229,7 +229,7 @@ fn a_founder_whose_cluster_has_grown_is_not_taken_for_a_sole_member() {
     });
     // Only the log knows of the second member: right after the store's entries, and then after a gap.
     for text in [VALUE, "in the gap"] {
-        damage(&file(&node, FIRST_SEGMENT), text);
+        corrupt(&file(&node, FIRST_SEGMENT), text);
         assert_not_repaired(&node, "the cluster has other members");
     }
     remove(&node, "store.redb");

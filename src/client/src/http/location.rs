@@ -36,7 +36,7 @@ impl Location {
         }
     }
 
-    /// Where the header `Location` leads after a request to `server` for `target`.
+    /// Resolves the header `Location` after a request to `server` for `target`.
     pub(super) fn resolve(server: &Url, target: &Uri, location: &HeaderValue) -> Result<Self, InvalidUrl> {
         let base = url::Url::parse(&absolute(server, target))?;
         let url = base.join(&String::from_utf8_lossy(location.as_bytes()))?;
@@ -57,19 +57,19 @@ impl Location {
         Ok(Self {
             server,
             target: url[url::Position::BeforePath..url::Position::AfterQuery].parse()?,
-            authorization: Login::of(url).map(|login| login.header()),
+            authorization: UserInfo::of(url).map(|login| login.header()),
         })
     }
 }
 
 /// The user and the password of a URL, without percent-encoding.
 #[derive(Clone)]
-pub(super) struct Login {
+pub(super) struct UserInfo {
     pub user: Vec<u8>,
     pub password: Vec<u8>,
 }
 
-impl Login {
+impl UserInfo {
     pub fn of(url: &url::Url) -> Option<Self> {
         (!url.username().is_empty() || url.password().is_some()).then(|| Self {
             user: percent_decode_str(url.username()).collect(),

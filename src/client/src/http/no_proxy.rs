@@ -66,10 +66,10 @@ mod tests {
                 "[2001:db8::2]:2",
             ),
         ] {
-            for (servers, wanted) in [(direct, true), (proxied, false)] {
+            for (servers, expected) in [(direct, true), (proxied, false)] {
                 for server in servers.split_whitespace() {
                     let server = Url::parse(&format!("http://{server}")).unwrap();
-                    assert_eq!(matches(list, &server), wanted, "{list:?}: {server}");
+                    assert_eq!(matches(list, &server), expected, "{list:?}: {server}");
                 }
             }
         }

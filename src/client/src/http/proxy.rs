@@ -14,7 +14,7 @@ use quorate_types::{Scheme, Url};
 use tonic::codegen::Service;
 
 use super::connection::describe;
-use super::location::{Login, absolute, server_of};
+use super::location::{UserInfo, absolute, server_of};
 use super::{Connection, Dial, DialError, Error, InvalidUrl, Stream, no_proxy};
 
 /// Which proxy leads to which server. By default there is none.
@@ -70,7 +70,7 @@ impl Proxies {
 pub struct Proxy {
     server: Url,
     is_socks: bool,
-    login: Option<Login>,
+    login: Option<UserInfo>,
 }
 
 /// Leaves out the login.
@@ -94,7 +94,7 @@ impl Proxy {
         Ok(Self {
             server: server_of(&url, scheme, port)?,
             is_socks,
-            login: Login::of(&url),
+            login: UserInfo::of(&url),
         })
     }
 
@@ -130,7 +130,7 @@ impl Proxy {
         let dialed = Dialed(Some(self.dial(dialer).await?));
         let opened = if self.is_socks {
             let mut socks = SocksV5::new(Uri::default(), dialed);
-            if let Some(Login { user, password }) = &self.login {
+            if let Some(UserInfo { user, password }) = &self.login {
                 socks = socks.with_auth(
                     String::from_utf8_lossy(user).into(),
                     String::from_utf8_lossy(password).into(),

@@ -78,7 +78,7 @@ fn credentials_follow_an_upgrade_but_no_downgrade() {
 
 #[tokio::test]
 async fn errors_name_the_cause_but_not_the_path() {
-    for (responses, wanted) in [
+    for (responses, expected) in [
         (vec![redirect(307, "/secret"); 11], "stopped after 10 redirects"),
         (
             vec![redirect(307, "ftp://u:secret@kv.test/")],
@@ -93,7 +93,7 @@ async fn errors_name_the_cause_but_not_the_path() {
             .send(&server, put(), TIMEOUT)
             .await
             .unwrap_err();
-        assert!(error.to_string().contains(wanted) && !error.is_unsent(), "{error}");
+        assert!(error.to_string().contains(expected) && !error.is_unsent(), "{error}");
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }
     let (_silent, server) = listen().await;

@@ -65,7 +65,7 @@ struct Remote {
 }
 
 impl Remote {
-    async fn send<C: Call>(&self, request: C) -> Result<C::Answer, Error> {
+    async fn send<C: Call>(&self, request: C) -> Result<C::Response, Error> {
         let response = self.client.send(request).await;
         response.map_err(|status| Error::Request(status.message().to_owned()))
     }

@@ -14,10 +14,10 @@ use quorate_load::v2::Connection;
 use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::clients::{Client, Keys, Kind, V2Client};
 use super::watchers::watch;
+use super::workloads::{Client, Keys, Kind, V2Client};
 use super::{Arguments, Case, Workload};
-use crate::etcdctl::{Global, prefix_end};
+use crate::etcdctl::{GlobalFlags, prefix_end};
 
 /// Clients that write the keys before a measurement.
 const LOADERS: usize = 50;
@@ -25,7 +25,7 @@ const CLIENTS_PER_CONNECTION: usize = 100;
 
 /// A cluster to measure.
 pub struct Target {
-    /// What the user calls it.
+    /// The endpoints as the user gave them.
     pub name: String,
     pub endpoints: Vec<Endpoint>,
     /// Processes of its servers on this machine.
@@ -33,7 +33,7 @@ pub struct Target {
 }
 
 #[derive(Debug)]
-pub struct Measured {
+pub struct Measurement {
     pub samples: Samples,
     /// CPU time of all processes of the server together.
     pub cpu: Option<Duration>,
@@ -42,11 +42,11 @@ pub struct Measured {
 }
 
 impl Target {
-    pub async fn new(there: &Global, pids: Vec<u32>) -> Result<Self> {
+    pub async fn new(global: &GlobalFlags, pids: Vec<u32>) -> Result<Self> {
         let text = |failure: crate::etcdctl::Failure| anyhow!(failure.text);
-        let listed = there.endpoints().await.map_err(text)?;
-        let tls = there.tls_client().map_err(text)?;
-        let token = token(there).await?;
+        let listed = global.endpoints().await.map_err(text)?;
+        let tls = global.tls_client().map_err(text)?;
+        let token = token(global).await?;
         let mut endpoints = Vec::new();
         for one in &listed {
             let url = endpoint::parse(one, tls.is_some()).map_err(|why| anyhow!("endpoint {one:?}: {why}"))?;
@@ -92,22 +92,24 @@ impl Target {
 }
 
 /// Logs in, if the user has given a password.
-async fn token(there: &Global) -> Result<Option<HeaderValue>> {
+async fn token(global: &GlobalFlags) -> Result<Option<HeaderValue>> {
     let text = |failure: crate::etcdctl::Failure| anyhow!(failure.text);
-    let token = match there.credentials().map_err(text)? {
+    let token = match global.credentials().map_err(text)? {
         Credentials::None => return Ok(None),
         Credentials::Token(token) => token,
         Credentials::Password { user, password } => {
             let request = AuthenticateRequest { name: user, password };
-            let client = there.client().await.map_err(text)?;
-            let answer = client.send(request).await;
-            answer.map_err(|status| anyhow!("log in: {}", status.message()))?.token
+            let client = global.client().await.map_err(text)?;
+            let response = client.send(request).await;
+            response
+                .map_err(|status| anyhow!("log in: {}", status.message()))?
+                .token
         }
     };
     Ok(Some(token.parse().context("read the token")?))
 }
 
-pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, target: &Target) -> Result<Measured> {
+pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, target: &Target) -> Result<Measurement> {
     let keys = Keys {
         prefix: arguments.prefix.clone(),
         count: arguments.keys,
@@ -119,7 +121,7 @@ pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, targ
     if workload == Workload::V2 {
         return measure_v2(arguments, case, target, keys).await;
     }
-    refuse_others(&keys, target).await?;
+    require_empty_prefix(&keys, target).await?;
     let kind = match workload {
         Workload::Put | Workload::Watch | Workload::V2 => Kind::Put,
         Workload::Range => Kind::Range,
@@ -139,7 +141,7 @@ pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, targ
     let clients = (0..case.clients).map(|client| Client::new(pool.caller(client), keys.clone(), kind, client as u64));
     let clients = clients.collect();
     let limit = arguments.limit()?;
-    let measured = metered(&target.pids, async {
+    let measurement = metered(&target.pids, async {
         match workload {
             Workload::Watch => watch(target, &keys, arguments.watchers, clients, limit, case.rate).await,
             _ => paced::run(clients, limit, case.rate).await,
@@ -147,16 +149,16 @@ pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, targ
     })
     .await;
     let cleaned = clean_up(&keys, target).await;
-    // If the server has failed, that is the error to tell.
-    let measured = measured?;
-    cleaned.map(|()| measured)
+    // If the server has failed, that is the error to report.
+    let measurement = measurement?;
+    cleaned.map(|()| measurement)
 }
 
-async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Arc<Keys>) -> Result<Measured> {
-    let folder = keys.v2_folder();
+async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Arc<Keys>) -> Result<Measurement> {
+    let dir = keys.v2_dir();
     let found = Connection::open(&target.endpoints[0])
         .await?
-        .send("GET", &folder, "")
+        .send("GET", &dir, "")
         .await?;
     match found.status {
         404 => {}
@@ -171,26 +173,22 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
         let connection = Connection::open(&target.endpoints[number % target.endpoints.len()]).await?;
         clients.push(V2Client::new(connection, keys.clone(), number as u64));
     }
-    let measured = metered(&target.pids, paced::run(clients, arguments.limit()?, case.rate)).await;
+    let measurement = metered(&target.pids, paced::run(clients, arguments.limit()?, case.rate)).await;
     let deleted = async {
         let mut last = Connection::open(&target.endpoints[0]).await?;
-        match last
-            .send("DELETE", &format!("{folder}?recursive=true"), "")
-            .await?
-            .status
-        {
+        match last.send("DELETE", &format!("{dir}?recursive=true"), "").await?.status {
             200 | 404 => Ok(()),
             status => bail!("the server answers with {status}"),
         }
     };
     let deleted = deleted.await.context("delete the keys");
-    // If the server has failed, that is the error to tell.
-    let measured = measured?;
-    deleted.map(|()| measured)
+    // If the server has failed, that is the error to report.
+    let measurement = measurement?;
+    deleted.map(|()| measurement)
 }
 
 /// Also measures the server's processes.
-async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> Result<Measured> {
+async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> Result<Measurement> {
     for pid in pids {
         // If the kernel refuses, the peak counts from the start of the process.
         let _ = usage::reset_peak(*pid);
@@ -201,7 +199,7 @@ async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> R
     let memory = pids.iter().map(|pid| Ok(usage::memory(*pid)?.high_water()));
     let memory: std::io::Result<u64> = memory.sum();
     let is_known = !pids.is_empty();
-    Ok(Measured {
+    Ok(Measurement {
         samples,
         cpu: is_known.then_some(after - before),
         memory: is_known.then_some(memory.context("read the server's memory")?),
@@ -209,7 +207,7 @@ async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> R
 }
 
 /// Keys that were there before would be deleted at the end.
-async fn refuse_others(keys: &Keys, target: &Target) -> Result<()> {
+async fn require_empty_prefix(keys: &Keys, target: &Target) -> Result<()> {
     let request = RangeRequest {
         key: keys.prefix.clone().into_bytes().into(),
         range_end: prefix_end(keys.prefix.as_bytes()).into(),

@@ -16,12 +16,12 @@ use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, Watch
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::clients::{Client, Keys};
 use super::run::Target;
+use super::workloads::{Client, Keys};
 use crate::etcdctl::prefix_end;
 
 /// How long the last events may take.
-const SILENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When changes were sent. The value of a change is its number.
 type Sent = Arc<Mutex<HashMap<Bytes, Instant>>>;
@@ -39,27 +39,27 @@ impl Worker for Writer {
             let mut sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
             sent.insert(value.clone(), Instant::now());
         };
-        client.put_noted(note).await?;
+        client.put_with_hook(note).await?;
         Ok(Step::Done)
     }
 }
 
 async fn open(caller: &mut Caller, keys: &Keys) -> Result<(RequestStream, ResponseStream)> {
-    let (mut questions, mut answers) = caller.stream(Rpc::Watch).await?;
+    let (mut requests, mut responses) = caller.stream(Rpc::Watch).await?;
     let create = WatchCreateRequest {
         key: keys.prefix.clone().into_bytes().into(),
         range_end: prefix_end(keys.prefix.as_bytes()).into(),
         ..Default::default()
     };
-    questions.send(frame(&WatchRequest {
+    requests.send(frame(&WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(create)),
     }))?;
-    let first = answers.next().await?.context("the server ended the watch")?;
+    let first = responses.next().await?.context("the server ended the watch")?;
     ensure!(
         WatchResponse::decode(first)?.created,
         "the server did not create the watch"
     );
-    Ok((questions, answers))
+    Ok((requests, responses))
 }
 
 pub async fn watch(
@@ -75,16 +75,16 @@ pub async fn watch(
     let pool = quorate_load::grpc::Pool::connect(&target.endpoints, watchers.div_ceil(100).max(1)).await?;
     for number in 0..watchers {
         let mut caller = pool.caller(number);
-        let (questions, mut answers) = open(&mut caller, keys).await?;
+        let (requests, mut responses) = open(&mut caller, keys).await?;
         let sent = sent.clone();
         watching.spawn(async move {
-            let _questions = questions; // dropping it would end the stream
+            let _requests = requests; // dropping it would end the stream
             let mut seen = Vec::new();
-            while let Ok(answer) = timeout(SILENCE, answers.next()).await {
+            while let Ok(response) = timeout(IDLE_TIMEOUT, responses.next()).await {
                 let now = Instant::now();
-                let answer = WatchResponse::decode(answer?.context("the server ended a watch")?)?;
+                let response = WatchResponse::decode(response?.context("the server ended a watch")?)?;
                 let sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
-                for event in answer.events {
+                for event in response.events {
                     let at = event.kv.and_then(|kv| sent.get(&kv.value).copied());
                     seen.extend(at.map(|at| (at, now - at)));
                 }
@@ -109,7 +109,7 @@ pub async fn watch(
             latency,
         }));
     }
-    let (got, wanted) = (samples.all.len(), written.all.len() * watchers);
-    ensure!(got == wanted, "the watchers got {got} of {wanted} events");
+    let (got, expected) = (samples.all.len(), written.all.len() * watchers);
+    ensure!(got == expected, "the watchers got {got} of {expected} events");
     Ok(samples)
 }

@@ -1,8 +1,8 @@
 //! Proof of which keys in the destination an import has written.
 //!
 //! Each transaction of the import also puts a marker key, which lists the destination's revisions that the import has
-//! made. A key belongs to the import if it was last modified in one of them. So the import overwrites no key of a client,
-//! and after an interruption the next import knows what it may delete.
+//! made. A key belongs to the import if it was last modified in one of them. So the import overwrites no key of a
+//! client, and after an interruption the next import knows what it may delete.
 
 use std::ops::RangeInclusive;
 
@@ -17,16 +17,16 @@ use quorate_types::proto::etcdserverpb::{
 use quorate_types::proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
 
-use super::{Copy, Pages, range_of};
+use super::{Copier, Pages, range_of};
 
 /// The keys of all markers begin with this.
 pub const MARKERS: &[u8] = b"quoratectl/unfinished-import";
 /// Each write of a client elsewhere in the destination ends a run of revisions. More runs than this are merged.
 const RUNS_MAX: usize = 128;
 
-/// What an import copies. Only an import of the same data may delete what it has left.
+/// The source of an import. Only an import of the same data may delete what it has left.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct ImportSource {
     pub old_cluster: u64,
     pub new_cluster: u64,
     pub prefix: String,
@@ -35,7 +35,7 @@ pub struct Origin {
 /// The value of a marker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
-    pub origin: Origin,
+    pub origin: ImportSource,
     /// The source's revision at the start.
     pub old_revision: i64,
     /// Random, to tell two imports apart.
@@ -48,7 +48,7 @@ pub struct Claim {
 
 impl Claim {
     /// `checked`: the destination's revision at which all keys below the prefix were found to be deletable.
-    pub fn new(origin: Origin, old_revision: i64, checked: i64) -> Self {
+    pub fn new(origin: ImportSource, old_revision: i64, checked: i64) -> Self {
         Self {
             origin,
             old_revision,
@@ -83,7 +83,7 @@ impl Claim {
     }
 
     /// The first key below the prefix that a client has written.
-    pub async fn foreign_key(&self, copy: &Copy) -> Result<Option<KeyValue>, Status> {
+    pub async fn foreign_key(&self, copy: &Copier) -> Result<Option<KeyValue>, Status> {
         let mut pages = Pages::new(&copy.to, &copy.new_prefix, 0).keys_modified_after(self.checked);
         while let Some(page) = pages.next().await? {
             if let Some(kv) = page.into_iter().find(|kv| !is_marker(&kv.key) && !self.owns(kv)) {
@@ -95,7 +95,7 @@ impl Claim {
 
     /// Deletes all keys below the prefix and puts the marker, in one transaction. Without `replace`, it fails if one of
     /// them was written after the check.
-    pub async fn begin(&mut self, copy: &Copy, replace: bool) -> Result<(), Status> {
+    pub async fn begin(&mut self, copy: &Copier, replace: bool) -> Result<(), Status> {
         let marker = marker_key(&copy.new_prefix);
         let mut ranges = ranges_without_markers(&copy.new_prefix);
         let unchanged = ranges.iter().filter(|_| !replace).map(|(key, end)| Compare {
@@ -108,7 +108,7 @@ impl Claim {
         let mut success: Vec<_> = ranges.into_iter().map(|(key, end)| delete(key, end)).collect();
         success.push(put(marker.clone(), self.encode()?));
         let response = copy
-            .retried(TxnRequest {
+            .send_with_retries(TxnRequest {
                 compare,
                 success,
                 failure: Vec::new(),
@@ -124,7 +124,7 @@ impl Claim {
     }
 
     /// Writes single keys in one transaction, unless a client has written one of them.
-    pub async fn commit(&mut self, copy: &Copy, writes: Vec<RequestOp>) -> Result<(), Status> {
+    pub async fn commit(&mut self, copy: &Copier, writes: Vec<RequestOp>) -> Result<(), Status> {
         if self.runs.len() >= RUNS_MAX {
             if let Some(kv) = self.foreign_key(copy).await? {
                 return Err(written_by_client(&kv));
@@ -135,7 +135,9 @@ impl Claim {
         let (marker, value) = (marker_key(&copy.new_prefix), self.encode()?);
         let mut checked = self.checked;
         loop {
-            let response = copy.retried(self.guarded(&writes, &marker, &value, checked)).await?;
+            let response = copy
+                .send_with_retries(self.guarded(&writes, &marker, &value, checked))
+                .await?;
             checked = revision(&response);
             if response.succeeded {
                 self.add(checked);
@@ -162,7 +164,8 @@ impl Claim {
         }
     }
 
-    /// A transaction that writes if none of the keys was modified after `checked`. Otherwise it reads them and the marker.
+    /// A transaction that writes if none of the keys was modified after `checked`. Otherwise it reads them and the
+    /// marker.
     fn guarded(&self, writes: &[RequestOp], marker: &Bytes, value: &Bytes, checked: i64) -> TxnRequest {
         let mut txn = TxnRequest {
             success: writes.to_vec(),
@@ -181,9 +184,9 @@ impl Claim {
     }
 
     /// Fails if the destination would refuse this put, for its size, a permission or an alarm. It writes nothing.
-    pub async fn rehearse(&self, copy: &Copy, kv: KeyValue) -> Result<(), Status> {
+    pub async fn validate(&self, copy: &Copier, kv: KeyValue) -> Result<(), Status> {
         let marker = marker_key(&copy.new_prefix);
-        rehearse(
+        validate(
             &copy.to,
             self.guarded(&[op(copy.put(kv))], &marker, &self.encode()?, self.checked),
         )
@@ -197,7 +200,7 @@ impl Claim {
 }
 
 /// Sends a transaction with its writes in the branch that does not run. Servers check both branches.
-pub async fn rehearse(client: &Client, txn: TxnRequest) -> Result<(), Status> {
+pub async fn validate(client: &Client, txn: TxnRequest) -> Result<(), Status> {
     let never = |compare: Compare| modified(compare.key, CompareResult::Less, 0);
     let compare: Vec<_> = txn.compare.into_iter().map(never).collect();
     assert!(!compare.is_empty(), "without a condition the writes would run");

@@ -15,13 +15,13 @@ use tokio::sync::Mutex;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::keys::prefix_end;
-use super::turn::Stop;
-use super::{BAD_FEATURE, BAD_INPUT, Done, FAILED, Failure, Session};
+use super::kv::prefix_end;
+use super::{BAD_FEATURE, BAD_INPUT, CommandResult, FAILED, Failure, Session};
 use crate::progress;
+use crate::signals::StopSignal;
 
-const PERF_TIME: Duration = Duration::from_secs(60);
-const CLEANUP_TIME: Duration = Duration::from_secs(30);
+const PERF_DURATION: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How many clients share a connection.
 const CLIENTS_PER_CONNECTION: usize = 50;
@@ -43,7 +43,7 @@ pub struct Perf {
     #[arg(long, default_value = "/etcdctl-check-perf/")]
     prefix: String,
     #[command(flatten)]
-    after: After,
+    after: CleanupFlags,
 }
 
 #[derive(Debug, Args)]
@@ -55,12 +55,12 @@ pub struct Datascale {
     #[arg(long, default_value = "/etcdctl-check-datascale/")]
     prefix: String,
     #[command(flatten)]
-    after: After,
+    after: CleanupFlags,
 }
 
-/// What to do when the keys are deleted again.
+/// The steps after the keys are deleted.
 #[derive(Debug, Args)]
-struct After {
+struct CleanupFlags {
     /// Compact the history at the end
     #[arg(long)]
     auto_compact: bool,
@@ -80,8 +80,8 @@ fn size(load: &str) -> Result<usize, Failure> {
     }
 }
 
-/// Hands out one write after another.
-struct Turns {
+/// Limits the rate and the number of writes.
+struct Pacer {
     next: Mutex<Instant>,
     /// Time between two writes.
     gap: Duration,
@@ -90,7 +90,7 @@ struct Turns {
     stopped: Cell<bool>,
 }
 
-impl Turns {
+impl Pacer {
     /// Whether there is another write. Returns when it is due.
     async fn take(&self) -> bool {
         if !self.gap.is_zero() {
@@ -108,35 +108,35 @@ impl Turns {
     }
 }
 
-/// What the writes have shown.
+/// Latencies and errors of the writes.
 #[derive(Debug, Default)]
-struct Tally {
-    /// Of the writes that succeeded, in seconds.
+struct WriteStats {
+    /// Latencies of the writes that succeeded, in seconds.
     latencies: Vec<f64>,
     errors: BTreeMap<String, u64>,
 }
 
-/// Writes until there are no more turns. Keys and values have `key_bytes` and `value_bytes`.
+/// Writes until the pacer stops. Keys and values have `key_bytes` and `value_bytes`.
 async fn write(
     session: &Session<'_>,
     clients: usize,
-    turns: Turns,
+    pacer: Pacer,
     (prefix, key_bytes, value_bytes): (&str, usize, usize),
     bar: ProgressBar,
-) -> Result<Tally, Failure> {
-    let tally = Rc::new(RefCell::new(Tally::default()));
-    let turns = Rc::new(turns);
+) -> Result<WriteStats, Failure> {
+    let stats = Rc::new(RefCell::new(WriteStats::default()));
+    let pacer = Rc::new(pacer);
     let local = LocalSet::new();
     let mut connection = None;
     for number in 0..clients {
         if number % CLIENTS_PER_CONNECTION == 0 {
-            connection = Some(session.global.client().await?.within(CLEANUP_TIME));
+            connection = Some(session.global.client().await?.within(REQUEST_TIMEOUT));
         }
         let Some(client) = connection.clone() else { break };
-        let (tally, turns, bar) = (tally.clone(), turns.clone(), bar.clone());
+        let (stats, pacer, bar) = (stats.clone(), pacer.clone(), bar.clone());
         let (prefix, value) = (prefix.to_owned(), vec![0; value_bytes]);
         local.spawn_local(async move {
-            while turns.take().await {
+            while pacer.take().await {
                 let mut key = prefix.clone().into_bytes();
                 key.extend(rand::random::<u64>().to_be_bytes());
                 key.resize(prefix.len() + key_bytes, 0);
@@ -147,23 +147,23 @@ async fn write(
                 };
                 let begun = Instant::now();
                 let done = client.send(put).await;
-                let mut tally = tally.borrow_mut();
+                let mut stats = stats.borrow_mut();
                 match done {
-                    Ok(_) => tally.latencies.push(begun.elapsed().as_secs_f64()),
-                    Err(status) => *tally.errors.entry(status.message().to_owned()).or_default() += 1,
+                    Ok(_) => stats.latencies.push(begun.elapsed().as_secs_f64()),
+                    Err(status) => *stats.errors.entry(status.message().to_owned()).or_default() += 1,
                 }
-                if turns.end.is_none() {
+                if pacer.end.is_none() {
                     bar.inc(1);
                 }
             }
         });
     }
-    let mut stop = Stop::new()?;
+    let mut stop = StopSignal::new()?;
     let watched = async {
         loop {
             tokio::select! {
-                () = stop.wanted() => turns.stopped.set(true),
-                () = tokio::time::sleep(Duration::from_secs(1)) => if turns.end.is_some() { bar.inc(1) },
+                () = stop.received() => pacer.stopped.set(true),
+                () = tokio::time::sleep(Duration::from_secs(1)) => if pacer.end.is_some() { bar.inc(1) },
             }
         }
     };
@@ -172,11 +172,11 @@ async fn write(
         () = watched => {}
     }
     bar.finish_and_clear();
-    Ok(tally.take())
+    Ok(stats.take())
 }
 
 /// Fails if there are keys that the check would delete.
-async fn refuse_keys(client: &Client, prefix: &str) -> Done {
+async fn require_empty_prefix(client: &Client, prefix: &str) -> CommandResult {
     let request = RangeRequest {
         key: prefix.as_bytes().to_vec().into(),
         range_end: prefix_end(prefix.as_bytes()).into(),
@@ -192,17 +192,17 @@ async fn refuse_keys(client: &Client, prefix: &str) -> Done {
     }
 }
 
-impl After {
+impl CleanupFlags {
     /// Deletes the keys. A failure is shown, because the result of the check is still worth something.
-    async fn clean_up(&self, session: &mut Session<'_>, client: &Client, prefix: &str) -> Done {
-        let client = client.within(CLEANUP_TIME);
+    async fn clean_up(&self, session: &mut Session<'_>, client: &Client, prefix: &str) -> CommandResult {
+        let client = client.within(REQUEST_TIMEOUT);
         let request = DeleteRangeRequest {
             key: prefix.as_bytes().to_vec().into(),
             range_end: prefix_end(prefix.as_bytes()).into(),
             ..Default::default()
         };
         let revision = match client.send(request).await {
-            Ok(answer) => answer.header.unwrap_or_default().revision,
+            Ok(response) => response.header.unwrap_or_default().revision,
             Err(status) => {
                 let why = status.message();
                 writeln!(session.out, "FAIL: Cleanup failed during key deletion: ERROR({why})")?;
@@ -218,7 +218,10 @@ impl After {
         if self.auto_defrag {
             for endpoint in session.global.endpoints().await? {
                 writeln!(session.out, "Defragmenting {endpoint:?}")?;
-                let one = session.global.client_of(vec![endpoint.clone()])?.within(CLEANUP_TIME);
+                let one = session
+                    .global
+                    .client_for(vec![endpoint.clone()])?
+                    .within(REQUEST_TIMEOUT);
                 one.send(DefragmentRequest {}).await?;
                 writeln!(session.out, "Defragmented {endpoint:?}")?;
             }
@@ -228,7 +231,7 @@ impl After {
 }
 
 impl Check {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         match self {
             Self::Perf(perf) => perf.run(session).await,
             Self::Datascale(scale) => scale.run(session).await,
@@ -237,43 +240,43 @@ impl Check {
 }
 
 impl Perf {
-    async fn run(self, mut session: Session<'_>) -> Done {
+    async fn run(self, mut session: Session<'_>) -> CommandResult {
         let size = size(&self.load)?;
         let (rate, clients) = [(150, 50), (1000, 200), (8000, 500), (15000, 1000)][size];
         let client = session.global.client().await?;
-        refuse_keys(&client, &self.prefix).await?;
+        require_empty_prefix(&client, &self.prefix).await?;
         let begun = Instant::now();
-        let turns = Turns {
+        let pacer = Pacer {
             next: Mutex::new(begun),
             gap: Duration::from_secs(1) / rate,
-            end: Some(begun + PERF_TIME),
+            end: Some(begun + PERF_DURATION),
             left: Cell::new(u64::MAX),
             stopped: Cell::new(false),
         };
-        let bar = progress::of_steps(PERF_TIME.as_secs(), "seconds");
-        let tally = write(&session, clients, turns, (&self.prefix, 256, 1024), bar).await?;
+        let bar = progress::of_steps(PERF_DURATION.as_secs(), "seconds");
+        let stats = write(&session, clients, pacer, (&self.prefix, 256, 1024), bar).await?;
         let took = begun.elapsed().as_secs_f64();
         self.after.clean_up(&mut session, &client, &self.prefix).await?;
-        let (lines, is_good) = judge(&tally, took, f64::from(rate));
+        let (lines, is_good) = evaluate(&stats, took, f64::from(rate));
         for line in lines {
             writeln!(session.out, "{line}")?;
         }
         match is_good {
             true => Ok(()),
-            false => Err(Failure::shown(FAILED)),
+            false => Err(Failure::already_printed(FAILED)),
         }
     }
 }
 
-/// What the check prints, and whether the cluster has passed.
-fn judge(tally: &Tally, took: f64, wanted: f64) -> (Vec<String>, bool) {
-    let count = tally.latencies.len().max(1) as f64;
-    let rate = tally.latencies.len() as f64 / took;
-    let slowest = tally.latencies.iter().copied().fold(0.0, f64::max);
-    let mean = tally.latencies.iter().sum::<f64>() / count;
-    let squares: f64 = tally.latencies.iter().map(|latency| (latency - mean).powi(2)).sum();
+/// The lines to print, and whether the cluster has passed.
+fn evaluate(stats: &WriteStats, took: f64, target_rate: f64) -> (Vec<String>, bool) {
+    let count = stats.latencies.len().max(1) as f64;
+    let rate = stats.latencies.len() as f64 / took;
+    let slowest = stats.latencies.iter().copied().fold(0.0, f64::max);
+    let mean = stats.latencies.iter().sum::<f64>() / count;
+    let squares: f64 = stats.latencies.iter().map(|latency| (latency - mean).powi(2)).sum();
     let deviation = (squares / count).sqrt();
-    let mut lines = failures(tally);
+    let mut lines = failures(stats);
     let shown = rate as u64 + 1;
     let mut is_good = lines.is_empty();
     let mut say = |is_met: bool, good: String, bad: String| {
@@ -281,7 +284,7 @@ fn judge(tally: &Tally, took: f64, wanted: f64) -> (Vec<String>, bool) {
         is_good &= is_met;
     };
     say(
-        rate / wanted > 0.9,
+        rate / target_rate > 0.9,
         format!("PASS: Throughput is {shown} writes/s"),
         format!("FAIL: Throughput too low: {shown} writes/s"),
     );
@@ -299,19 +302,19 @@ fn judge(tally: &Tally, took: f64, wanted: f64) -> (Vec<String>, bool) {
     (lines, is_good)
 }
 
-fn failures(tally: &Tally) -> Vec<String> {
-    let each = tally.errors.iter();
+fn failures(stats: &WriteStats) -> Vec<String> {
+    let each = stats.errors.iter();
     let each = each.map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}"));
-    let head = (!tally.errors.is_empty()).then(|| "FAIL: too many errors".to_owned());
+    let head = (!stats.errors.is_empty()).then(|| "FAIL: too many errors".to_owned());
     head.into_iter().chain(each).collect()
 }
 
 impl Datascale {
-    async fn run(self, mut session: Session<'_>) -> Done {
+    async fn run(self, mut session: Session<'_>) -> CommandResult {
         let size = size(&self.load)?;
         let (keys, clients) = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)][size];
         let client = session.global.client().await?;
-        refuse_keys(&client, &self.prefix).await?;
+        require_empty_prefix(&client, &self.prefix).await?;
         let before = memory(&mut session, "before").await?;
         writeln!(
             session.out,
@@ -319,7 +322,7 @@ impl Datascale {
              concurrent clients]."
         )?;
         session.out.flush()?;
-        let turns = Turns {
+        let pacer = Pacer {
             next: Mutex::new(Instant::now()),
             gap: Duration::ZERO,
             end: None,
@@ -327,16 +330,16 @@ impl Datascale {
             stopped: Cell::new(false),
         };
         let bar = progress::of_steps(keys, "keys");
-        let tally = write(&session, clients, turns, (&self.prefix, 512, 512), bar).await?;
+        let stats = write(&session, clients, pacer, (&self.prefix, 512, 512), bar).await?;
         let after = memory(&mut session, "after").await;
         self.after.clean_up(&mut session, &client, &self.prefix).await?;
         let used = (after? - before) / f64::from(1 << 20);
-        let failures = failures(&tally);
+        let failures = failures(&stats);
         for line in &failures {
             writeln!(session.out, "{line}")?;
         }
         if !failures.is_empty() {
-            return Err(Failure::shown(FAILED));
+            return Err(Failure::already_printed(FAILED));
         }
         Ok(writeln!(
             session.out,
@@ -362,7 +365,7 @@ async fn memory(session: &mut Session<'_>, when: &str) -> Result<f64, Failure> {
     };
     writeln!(session.out, "{why}")?;
     writeln!(session.out, "FAIL: Could not read {METRIC} {when} the put operations.")?;
-    Err(Failure::shown(FAILED))
+    Err(Failure::already_printed(FAILED))
 }
 
 async fn metrics(session: &Session<'_>) -> anyhow::Result<String> {
@@ -375,8 +378,8 @@ async fn metrics(session: &Session<'_>) -> anyhow::Result<String> {
     let client = HttpClient::new(Direct::new(tls))
         .with_proxies(Proxies::from_env())
         .with_redirects();
-    let answer = client.send(&url, request, CLEANUP_TIME).await?;
-    Ok(String::from_utf8_lossy(answer.body()).into_owned())
+    let response = client.send(&url, request, REQUEST_TIMEOUT).await?;
+    Ok(String::from_utf8_lossy(response.body()).into_owned())
 }
 
 #[cfg(test)]
@@ -385,20 +388,20 @@ mod tests {
 
     #[test]
     fn a_cluster_passes_if_it_is_fast_steady_and_without_errors() {
-        let fast = Tally {
+        let fast = WriteStats {
             latencies: vec![0.002; 9001],
-            ..Tally::default()
+            ..WriteStats::default()
         };
-        let (lines, is_good) = judge(&fast, 60.0, 150.0);
+        let (lines, is_good) = evaluate(&fast, 60.0, 150.0);
         assert!(is_good);
         assert_eq!(lines[0], "PASS: Throughput is 151 writes/s");
         assert_eq!(lines[1], "PASS: Slowest request took 0.002000s");
         assert_eq!(lines.last().unwrap(), "PASS");
-        let slow = Tally {
+        let slow = WriteStats {
             latencies: vec![0.002, 0.6],
             errors: [("no".to_owned(), 2)].into(),
         };
-        let (lines, is_good) = judge(&slow, 60.0, 150.0);
+        let (lines, is_good) = evaluate(&slow, 60.0, 150.0);
         assert!(!is_good);
         assert_eq!(
             lines,

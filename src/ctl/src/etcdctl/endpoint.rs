@@ -1,4 +1,4 @@
-//! `endpoint`: what endpoints say of themselves.
+//! `endpoint`: health, status and hash of each endpoint.
 
 use std::time::Instant;
 
@@ -9,10 +9,10 @@ use quorate_types::go::GoDuration;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::cluster::kind;
 use super::json::{Object, array, text as quoted_text};
+use super::maintenance::kind;
 use super::output::{Format, Show, Text, quoted};
-use super::{Done, FAILED, Failure, Session};
+use super::{CommandResult, FAILED, Failure, Session};
 use crate::snapshot::size;
 
 #[derive(Debug, Args)]
@@ -21,11 +21,11 @@ pub struct Endpoint {
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
-    question: Question,
+    query: Query,
 }
 
 #[derive(Debug, Subcommand)]
-enum Question {
+enum Query {
     /// Whether it serves, behind a quorum and without alarms
     Health {
         /// As in etcdctl, more words have no effect
@@ -68,12 +68,12 @@ pub async fn endpoints(session: &Session<'_>, cluster: bool) -> Result<Vec<Strin
 }
 
 impl Endpoint {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let endpoints = endpoints(&session, self.cluster).await?;
-        match self.question {
-            Question::Health { words: _ } => health(session, endpoints).await,
-            Question::Status { words: _ } => status(session, endpoints).await,
-            Question::Hashkv { rev } => hashes(session, endpoints, rev).await,
+        match self.query {
+            Query::Health { words: _ } => health(session, endpoints).await,
+            Query::Status { words: _ } => status(session, endpoints).await,
+            Query::Hashkv { rev } => hashes(session, endpoints, rev).await,
         }
     }
 }
@@ -85,11 +85,11 @@ struct Health {
     error: String,
 }
 
-async fn health(session: Session<'_>, endpoints: Vec<String>) -> Done {
+async fn health(session: Session<'_>, endpoints: Vec<String>) -> CommandResult {
     let mut all = Vec::new();
     for endpoint in endpoints {
         let began = Instant::now();
-        let error = ill(&session, &endpoint).await.err().unwrap_or_default();
+        let error = check_health(&session, &endpoint).await.err().unwrap_or_default();
         let took = GoDuration(began.elapsed()).to_string();
         all.push(Health { endpoint, took, error });
     }
@@ -112,21 +112,21 @@ async fn health(session: Session<'_>, endpoints: Vec<String>) -> Done {
             )?;
         }
     }
-    let is_ill = all.iter().any(|one| !one.error.is_empty());
+    let is_unhealthy = all.iter().any(|one| !one.error.is_empty());
     session
         .printer
         .show_list(&List(all), Some((&heads, rows)), session.out)?;
-    match is_ill {
+    match is_unhealthy {
         true => Err(Failure::new(FAILED, "unhealthy cluster")),
         false => Ok(()),
     }
 }
 
-/// Why an endpoint is not healthy. A missing right is no fault, because the quorum has answered.
-async fn ill(session: &Session<'_>, endpoint: &str) -> Result<(), String> {
+/// Checks the health of an endpoint. A missing permission is no failure, because the quorum has responded.
+async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), String> {
     let client = session
         .global
-        .client_of(vec![endpoint.to_owned()])
+        .client_for(vec![endpoint.to_owned()])
         .map_err(|failure| failure.text)?;
     let key = RangeRequest {
         key: "health".into(),
@@ -155,7 +155,7 @@ async fn ill(session: &Session<'_>, endpoint: &str) -> Result<(), String> {
     }
 }
 
-/// What several endpoints have answered.
+/// The responses of several endpoints.
 struct List<T>(Vec<T>);
 
 impl Show for List<Health> {
@@ -190,18 +190,18 @@ impl Show for List<Health> {
     }
 }
 
-/// Asks each endpoint by itself. Those that don't answer are reported.
-async fn ask_each<C: quorate_client::Call>(
+/// Queries each endpoint separately. Those that don't respond are reported.
+async fn query_each<C: quorate_client::Call>(
     session: &mut Session<'_>,
     endpoints: Vec<String>,
     what: &str,
     request: C,
-) -> Result<(Vec<(String, C::Answer)>, Option<String>), Failure> {
-    let (mut answers, mut failed) = (Vec::new(), None);
+) -> Result<(Vec<(String, C::Response)>, Option<String>), Failure> {
+    let (mut responses, mut failed) = (Vec::new(), None);
     for endpoint in endpoints {
-        let client = session.global.client_of(vec![endpoint.clone()])?;
+        let client = session.global.client_for(vec![endpoint.clone()])?;
         match client.send(request.clone()).await {
-            Ok(answer) => answers.push((endpoint, answer)),
+            Ok(response) => responses.push((endpoint, response)),
             Err(status) => {
                 writeln!(
                     session.err,
@@ -212,11 +212,11 @@ async fn ask_each<C: quorate_client::Call>(
             }
         }
     }
-    Ok((answers, failed))
+    Ok((responses, failed))
 }
 
-async fn status(mut session: Session<'_>, endpoints: Vec<String>) -> Done {
-    let (answers, failed) = ask_each(&mut session, endpoints, "status", StatusRequest {}).await?;
+async fn status(mut session: Session<'_>, endpoints: Vec<String>) -> CommandResult {
+    let (responses, failed) = query_each(&mut session, endpoints, "status", StatusRequest {}).await?;
     let heads = [
         "endpoint",
         "ID",
@@ -235,10 +235,10 @@ async fn status(mut session: Session<'_>, endpoints: Vec<String>) -> Done {
         "downgrade target version",
         "downgrade enabled",
     ];
-    let rows = answers.iter().map(status_row).collect();
+    let rows = responses.iter().map(status_row).collect();
     session
         .printer
-        .show_list(&List(answers), Some((&heads, rows)), session.out)?;
+        .show_list(&List(responses), Some((&heads, rows)), session.out)?;
     failed.map_or(Ok(()), |error| Err(Failure::new(FAILED, error)))
 }
 
@@ -321,21 +321,21 @@ impl Show for List<(String, StatusResponse)> {
     }
 }
 
-async fn hashes(mut session: Session<'_>, endpoints: Vec<String>, revision: i64) -> Done {
-    let (answers, failed) = ask_each(&mut session, endpoints, "hash", HashKvRequest { revision }).await?;
-    let rows = answers.iter().map(hash_row).collect();
+async fn hashes(mut session: Session<'_>, endpoints: Vec<String>, revision: i64) -> CommandResult {
+    let (responses, failed) = query_each(&mut session, endpoints, "hash", HashKvRequest { revision }).await?;
+    let rows = responses.iter().map(hash_row).collect();
     let heads = ["endpoint", "hash", "hash revision"];
     session
         .printer
-        .show_list(&List(answers), Some((&heads, rows)), session.out)?;
+        .show_list(&List(responses), Some((&heads, rows)), session.out)?;
     failed.map_or(Ok(()), |error| Err(Failure::new(FAILED, error)))
 }
 
-fn hash_row((endpoint, answer): &(String, HashKvResponse)) -> Vec<String> {
+fn hash_row((endpoint, response): &(String, HashKvResponse)) -> Vec<String> {
     vec![
         endpoint.clone(),
-        answer.hash.to_string(),
-        answer.hash_revision.to_string(),
+        response.hash.to_string(),
+        response.hash_revision.to_string(),
     ]
 }
 
@@ -345,23 +345,23 @@ impl Show for List<(String, HashKvResponse)> {
     }
 
     fn fields(&self, text: &mut Text) -> bool {
-        for (endpoint, answer) in &self.0 {
-            text.header(answer.header);
+        for (endpoint, response) in &self.0 {
+            text.header(response.header);
             text.field("Endpoint", quoted(endpoint.as_bytes()));
-            text.field("Hash", answer.hash);
-            text.field("HashRevision", answer.hash_revision);
+            text.field("Hash", response.hash);
+            text.field("HashRevision", response.hash_revision);
             text.line("");
         }
         true
     }
 
     fn json(&self, _: bool) -> String {
-        array(self.0.iter().map(|(endpoint, answer)| {
+        array(self.0.iter().map(|(endpoint, response)| {
             let hash = Object::default()
-                .header(answer.header)
-                .number("hash", answer.hash)
-                .number("compact_revision", answer.compact_revision)
-                .number("hash_revision", answer.hash_revision);
+                .header(response.header)
+                .number("hash", response.hash)
+                .number("compact_revision", response.compact_revision)
+                .number("hash_revision", response.hash_revision);
             let object = Object::default().raw("Endpoint", quoted_text(endpoint));
             object.raw("HashKV", hash.end()).end()
         }))

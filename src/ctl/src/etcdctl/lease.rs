@@ -1,4 +1,4 @@
-//! `lease`: keys that are attached to a lease are deleted when it ends.
+//! `lease`: keys that are attached to a lease are deleted when it expires.
 
 use std::ffi::OsString;
 
@@ -10,7 +10,7 @@ use quorate_types::proto::etcdserverpb::*;
 
 use super::json::{self, Object};
 use super::output::{Format, Printer, Show, Text, quoted};
-use super::{BAD_CONNECTION, Done, FAILED, Failure, Session, text};
+use super::{BAD_CONNECTION, CommandResult, FAILED, Failure, Session, text};
 use crate::dialect::Dialect;
 
 #[derive(Debug, Subcommand)]
@@ -56,7 +56,7 @@ pub fn id(text: &str) -> Result<i64, String> {
     number.ok_or_else(|| wrong("value out of range"))
 }
 
-fn named(words: &[OsString], missing: &str) -> Result<i64, Failure> {
+fn id_argument(words: &[OsString], missing: &str) -> Result<i64, Failure> {
     let [word] = words else {
         return Err(Failure::args(missing));
     };
@@ -73,7 +73,7 @@ fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
 }
 
 impl Lease {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let Session {
             printer,
             global,
@@ -97,7 +97,7 @@ impl Lease {
                 printer.show(&granted.map_err(|status| Failure::new(FAILED, failed(status)))?, out)
             }
             Self::Revoke { id } => {
-                let id = named(&id, "lease revoke command needs 1 argument")?;
+                let id = id_argument(&id, "lease revoke command needs 1 argument")?;
                 let revoked = global.client().await?.send(LeaseRevokeRequest { id }).await;
                 let failed = |status: quorate_client::Status| format!("failed to revoke lease ({})", status.message());
                 let revoked = revoked.map_err(|status| Failure::new(FAILED, failed(status)))?;
@@ -107,17 +107,17 @@ impl Lease {
                 }
             }
             Self::Timetolive { id, keys } => {
-                let id = named(&id, "lease timetolive command needs lease ID as argument")?;
-                let answer = global.client().await?.send(LeaseTimeToLiveRequest { id, keys }).await;
-                let answer = answer.map_err(connection)?;
-                printer.show_list(&Left { answer, keys }, None, out)
+                let id = id_argument(&id, "lease timetolive command needs lease ID as argument")?;
+                let response = global.client().await?.send(LeaseTimeToLiveRequest { id, keys }).await;
+                let response = response.map_err(connection)?;
+                printer.show_list(&TimeToLive { response, keys }, None, out)
             }
             Self::List => {
-                let answer = global.client().await?.send(LeaseLeasesRequest {}).await;
-                printer.show(&answer.map_err(connection)?, out)
+                let response = global.client().await?.send(LeaseLeasesRequest {}).await;
+                printer.show(&response.map_err(connection)?, out)
             }
             Self::KeepAlive { id, once } => {
-                let id = named(&id, "lease keep-alive command needs lease ID as argument")?;
+                let id = id_argument(&id, "lease keep-alive command needs lease ID as argument")?;
                 keep_alive(id, once, &global.client().await?, printer, out).await
             }
         }
@@ -130,12 +130,12 @@ async fn keep_alive(
     client: &quorate_client::Client,
     printer: Printer,
     out: &mut dyn std::io::Write,
-) -> Done {
+) -> CommandResult {
     let mut renewal = client.keep_alive(id);
     let mut is_first = true;
-    while let Some(answer) = renewal.next().await {
-        match answer {
-            Ok(answer) => printer.show(&answer, out)?,
+    while let Some(response) = renewal.next().await {
+        match response {
+            Ok(response) => printer.show(&response, out)?,
             Err(status) if once || is_first && status.is_unreachable() => {
                 return Err(Failure::new(BAD_CONNECTION, status.message()));
             }
@@ -152,25 +152,25 @@ async fn keep_alive(
     }
 }
 
-/// The fields that all answers about one lease begin with.
+/// The fields that all responses about one lease begin with.
 fn ttl(text: &mut Text, header: Option<ResponseHeader>, id: i64, seconds: i64) {
     text.header(header);
     text.lease("ID", id);
     text.field("TTL", seconds);
 }
 
-/// All that etcdctl writes of these answers as protobuf.
+/// All that etcdctl writes of these responses as protobuf.
 fn header(header: Option<ResponseHeader>) -> Vec<u8> {
     header.unwrap_or_default().encode_to_vec()
 }
 
-/// How long a lease lasts, and its keys if they were asked for.
-struct Left {
-    answer: LeaseTimeToLiveResponse,
+/// How long a lease lasts, and its keys if they were requested.
+struct TimeToLive {
+    response: LeaseTimeToLiveResponse,
     keys: bool,
 }
 
-impl Show for Left {
+impl Show for TimeToLive {
     fn simple(&self, text: &mut Text) {
         let LeaseTimeToLiveResponse {
             id,
@@ -178,7 +178,7 @@ impl Show for Left {
             granted_ttl,
             keys,
             ..
-        } = &self.answer;
+        } = &self.response;
         if *granted_ttl == 0 && *ttl == -1 {
             return text.line(format!("lease {id:016x} already expired"));
         }
@@ -191,28 +191,28 @@ impl Show for Left {
     }
 
     fn fields(&self, text: &mut Text) -> bool {
-        ttl(text, self.answer.header, self.answer.id, self.answer.ttl);
-        text.field("GrantedTTL", self.answer.granted_ttl);
-        self.answer.keys.iter().for_each(|key| text.field("Key", quoted(key)));
+        ttl(text, self.response.header, self.response.id, self.response.ttl);
+        text.field("GrantedTTL", self.response.granted_ttl);
+        self.response.keys.iter().for_each(|key| text.field("Key", quoted(key)));
         true
     }
 
     fn json(&self, _: bool) -> String {
-        let keys = match self.answer.keys.is_empty() {
+        let keys = match self.response.keys.is_empty() {
             true => "null".to_owned(),
-            false => json::array(self.answer.keys.iter().map(|key| json::base64(key))),
+            false => json::array(self.response.keys.iter().map(|key| json::base64(key))),
         };
         Object::default()
-            .flat_header(self.answer.header)
-            .raw("id", self.answer.id)
-            .raw("ttl", self.answer.ttl)
-            .raw("granted-ttl", self.answer.granted_ttl)
+            .flat_header(self.response.header)
+            .raw("id", self.response.id)
+            .raw("ttl", self.response.ttl)
+            .raw("granted-ttl", self.response.granted_ttl)
             .raw("keys", keys)
             .end()
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(header(self.answer.header))
+        Some(header(self.response.header))
     }
 }
 

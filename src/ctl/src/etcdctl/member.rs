@@ -7,13 +7,13 @@ use quorate_types::Url;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::json::{Object, array, text as quoted_text};
-use super::keys::is_serializable;
+use super::kv::is_serializable;
 use super::output::{Format, Show, Text, quoted};
-use super::{Done, FAILED, Failure, Session, text};
+use super::{CommandResult, FAILED, Failure, Session, text};
 use crate::dialect::Dialect;
 
 /// A member as the cluster lists it.
-type Listed = quorate_types::proto::etcdserverpb::Member;
+type MemberInfo = quorate_types::proto::etcdserverpb::Member;
 
 #[derive(Debug, Subcommand)]
 pub enum Member {
@@ -71,8 +71,9 @@ pub async fn resolve(session: &Session<'_>, word: &str) -> Result<u64, Failure> 
     find(&listed.members, word).map_err(Failure::args)
 }
 
-/// A name such as `db1` is a hexadecimal number, too. It counts as an ID if a member has that ID, or none has that name.
-fn find(members: &[Listed], word: &str) -> Result<u64, String> {
+/// A name such as `db1` is a hexadecimal number, too. It counts as an ID if a member has that ID, or none has that
+/// name.
+fn find(members: &[MemberInfo], word: &str) -> Result<u64, String> {
     let started = || members.iter().filter(|member| !member.name.is_empty());
     let named: Vec<_> = started().filter(|member| member.name == word).collect();
     match (id(word), &named[..]) {
@@ -119,18 +120,18 @@ fn urls(list: &str) -> Result<Vec<String>, Failure> {
 }
 
 impl Member {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let cluster = |header: Option<ResponseHeader>| header.unwrap_or_default().cluster_id;
         match self {
             Self::List { consistency } => {
                 let linearizable = !is_serializable(&consistency)?;
-                let answer = session.send(MemberListRequest { linearizable }).await?;
+                let response = session.send(MemberListRequest { linearizable }).await?;
                 if session.printer.format == Format::Protobuf {
-                    return session.printer.show(&answer, session.out);
+                    return session.printer.show(&response, session.out);
                 }
                 let heads = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
-                let rows = answer.members.iter().map(row).collect();
-                session.printer.show_list(&answer, Some((&heads, rows)), session.out)
+                let rows = response.members.iter().map(row).collect();
+                session.printer.show_list(&response, Some((&heads, rows)), session.out)
             }
             Self::Add {
                 name,
@@ -139,29 +140,29 @@ impl Member {
             } => add(session, &name, &peer_urls, learner).await,
             Self::Remove { id } => {
                 let id = member_id(&session, &id).await?;
-                let answer = session.send(MemberRemoveRequest { id }).await?;
-                let line = format!("Member {id:16x} removed from cluster {:16x}", cluster(answer.header));
-                session.tell(&line, &answer)
+                let response = session.send(MemberRemoveRequest { id }).await?;
+                let line = format!("Member {id:16x} removed from cluster {:16x}", cluster(response.header));
+                session.print_result(&line, &response)
             }
             Self::Update { id, peer_urls } => {
                 let id = member_id(&session, &id).await?;
                 let peer_ur_ls = urls(&peer_urls)?;
-                let answer = session.send(MemberUpdateRequest { id, peer_ur_ls }).await?;
-                let line = format!("Member {id:16x} updated in cluster {:16x}", cluster(answer.header));
-                session.tell(&line, &answer)
+                let response = session.send(MemberUpdateRequest { id, peer_ur_ls }).await?;
+                let line = format!("Member {id:16x} updated in cluster {:16x}", cluster(response.header));
+                session.print_result(&line, &response)
             }
             Self::Promote { id } => {
                 let id = member_id(&session, &id).await?;
-                let answer = session.send(MemberPromoteRequest { id }).await?;
-                let line = format!("Member {id:16x} promoted in cluster {:16x}", cluster(answer.header));
-                session.tell(&line, &answer)
+                let response = session.send(MemberPromoteRequest { id }).await?;
+                let line = format!("Member {id:16x} promoted in cluster {:16x}", cluster(response.header));
+                session.print_result(&line, &response)
             }
         }
     }
 }
 
 /// Also shows the settings with which the new member has to start.
-async fn add(mut session: Session<'_>, words: &[OsString], peer_urls: &str, learner: bool) -> Done {
+async fn add(mut session: Session<'_>, words: &[OsString], peer_urls: &str, learner: bool) -> CommandResult {
     let name = match words {
         [] => return Err(Failure::args("member name not provided")),
         [name] => text(name),
@@ -178,18 +179,18 @@ async fn add(mut session: Session<'_>, words: &[OsString], peer_urls: &str, lear
         peer_ur_ls: urls(peer_urls)?,
         is_learner: learner,
     };
-    let answer = session.send(request).await?;
-    let added = answer.member.clone().unwrap_or_default();
+    let response = session.send(request).await?;
+    let added = response.member.clone().unwrap_or_default();
     let role = if added.is_learner { " as learner" } else { "" };
-    let cluster = answer.header.unwrap_or_default().cluster_id;
-    session.tell(
+    let cluster = response.header.unwrap_or_default().cluster_id;
+    session.print_result(
         &format!("Member {:16x} added{role} to cluster {cluster:16x}", added.id),
-        &answer,
+        &response,
     )?;
     if session.printer.format != Format::Simple {
         return Ok(());
     }
-    let members = answer.members.iter().flat_map(|member| {
+    let members = response.members.iter().flat_map(|member| {
         let name = if member.id == added.id { &name } else { &member.name };
         member.peer_ur_ls.iter().map(move |url| format!("{name}={url}"))
     });
@@ -200,7 +201,7 @@ async fn add(mut session: Session<'_>, words: &[OsString], peer_urls: &str, lear
     Ok(writeln!(session.out, "ETCD_INITIAL_CLUSTER_STATE=\"existing\"")?)
 }
 
-fn row(member: &Listed) -> Vec<String> {
+fn row(member: &MemberInfo) -> Vec<String> {
     let state = if member.name.is_empty() { "unstarted" } else { "started" };
     vec![
         format!("{:x}", member.id),
@@ -212,7 +213,7 @@ fn row(member: &Listed) -> Vec<String> {
     ]
 }
 
-fn member(member: &Listed, hex: bool) -> String {
+fn member(member: &MemberInfo, hex: bool) -> String {
     let object = match hex {
         true => Object::default().raw("ID", format_args!("\"{:x}\"", member.id)),
         false => Object::default().number("ID", member.id),
@@ -226,7 +227,7 @@ fn member(member: &Listed, hex: bool) -> String {
 }
 
 /// With `--hex`, ids are texts, and nothing is left out.
-fn members(header: Option<ResponseHeader>, added: Option<&Listed>, all: &[Listed], hex: bool) -> String {
+fn members(header: Option<ResponseHeader>, added: Option<&MemberInfo>, all: &[MemberInfo], hex: bool) -> String {
     let added = added.map(|added| member(added, hex));
     let all = all.iter().map(|one| member(one, hex));
     if !hex {
@@ -275,10 +276,10 @@ impl Show for MemberListResponse {
     }
 }
 
-/// Answers whose simple form is a line about the request.
+/// Responses whose simple form is a line about the request.
 macro_rules! changes_of_members {
-    ($($answer:ty: $added:expr,)*) => { $(
-        impl Show for $answer {
+    ($($response:ty: $added:expr,)*) => { $(
+        impl Show for $response {
             fn simple(&self, _: &mut Text) {}
 
             fn fields(&self, _: &mut Text) -> bool {
@@ -286,7 +287,7 @@ macro_rules! changes_of_members {
             }
 
             fn json(&self, hex: bool) -> String {
-                let added: fn(&$answer) -> Option<&Listed> = $added;
+                let added: fn(&$response) -> Option<&MemberInfo> = $added;
                 members(self.header, added(self), &self.members, hex)
             }
         }
@@ -294,7 +295,7 @@ macro_rules! changes_of_members {
 }
 
 changes_of_members! {
-    MemberAddResponse: |answer| answer.member.as_ref(),
+    MemberAddResponse: |response| response.member.as_ref(),
     MemberRemoveResponse: |_| None,
     MemberUpdateResponse: |_| None,
     MemberPromoteResponse: |_| None,
@@ -307,7 +308,7 @@ mod tests {
     #[test]
     fn a_word_never_selects_a_member_by_guess() {
         let members = [(1, "db1"), (2, "1"), (3, "twin"), (4, "twin"), (5, "")];
-        let members = members.map(|(id, name)| Listed {
+        let members = members.map(|(id, name)| MemberInfo {
             id,
             name: name.to_owned(),
             ..Default::default()

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::global::{Global, ask_password};
-use super::{Done, FAILED, Failure, Session, text};
-use crate::copy::Copy;
+use super::global_flags::{GlobalFlags, prompt_password};
+use super::{CommandResult, FAILED, Failure, Session, text};
+use crate::copy::Copier;
 
 /// How often the number of written keys is shown.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ pub struct MakeMirror {
 }
 
 impl MakeMirror {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let [destination] = &self.destination[..] else {
             return Err(Failure::args("make-mirror takes one destination argument"));
         };
@@ -68,11 +68,11 @@ impl MakeMirror {
         };
         let password = match &self.dest_user {
             Some(user) if self.dest_password.is_none() && !user.is_empty() && !user.contains(':') => {
-                Some(ask_password("Destination Password: ")?)
+                Some(prompt_password("Destination Password: ")?)
             }
             _ => self.dest_password.clone(),
         };
-        let there = Global {
+        let dest_flags = GlobalFlags {
             cert: self.dest_cert.clone(),
             key: self.dest_key.clone(),
             cacert: self.dest_cacert.clone(),
@@ -81,15 +81,15 @@ impl MakeMirror {
             password,
             dial_timeout: session.global.dial_timeout.clone(),
             command_timeout: session.global.command_timeout.clone(),
-            ..Global::default()
+            ..GlobalFlags::default()
         };
-        let copy = Copy {
+        let copy = Copier {
             from: session.global.client().await?,
-            to: there.client_of(vec![text(destination)])?,
+            to: dest_flags.client_for(vec![text(destination)])?,
             prefix: self.prefix.clone().into_bytes(),
             new_prefix: new_prefix.to_owned().into_bytes(),
             ops_max: self.max_txn_ops.max(1),
-            patience: Duration::ZERO,
+            retry_timeout: Duration::ZERO,
             claim: None,
         };
         let written = Cell::new(0);

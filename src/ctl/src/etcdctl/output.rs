@@ -7,8 +7,8 @@ use prost::Message;
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::global::{Global, is_on};
-use super::{BAD_FEATURE, Done, Failure};
+use super::global_flags::{GlobalFlags, is_on};
+use super::{BAD_FEATURE, CommandResult, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -19,30 +19,30 @@ pub enum Format {
     Protobuf,
 }
 
-/// Shows answers in the format that the user has chosen.
+/// Shows responses in the format that the user has chosen.
 #[derive(Clone, Copy, Debug)]
 pub struct Printer {
     pub format: Format,
     pub hex: bool,
 }
 
-/// An answer that can be shown in all formats but `table`.
+/// A response that can be shown in all formats but `table`.
 pub trait Show {
     fn simple(&self, text: &mut Text);
 
-    /// Returns false if etcdctl does not have this format for the answer.
+    /// Returns false if etcdctl does not have this format for the response.
     fn fields(&self, text: &mut Text) -> bool;
 
     fn json(&self, hex: bool) -> String;
 
-    /// The protobuf format, if it is not the answer itself.
+    /// The protobuf format, if it is not the response itself.
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
 }
 
 impl Printer {
-    pub fn new(global: &Global) -> Result<Self, Failure> {
+    pub fn new(global: &GlobalFlags) -> Result<Self, Failure> {
         let format = match global.write_out.as_deref().unwrap_or("simple") {
             "simple" => Format::Simple,
             "json" => Format::Json,
@@ -55,39 +55,39 @@ impl Printer {
         Ok(Self { format, hex })
     }
 
-    pub fn show<A: Show + Message>(self, answer: &A, out: &mut dyn Write) -> Done {
+    pub fn show<A: Show + Message>(self, response: &A, out: &mut dyn Write) -> CommandResult {
         match self.format {
             Format::Protobuf => {
-                let bytes = answer.protobuf().unwrap_or_else(|| answer.encode_to_vec());
+                let bytes = response.protobuf().unwrap_or_else(|| response.encode_to_vec());
                 Ok(out.write_all(&bytes)?)
             }
-            _ => self.show_list(answer, None, out),
+            _ => self.show_list(response, None, out),
         }
     }
 
-    /// Shows an answer that may also have a table: heads, and a row for each item.
+    /// Shows a response that may also have a table: heads, and a row for each item.
     pub fn show_list(
         self,
-        answer: &impl Show,
+        response: &impl Show,
         table: Option<(&[&str], Vec<Vec<String>>)>,
         out: &mut dyn Write,
-    ) -> Done {
+    ) -> CommandResult {
         let mut text = Text::new(self.hex);
         let is_known = match (self.format, table) {
             (Format::Simple, _) => {
-                answer.simple(&mut text);
+                response.simple(&mut text);
                 true
             }
-            (Format::Fields, _) => answer.fields(&mut text),
+            (Format::Fields, _) => response.fields(&mut text),
             (Format::Json, _) => {
-                text.line(answer.json(self.hex));
+                text.line(response.json(self.hex));
                 true
             }
             (Format::Table, Some((heads, rows))) => {
-                text.0.extend(drawn(heads, &rows).into_bytes());
+                text.0.extend(render_table(heads, &rows).into_bytes());
                 true
             }
-            (Format::Protobuf, _) => answer.protobuf().map(|bytes| text.0.extend(bytes)).is_some(),
+            (Format::Protobuf, _) => response.protobuf().map(|bytes| text.0.extend(bytes)).is_some(),
             (Format::Table, None) => false,
         };
         match is_known {
@@ -111,7 +111,7 @@ impl Text {
         Self(Vec::new(), hex)
     }
 
-    pub fn write(self, out: &mut dyn Write) -> Done {
+    pub fn write(self, out: &mut dyn Write) -> CommandResult {
         out.write_all(&self.0)?;
         Ok(out.flush()?)
     }
@@ -202,7 +202,7 @@ pub fn quoted(bytes: &[u8]) -> String {
 }
 
 /// A table with lines around its cells.
-fn drawn(heads: &[&str], rows: &[Vec<String>]) -> String {
+fn render_table(heads: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].chars().count());
         cells.chain([heads[column].len()]).max().unwrap_or(0)
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_table_has_lines_around_its_cells() {
-        let table = drawn(&["id", "name"], &[vec!["12345".into(), "a".into()]]);
+        let table = render_table(&["id", "name"], &[vec!["12345".into(), "a".into()]]);
         assert_eq!(
             table,
             "┌───────┬──────┐\n│  ID   │ NAME │\n├───────┼──────┤\n│ 12345 │    a │\n└───────┴──────┘\n"

@@ -14,11 +14,11 @@ use quorate_client::Client;
 use quorate_etcdfile::snapshot::check_hash;
 use quorate_types::proto::etcdserverpb::{SnapshotRequest, StatusRequest};
 
-use super::{Done, Failure, Global, INTERRUPTED, Session};
+use super::{CommandResult, Failure, GlobalFlags, INTERRUPTED, Session};
+use crate::atomic_file::sync_dir;
 use crate::dialect::Dialect;
-use crate::staged::sync_dir;
 use crate::v2::client as v2;
-use crate::v2::keys::{path, understood};
+use crate::v2::keys::{parse_response, path};
 use crate::{go_text, progress};
 
 /// Pages have a multiple of this many bytes, and the hash follows them.
@@ -26,9 +26,9 @@ const SECTOR_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
 
 /// A member may take as long as it needs, unless `--command-timeout` is given.
-const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The question about v2 data must not hold up a finished backup.
+/// The probe for v2 data must not hold up a finished backup.
 const V2_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
@@ -38,7 +38,7 @@ pub enum Snapshot {
 }
 
 impl Snapshot {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let Self::Save { file } = self;
         let [file] = &file[..] else {
             return Err(Failure::args("snapshot save expects one argument <filename>"));
@@ -55,8 +55,8 @@ impl Snapshot {
             );
             return Err(Failure::new(INTERRUPTED, text));
         }
-        let limit = session.global.given_command_timeout()?.unwrap_or(PATIENCE);
-        let client = session.global.client_of(endpoints)?.within(limit);
+        let limit = session.global.given_command_timeout()?.unwrap_or(SAVE_TIMEOUT);
+        let client = session.global.client_for(endpoints)?.within(limit);
         let file = Path::new(file);
         let saved = tokio::time::timeout(limit, save(&client, file)).await;
         let saved = saved.unwrap_or_else(|_| Err(client.timeout_error().message().to_owned()));
@@ -65,8 +65,8 @@ impl Snapshot {
         if !version.is_empty() {
             writeln!(session.out, "Server version {version}")?;
         }
-        let asked = tokio::time::timeout(V2_TIMEOUT, has_v2_data(session.global, &version)).await;
-        if let Ok(Some(has)) = asked {
+        let probed = tokio::time::timeout(V2_TIMEOUT, has_v2_data(session.global, &version)).await;
+        if let Ok(Some(has)) = probed {
             writeln!(
                 session.err,
                 "warning: this member {has} v2 data, which no snapshot contains. `quoratectl v2 backup --with-v3` copies \
@@ -78,10 +78,10 @@ impl Snapshot {
 }
 
 /// The endpoint of the voter that has applied the most, because a member that is cut off would give an old snapshot.
-async fn most_recent(settings: &Global, endpoints: &[String]) -> Result<String, Failure> {
+async fn most_recent(settings: &GlobalFlags, endpoints: &[String]) -> Result<String, Failure> {
     let clients = endpoints
         .iter()
-        .map(|endpoint| settings.client_of(vec![endpoint.clone()]));
+        .map(|endpoint| settings.client_for(vec![endpoint.clone()]));
     let clients: Vec<_> = clients.collect::<Result<_, _>>()?;
     let responses = join_all(clients.iter().map(|client| client.send(StatusRequest {}))).await;
     let (mut voters, mut reasons) = (Vec::new(), Vec::new());
@@ -110,16 +110,17 @@ async fn most_recent(settings: &Global, endpoints: &[String]) -> Result<String, 
 }
 
 /// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.
-async fn has_v2_data(settings: &Global, storage_version: &str) -> Option<&'static str> {
+async fn has_v2_data(settings: &GlobalFlags, storage_version: &str) -> Option<&'static str> {
     let client = v2::Client::of(settings).await.ok()?;
-    // Only Quorate has both a storage version and the v2 API. Its index tells, without a listing and for hidden keys, too.
+    // Only Quorate has both a storage version and the v2 API. Its index tells, without a listing and for hidden keys,
+    // too.
     let key = if storage_version.is_empty() {
         "/"
     } else {
         "/_quoratectl-probe"
     };
     match client.send(http::Method::GET, &path(key, &[]), v2::Body::None).await {
-        Ok(response) => (!understood(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
+        Ok(response) => (!parse_response(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
         Err(error) if error.is_unauthorized() => Some("may have"),
         Err(v2::Error::Key(missing)) if missing.index > 0 => Some("has"),
         Err(_) => None,
@@ -127,9 +128,9 @@ async fn has_v2_data(settings: &Global, storage_version: &str) -> Option<&'stati
 }
 
 /// The unfinished file. Dropping it removes it.
-struct Part(PathBuf);
+struct PartialFile(PathBuf);
 
-impl Drop for Part {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0); // it has its final name if all went well
     }
@@ -145,7 +146,7 @@ pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
     let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
     let shown = path.display();
     let mut out = opened.map_err(|error| format!("could not open {shown} (open {shown}: {})", go_text(&error)))?;
-    let part = Part(path.clone());
+    let part = PartialFile(path.clone());
     let version = receive(client, &mut out).await?;
     out.sync_all()
         .map_err(|error| format!("could not fsync snapshot: {}", go_text(&error)))?;

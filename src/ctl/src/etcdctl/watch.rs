@@ -11,11 +11,11 @@ use quorate_types::proto::mvccpb::event::EventType;
 use tokio::sync::{broadcast, mpsc};
 
 use super::json::{self, Object};
-use super::keys::prefix_end;
+use super::kv::prefix_end;
 use super::output::{Printer, Show, Text, quoted};
-use super::{BAD_INPUT, Done, FAILED, Failure, INTERRUPTED, Session, bytes};
+use super::{BAD_INPUT, CommandResult, FAILED, Failure, INTERRUPTED, Session, bytes};
+use crate::bool_flags;
 use crate::dialect::Dialect;
-use crate::switches;
 
 #[derive(Debug, Args)]
 pub struct Watch {
@@ -96,7 +96,7 @@ impl Watch {
         })
     }
 
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let Session {
             global,
             printer,
@@ -113,8 +113,8 @@ impl Watch {
         }
         let request = self.request()?;
         let mut watch = global.client().await?.watch(request).await?;
-        while let Some(answer) = watch.next().await {
-            if !show(answer, &self.program, printer, out, err)? {
+        while let Some(response) = watch.next().await {
+            if !show(response, &self.program, printer, out, err)? {
                 break;
             }
         }
@@ -122,39 +122,39 @@ impl Watch {
     }
 }
 
-/// Shows an answer, and runs the program for its events. Returns whether the watch goes on.
+/// Shows a response, and runs the program for its events. Returns whether the watch goes on.
 fn show(
-    answer: Result<WatchResponse, Status>,
+    response: Result<WatchResponse, Status>,
     program: &[OsString],
     printer: Printer,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Result<bool, Failure> {
-    let answer = match answer {
-        Ok(answer) => answer,
+    let response = match response {
+        Ok(response) => response,
         Err(status) => {
             writeln!(err, "watch was canceled ({})", status.message())?;
             return Ok(false);
         }
     };
-    if answer.events.is_empty() {
-        let revision = answer.header.map_or(0, |header| header.revision);
+    if response.events.is_empty() {
+        let revision = response.header.map_or(0, |header| header.revision);
         writeln!(out, "progress notify: {revision}")?;
     }
-    printer.show(&answer, out)?;
+    printer.show(&response, out)?;
     out.flush()?;
-    execute(program, &answer)?;
+    execute(program, &response)?;
     Ok(true)
 }
 
 /// Runs the program for each event, with the event in its environment.
-fn execute(command: &[OsString], answer: &WatchResponse) -> Done {
+fn execute(command: &[OsString], response: &WatchResponse) -> CommandResult {
     let Some((program, words)) = command.split_first() else {
         return Ok(());
     };
-    for event in &answer.events {
+    for event in &response.events {
         let pair = event.kv.clone().unwrap_or_default();
-        let revision = answer.header.map_or(0, |header| header.revision);
+        let revision = response.header.map_or(0, |header| header.revision);
         let ended = Command::new(program)
             .args(words)
             .env("ETCD_WATCH_REVISION", revision.to_string())
@@ -173,13 +173,13 @@ fn execute(command: &[OsString], answer: &WatchResponse) -> Done {
     Ok(())
 }
 
-/// What a watch of the interactive mode has got, and the program for it.
-type Seen = (Result<WatchResponse, Status>, Vec<OsString>);
+/// A response to a watch of the interactive mode, and the program for it.
+type Notification = (Result<WatchResponse, Status>, Vec<OsString>);
 
 /// Starts a watch for each command of the standard input, until that ends.
-async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write, err: &mut dyn Write) -> Done {
+async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
     let (lines, mut commands) = mpsc::channel(1);
-    // Reading blocks, and the process must not wait for this thread when it ends.
+    // Reading blocks, and the process must not wait for this thread when it exits.
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines() {
             if lines.blocking_send(line).is_err() {
@@ -187,33 +187,33 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
             }
         }
     });
-    let (asked, _) = broadcast::channel(8);
-    let (seen, mut answers) = mpsc::channel::<Seen>(8);
+    let (progress_requests, _) = broadcast::channel(8);
+    let (notifications, mut responses) = mpsc::channel::<Notification>(8);
     loop {
         let line = tokio::select! {
             line = commands.recv() => line,
-            Some((answer, program)) = answers.recv() => {
-                show(answer, &program, printer, out, err)?;
+            Some((response, program)) = responses.recv() => {
+                show(response, &program, printer, out, err)?;
                 continue;
             }
         };
         let line = match line {
             Some(Ok(line)) => line,
-            Some(Err(error)) => return Err(unread(&error.to_string())),
-            None => return Err(unread("EOF")),
+            Some(Err(error)) => return Err(read_error(&error.to_string())),
+            None => return Err(read_error("EOF")),
         };
         let line = line.trim_start_matches('\u{feff}').trim_end_matches('\r');
-        let words = super::script::split(line).unwrap_or_default();
+        let words = super::txn::split(line).unwrap_or_default();
         match words.first().and_then(|word| word.to_str()) {
             None => writeln!(err, "Invalid command: {line} (watch and progress supported)")?,
-            Some("progress") => drop(asked.send(())), // it fails if there is no watch
+            Some("progress") => drop(progress_requests.send(())), // it fails if there is no watch
             Some("watch") if words.len() == 1 && keys_of_environment()?.is_empty() => {
                 writeln!(err, "Invalid command {line} (command type or key is not provided)")?;
             }
             Some("watch") => {
-                let words = switches::resolve(&words, &Line::command()).map_err(Failure::args)?;
+                let words = bool_flags::resolve(&words, &Line::command()).map_err(Failure::args)?;
                 let watch = Line::try_parse_from(&words[1..])
-                    .map_err(|error| Failure::args(super::misuse(&error, Dialect::Etcdctl)))?;
+                    .map_err(|error| Failure::args(super::explain_usage_error(&error, Dialect::Etcdctl)))?;
                 match watch.watch.request() {
                     Ok(request) => {
                         let watch = client.watch(request).await?;
@@ -224,8 +224,8 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
                         tokio::spawn(follow(
                             watch,
                             program.unwrap_or_default(),
-                            asked.subscribe(),
-                            seen.clone(),
+                            progress_requests.subscribe(),
+                            notifications.clone(),
                         ));
                     }
                     Err(failure) => writeln!(err, "Invalid command {line} ({})", failure.text)?,
@@ -236,27 +236,27 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
     }
 }
 
-fn unread(why: &str) -> Failure {
+fn read_error(why: &str) -> Failure {
     Failure::new(BAD_INPUT, format!("error reading watch request line: {why}"))
 }
 
-/// Passes on what a watch gets, and asks for its progress when the user does.
+/// Forwards the responses of a watch, and requests its progress when the user does.
 async fn follow(
     mut watch: quorate_client::Watch,
     program: Vec<OsString>,
-    mut asked: broadcast::Receiver<()>,
-    seen: mpsc::Sender<Seen>,
+    mut progress_requests: broadcast::Receiver<()>,
+    notifications: mpsc::Sender<Notification>,
 ) {
     loop {
         tokio::select! {
-            answer = watch.next() => {
-                let Some(answer) = answer else { return };
-                if seen.send((answer, program.clone())).await.is_err() {
+            response = watch.next() => {
+                let Some(response) = response else { return };
+                if notifications.send((response, program.clone())).await.is_err() {
                     return;
                 }
             }
             // The sender lives as long as the program.
-            _ = asked.recv() => watch.request_progress().await,
+            _ = progress_requests.recv() => watch.request_progress().await,
         }
     }
 }

@@ -3,10 +3,10 @@
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
-use super::Live;
-use crate::etcdctl::Global;
+use super::LiveFlags;
+use crate::etcdctl::GlobalFlags;
 use crate::new_member::NewMember;
-use crate::{Misuse, Output};
+use crate::{Output, UsageError};
 
 /// Flags of all commands that no import uses.
 const UNUSED: [&str; 7] = [
@@ -23,16 +23,16 @@ const UNUSED_BY_V2: [&str; 4] = ["dial_timeout", "command_timeout", "auth_jwt_to
 
 /// The ids of the flags on the command line. It has no flags of its own.
 #[derive(Debug)]
-pub struct Given(Vec<String>);
+pub struct GivenFlags(Vec<String>);
 
-impl Given {
-    pub fn check_for_files(&self, output: &mut Output) -> Result<(), Misuse> {
-        if let Some(flag) = self.flags(|id| id != "dry_run" && belongs_to::<Live>(id)).next() {
-            return Err(Misuse(format!(
+impl GivenFlags {
+    pub fn check_for_files(&self, output: &mut Output) -> Result<(), UsageError> {
+        if let Some(flag) = self.flags(|id| id != "dry_run" && belongs_to::<LiveFlags>(id)).next() {
+            return Err(UsageError(format!(
                 "{flag} works only with --from: --data-dir imports all data into a new directory"
             )));
         }
-        for flag in self.flags(belongs_to::<Global>) {
+        for flag in self.flags(belongs_to::<GlobalFlags>) {
             output.warn(format_args!(
                 "{flag} has no effect with --data-dir, which contacts no cluster"
             ));
@@ -40,9 +40,9 @@ impl Given {
         Ok(())
     }
 
-    pub fn check_for_clusters(&self, live: &Live, output: &mut Output) -> Result<(), Misuse> {
+    pub fn check_for_clusters(&self, live: &LiveFlags, output: &mut Output) -> Result<(), UsageError> {
         if let Some(flag) = self.flags(|id| id == "wal_dir" || belongs_to::<NewMember>(id)).next() {
-            return Err(Misuse(format!(
+            return Err(UsageError(format!(
                 "{flag} works only with --data-dir: --from copies keys between running clusters"
             )));
         }
@@ -57,10 +57,10 @@ impl Given {
         Ok(())
     }
 
-    fn flags(&self, wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = String> {
+    fn flags(&self, is_selected: impl Fn(&str) -> bool) -> impl Iterator<Item = String> {
         self.0
             .iter()
-            .filter(move |id| wanted(id))
+            .filter(move |id| is_selected(id))
             .map(|id| format!("--{}", id.replace('_', "-")))
     }
 }
@@ -71,7 +71,7 @@ fn belongs_to<Group: Args>(id: &str) -> bool {
         .any(|flag| flag.get_id() == id)
 }
 
-impl FromArgMatches for Given {
+impl FromArgMatches for GivenFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let ids = matches.ids().map(ToString::to_string);
         Ok(Self(
@@ -86,7 +86,7 @@ impl FromArgMatches for Given {
     }
 }
 
-impl Args for Given {
+impl Args for GivenFlags {
     fn augment_args(command: Command) -> Command {
         command
     }

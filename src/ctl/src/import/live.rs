@@ -7,7 +7,7 @@
 //!
 //! Keys get their leases at the end, because no client renews them in the new cluster until then.
 
-mod room;
+mod preflight;
 
 use std::time::Duration;
 
@@ -18,23 +18,24 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
 use tokio::time::{Instant, timeout};
 
-use self::room::Survey;
-use super::{Difference, Live, SAME_CLUSTER};
+use self::preflight::Preflight;
+use super::{Difference, LiveFlags, SAME_CLUSTER};
 use crate::Output;
 use crate::copy::claim::{self, is_marker, marker_key};
-use crate::copy::{Copy, Pages, range_of};
-use crate::etcdctl::turn::Stop;
-use crate::etcdctl::{Failure, Global};
+use crate::copy::{Copier, Pages, range_of};
+use crate::etcdctl::{Failure, GlobalFlags};
 use crate::progress::{self, note};
+use crate::signals::StopSignal;
 
 /// How long the new cluster may have no leader.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// How long a request may take. Large answers need time on slow links.
-const REQUEST_TIME: Duration = Duration::from_secs(60);
-/// How often the state is said while changes are followed.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a request may take. Large responses need time on slow links.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the progress is reported while changes are followed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// After this time without an event or an answer, there is nothing more to follow. etcd 3.3 does not tell the progress.
-const SILENCE: Duration = Duration::from_secs(3);
+/// After this time without an event or a response, there is nothing more to follow. etcd 3.3 does not tell the
+/// progress.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Servers accept 128 operations in a transaction by default, and one of them is the marker.
 const OPS_MAX: usize = 127;
 
@@ -42,10 +43,10 @@ pub fn text(status: Status) -> anyhow::Error {
     anyhow!("{}", status.message())
 }
 
-async fn client(settings: &Global, whose: &str) -> Result<Client> {
+async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
     let client = async {
-        let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIME);
-        Ok(settings.client().await?.within(timeout + settings.dial_time()?))
+        let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIMEOUT);
+        Ok(settings.client().await?.within(timeout + settings.dial_timeout()?))
     };
     let client: Result<_, Failure> = client.await;
     client
@@ -53,34 +54,34 @@ async fn client(settings: &Global, whose: &str) -> Result<Client> {
         .with_context(|| format!("connect to the {whose} cluster"))
 }
 
-pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Output) -> Result<()> {
-    let mut copy = Copy {
+pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFlags, output: &mut Output) -> Result<()> {
+    let mut copy = Copier {
         from: client(source, "old").await?,
-        to: client(there, "new").await?,
+        to: client(destination, "new").await?,
         prefix: live.prefix.clone().into_bytes(),
         new_prefix: live.new_prefix().to_owned().into_bytes(),
         ops_max: OPS_MAX,
-        patience: PATIENCE,
+        retry_timeout: RETRY_TIMEOUT,
         claim: None,
     };
-    refuse_itself(&copy).await?;
-    let survey = Survey::take(&copy, live).await?;
+    reject_same_cluster(&copy).await?;
+    let preflight = Preflight::take(&copy, live).await?;
     if live.dry_run {
         output.line(format_args!(
             "would copy {} keys of revision {}",
-            survey.old_keys, survey.claim.old_revision
+            preflight.old_keys, preflight.claim.old_revision
         ));
-        live.preview(survey.new_keys, survey.obstacle(&copy, live).await?, output);
+        live.preview(preflight.new_keys, preflight.obstacle(&copy, live).await?, output);
     } else {
-        copy.claim = Some(survey.make_room(&copy, live).await?.into());
-        transfer(&copy, live).await?.judge(output)?;
+        copy.claim = Some(preflight.clear_destination(&copy, live).await?.into());
+        transfer(&copy, live).await?.report(output)?;
         delete_key(&copy, marker_key(&copy.new_prefix)).await?;
     }
-    name_omissions(&copy, output).await;
+    warn_of_omissions(&copy, output).await;
     Ok(())
 }
 
-async fn name_omissions(copy: &Copy, output: &mut Output) {
+async fn warn_of_omissions(copy: &Copier, output: &mut Output) {
     output.warn(
         "not copied: revisions and history, leases without keys, users and roles, and v2 keys (see --v2). `import \
          --data-dir` takes them all",
@@ -104,7 +105,7 @@ async fn name_omissions(copy: &Copy, output: &mut Output) {
 }
 
 /// Copies keys, changes and leases into an empty destination, and compares the clusters.
-async fn transfer(copy: &Copy, live: &Live) -> Result<Difference> {
+async fn transfer(copy: &Copier, live: &LiveFlags) -> Result<Difference> {
     let mut bar = None;
     let copied = copy.all(|done, total| {
         let bar = bar.get_or_insert_with(|| progress::of_steps(total, "keys"));
@@ -116,21 +117,21 @@ async fn transfer(copy: &Copy, live: &Live) -> Result<Difference> {
     }
     note(format_args!("copied the keys of revision {revision}"));
 
-    let mut follower = Follower::new(copy, revision).await?;
+    let mut stream = ChangeStream::new(copy, revision).await?;
     if live.follow {
-        let mut stop = Stop::new()?;
+        let mut stop = StopSignal::new()?;
         note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
         let mut reported = Instant::now();
         loop {
             tokio::select! {
                 biased;
-                () = stop.wanted() => break,
-                // Dropping this between two answers loses nothing.
-                answer = follower.watch.next() => follower.take(answer).await?,
+                () = stop.received() => break,
+                // Dropping this between two responses loses nothing.
+                response = stream.watch.next() => stream.take(response).await?,
                 () = tokio::time::sleep_until(reported + REPORT_INTERVAL) => {
                     reported = Instant::now();
                     let newest = newest(copy).await?;
-                    note(format_args!("revision {} of {newest}, {} changes", follower.at, follower.changes));
+                    note(format_args!("revision {} of {newest}, {} changes", stream.at, stream.changes));
                 }
             }
         }
@@ -143,18 +144,18 @@ async fn transfer(copy: &Copy, live: &Live) -> Result<Difference> {
             "the old cluster refuses writes now; `etcdctl alarm disarm` there allows them again"
         ));
     }
-    follower.reach(newest(copy).await?).await?;
-    let leased = lease_again(copy).await.context("copy the leases")?;
+    stream.reach(newest(copy).await?).await?;
+    let leased = copy_leases(copy).await.context("copy the leases")?;
     note(format_args!(
         "copied {} changes up to revision {}, and {leased} leases",
-        follower.changes, follower.at
+        stream.changes, stream.at
     ));
-    compare(copy, follower.at).await.context("compare the clusters")
+    compare(copy, stream.at).await.context("compare the clusters")
 }
 
-async fn delete_key(copy: &Copy, key: bytes::Bytes) -> Result<()> {
+async fn delete_key(copy: &Copier, key: bytes::Bytes) -> Result<()> {
     let success = vec![claim::delete(key.into(), Vec::new())];
-    copy.retried(TxnRequest {
+    copy.send_with_retries(TxnRequest {
         success,
         ..Default::default()
     })
@@ -163,26 +164,26 @@ async fn delete_key(copy: &Copy, key: bytes::Bytes) -> Result<()> {
     .map_err(text)
 }
 
-/// The revision of the old cluster. It asks within the prefix, because the user may have no other permission.
-async fn newest(copy: &Copy) -> Result<i64> {
+/// The revision of the old cluster. It reads within the prefix, because the user may have no other permission.
+async fn newest(copy: &Copier) -> Result<i64> {
     let request = RangeRequest {
         key: range_of(&copy.prefix).0.into(),
         count_only: true,
         ..Default::default()
     };
-    let answer = copy.from.send(request).await.map_err(text)?;
-    Ok(answer.header.unwrap_or_default().revision)
+    let response = copy.from.send(request).await.map_err(text)?;
+    Ok(response.header.unwrap_or_default().revision)
 }
 
 /// Refuses to copy keys to a place where they are copied again.
-async fn refuse_itself(copy: &Copy) -> Result<()> {
+async fn reject_same_cluster(copy: &Copier) -> Result<()> {
     if !copy.new_prefix.starts_with(&copy.prefix) && !copy.prefix.starts_with(&copy.new_prefix) {
         return Ok(());
     }
     let cluster = async |client: &Client| {
         let request = MemberListRequest { linearizable: false };
-        let answer = client.send(request).await.map_err(text)?;
-        anyhow::Ok(answer.header.unwrap_or_default().cluster_id)
+        let response = client.send(request).await.map_err(text)?;
+        anyhow::Ok(response.header.unwrap_or_default().cluster_id)
     };
     let old = cluster(&copy.from).await.context("ask the old cluster")?;
     let new = cluster(&copy.to).await.context("ask the new cluster")?;
@@ -192,9 +193,9 @@ async fn refuse_itself(copy: &Copy) -> Result<()> {
     }
 }
 
-/// Whether both are one cluster. Those that were founded with the same peer URLs, such as the default ones, have the same
-/// id, so only a lease shows it.
-async fn shares_leases(copy: &Copy) -> Result<bool> {
+/// Whether both are one cluster. Those that were founded with the same peer URLs, such as the default ones, have the
+/// same id, so only a lease shows it.
+async fn shares_leases(copy: &Copier) -> Result<bool> {
     let grant = LeaseGrantRequest { ttl: 60, id: 0 };
     let id = copy.to.send(grant).await.map_err(text)?.id;
     let found = copy.from.send(LeaseTimeToLiveRequest { id, keys: false }).await;
@@ -203,16 +204,16 @@ async fn shares_leases(copy: &Copy) -> Result<bool> {
 }
 
 /// Writes the changes of the old cluster to the new one.
-struct Follower<'a> {
-    copy: &'a Copy,
+struct ChangeStream<'a> {
+    copy: &'a Copier,
     watch: Watch,
     /// All changes up to this revision are copied.
     at: i64,
     changes: u64,
 }
 
-impl<'a> Follower<'a> {
-    async fn new(copy: &'a Copy, revision: i64) -> Result<Self> {
+impl<'a> ChangeStream<'a> {
+    async fn new(copy: &'a Copier, revision: i64) -> Result<Self> {
         let (key, range_end) = range_of(&copy.prefix);
         let request = WatchCreateRequest {
             key: key.into(),
@@ -229,17 +230,17 @@ impl<'a> Follower<'a> {
         })
     }
 
-    async fn take(&mut self, answer: Option<Result<WatchResponse, Status>>) -> Result<()> {
-        let answer = answer.context("the old cluster has ended the watch")?;
-        let answer = answer.map_err(text).context("follow the changes")?;
-        let last = answer.events.last().and_then(|event| event.kv.as_ref());
+    async fn take(&mut self, response: Option<Result<WatchResponse, Status>>) -> Result<()> {
+        let response = response.context("the old cluster has ended the watch")?;
+        let response = response.map_err(text).context("follow the changes")?;
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
         let at = match last {
             Some(kv) => kv.mod_revision,
-            None => answer.header.unwrap_or_default().revision,
+            None => response.header.unwrap_or_default().revision,
         };
-        self.changes += answer.events.len() as u64;
+        self.changes += response.events.len() as u64;
         self.copy
-            .apply(answer.events)
+            .apply(response.events)
             .await
             .map_err(text)
             .context("write the changes")?;
@@ -251,8 +252,8 @@ impl<'a> Follower<'a> {
     async fn reach(&mut self, revision: i64) -> Result<()> {
         while self.at < revision {
             self.watch.request_progress().await;
-            match timeout(SILENCE, self.watch.next()).await {
-                Ok(answer) => self.take(answer).await?,
+            match timeout(IDLE_TIMEOUT, self.watch.next()).await {
+                Ok(response) => self.take(response).await?,
                 Err(_) => self.at = revision,
             }
         }
@@ -277,8 +278,9 @@ async fn stop_writes(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Grants the leases of the copied keys with their ids, and attaches the keys. Each begins anew, so that no key ends early.
-async fn lease_again(copy: &Copy) -> Result<usize> {
+/// Grants the leases of the copied keys with their ids, and attaches the keys. Each begins anew, so that no key expires
+/// early.
+async fn copy_leases(copy: &Copier) -> Result<usize> {
     let listed = copy.from.send(LeaseLeasesRequest {}).await.map_err(text)?;
     let mut count = 0;
     for lease in listed.leases {
@@ -324,7 +326,7 @@ async fn lease_again(copy: &Copy) -> Result<usize> {
 
 /// Compares all keys with their values: those of the old cluster at the revision up to which they are copied, and those
 /// that the new one has now.
-async fn compare(copy: &Copy, revision: i64) -> Result<Difference> {
+async fn compare(copy: &Copier, revision: i64) -> Result<Difference> {
     let mut old = Keys::new(Pages::new(&copy.from, &copy.prefix, revision));
     let mut new = Keys::new(Pages::new(&copy.to, &copy.new_prefix, 0));
     let mut found = Difference::default();

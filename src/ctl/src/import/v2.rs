@@ -1,7 +1,7 @@
 //! The keys of the v2 API, to another cluster's v2 API, or to its v3 API.
 //!
-//! The server lists no hidden keys (those with a name that begins with `_`), so they are not copied, unless --prefix names
-//! them.
+//! The server lists no hidden keys (those with a name that begins with `_`), so they are not copied, unless --prefix
+//! names them.
 
 mod target;
 
@@ -11,36 +11,36 @@ use anyhow::{Context, Result, anyhow, bail};
 use http::Method;
 use tokio::time::{Duration, timeout};
 
-use self::target::{Target, There};
-use super::{Difference, Live, SAME_CLUSTER, occupied};
+use self::target::{Destination, Target};
+use super::{Difference, LiveFlags, SAME_CLUSTER, occupied};
 use crate::Output;
-use crate::etcdctl::Global;
-use crate::etcdctl::turn::Stop;
+use crate::etcdctl::GlobalFlags;
 use crate::progress::{self, note};
+use crate::signals::StopSignal;
 use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{Node, path, understood};
+use crate::v2::keys::{Node, parse_response, path};
 
 /// How long the last changes may take to come.
-const SILENCE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LEFT_OUT: &str = "not copied: hidden keys (names that begin with _), which no server lists, indexes, users and \
                         roles, and v3 keys. `import --data-dir` takes them all";
 
-/// What a key or an empty directory is at the old cluster.
+/// A key or an empty directory of the old cluster.
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     value: Option<String>,
-    /// Seconds; of the directory above it, if that ends first.
+    /// Seconds; of the directory above it, if that expires first.
     ttl: Option<i64>,
 }
 
 type Entries = BTreeMap<String, Entry>;
 
-fn plain(error: Error) -> anyhow::Error {
+fn v2_error(error: Error) -> anyhow::Error {
     anyhow!("{error}")
 }
 
-async fn v2_client(settings: &Global) -> Result<Client> {
+async fn v2_client(settings: &GlobalFlags) -> Result<Client> {
     Client::of(settings).await.map_err(|failure| anyhow!(failure.text))
 }
 
@@ -61,15 +61,15 @@ fn collect(node: &Node, ttl: Option<i64>, entries: &mut Entries) {
 /// All keys below `prefix`, and the index of the store at that time.
 async fn all(client: &Client, prefix: &str) -> Result<(Entries, u64)> {
     let query = [("quorum", "true".to_owned()), ("recursive", "true".to_owned())];
-    let answer = client.send(Method::GET, &path(prefix, &query), Body::None).await;
-    let answer = match answer {
-        Ok(answer) => understood(&answer).map_err(plain)?,
+    let response = client.send(Method::GET, &path(prefix, &query), Body::None).await;
+    let response = match response {
+        Ok(response) => parse_response(&response).map_err(v2_error)?,
         Err(ref error @ Error::Key(ref key)) if error.is_missing_key() => return Ok((Entries::new(), key.index)),
-        Err(error) => return Err(plain(error)),
+        Err(error) => return Err(v2_error(error)),
     };
     let mut entries = Entries::new();
-    collect(&answer.node, None, &mut entries);
-    Ok((entries, answer.index))
+    collect(&response.node, None, &mut entries);
+    Ok((entries, response.index))
 }
 
 /// A path as the server spells it, except that the root is empty.
@@ -97,16 +97,16 @@ async fn look_up(client: &Client, key: &str) -> Result<(bool, u64)> {
         .send(Method::GET, &path(key, &[("quorum", "true".to_owned())]), Body::None)
         .await
     {
-        Ok(response) => Ok((true, understood(&response).map_err(plain)?.index)),
-        Err(ref error @ Error::Key(ref key)) if error.is_about_key() && !error.is_unauthorized() => {
+        Ok(response) => Ok((true, parse_response(&response).map_err(v2_error)?.index)),
+        Err(ref error @ Error::Key(ref key)) if error.is_key_error() && !error.is_unauthorized() => {
             Ok((false, key.index))
         }
-        Err(error) => Err(plain(error)),
+        Err(error) => Err(v2_error(error)),
     }
 }
 
-/// Clusters that were founded with the same peer URLs have the same id. So this compares their indexes, and if those fit,
-/// looks in one of them for a temporary hidden key of the other. Both clients may read `directory`.
+/// Clusters that were founded with the same peer URLs have the same id. So this compares their indexes, and if those
+/// fit, looks in one of them for a temporary hidden key of the other. Both clients may read `directory`.
 async fn is_one_cluster(from: &Client, to: &Client, directory: &str) -> Result<bool> {
     let probe = format!("/_quoratectl-import-{:016x}", rand::random::<u64>());
     let index = async |client| anyhow::Ok(look_up(client, &format!("{directory}{probe}")).await?.1);
@@ -116,15 +116,17 @@ async fn is_one_cluster(from: &Client, to: &Client, directory: &str) -> Result<b
     }
     let written = target::put(to, &probe, ("value", ""), Some(600), &[])
         .await
-        .map_err(plain)?;
+        .map_err(v2_error)?;
     let found = look_up(from, &probe).await;
     target::delete(to, &probe, ("prevIndex", written.to_string())).await?;
     Ok(found?.0)
 }
 
 /// Refuses to copy keys to a place where they are copied again.
-async fn refuse_itself(from: &Client, there: &There, prefix: &str, new_prefix: &str) -> Result<()> {
-    let There::V2(to) = there else { return Ok(()) };
+async fn reject_same_cluster(from: &Client, destination: &Destination, prefix: &str, new_prefix: &str) -> Result<()> {
+    let Destination::V2(to) = destination else {
+        return Ok(());
+    };
     let (outer, inner) = (prefix.min(new_prefix), prefix.max(new_prefix));
     if is_within(inner, outer)
         && is_one_cluster(from, to, inner)
@@ -136,14 +138,16 @@ async fn refuse_itself(from: &Client, there: &There, prefix: &str, new_prefix: &
     Ok(())
 }
 
-pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Output) -> Result<()> {
+pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFlags, output: &mut Output) -> Result<()> {
     if live.stop_writes {
         bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
     }
     let from = v2_client(source).await.context("connect to the old cluster")?;
-    let there = match live.v2_to_v3 {
-        true => There::V3(there.client().await.map_err(|failure| anyhow!(failure.text))?),
-        false => There::V2(Box::new(v2_client(there).await.context("connect to the new cluster")?)),
+    let destination = match live.v2_to_v3 {
+        true => Destination::V3(destination.client().await.map_err(|failure| anyhow!(failure.text))?),
+        false => Destination::V2(Box::new(
+            v2_client(destination).await.context("connect to the new cluster")?,
+        )),
     };
     let prefix = &normalized(&live.prefix);
     let new_prefix = &match &live.dest_prefix {
@@ -151,7 +155,7 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
         _ => normalized(live.new_prefix()),
     };
     let (entries, index) = all(&from, prefix).await.context("read the old cluster")?;
-    let mut target = Target::new(there, prefix, new_prefix, live.replace);
+    let mut target = Target::new(destination, prefix, new_prefix, live.replace);
     let present = target.entries().await.context("read the new cluster");
     if live.dry_run {
         list(&entries, &target, output);
@@ -167,12 +171,12 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
         return Ok(());
     }
     let present = present?;
-    refuse_itself(&from, &target.there, prefix, new_prefix).await?;
+    reject_same_cluster(&from, &target.destination, prefix, new_prefix).await?;
     if !present.is_empty() {
         if !live.replace {
             bail!(occupied(present.len()));
         }
-        target.rehearse(&entries).await.context("nothing was deleted")?;
+        target.validate(&entries).await.context("nothing was deleted")?;
         target
             .clear(&present)
             .await
@@ -189,7 +193,7 @@ pub async fn run(live: &Live, source: &Global, there: &Global, output: &mut Outp
     follow(live, &from, prefix, index, &mut target).await?;
     let found = compare(&from, prefix, &target).await.context("compare the clusters")?;
     output.warn(LEFT_OUT);
-    found.judge(output)
+    found.report(output)
 }
 
 fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
@@ -201,11 +205,11 @@ fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
 }
 
 /// Copies the changes after `index`.
-async fn follow(live: &Live, from: &Client, prefix: &str, index: u64, target: &mut Target<'_>) -> Result<()> {
+async fn follow(live: &LiveFlags, from: &Client, prefix: &str, index: u64, target: &mut Target<'_>) -> Result<()> {
     let mut next = index + 1;
     let mut changes = 0;
-    let mut stop = Stop::new()?;
-    let mut is_wanted = !live.follow;
+    let mut stop = StopSignal::new()?;
+    let mut is_stopping = !live.follow;
     if live.follow {
         note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
     }
@@ -217,24 +221,24 @@ async fn follow(live: &Live, from: &Client, prefix: &str, index: u64, target: &m
         ];
         let target_path = path(prefix, &query);
         let waited = from.wait(&target_path);
-        let answer = match is_wanted {
-            true => match timeout(SILENCE, waited).await {
-                Ok(answer) => answer,
+        let response = match is_stopping {
+            true => match timeout(IDLE_TIMEOUT, waited).await {
+                Ok(response) => response,
                 Err(_) => break,
             },
             false => tokio::select! {
-                answer = waited => answer,
-                () = stop.wanted() => {
-                    is_wanted = true;
+                response = waited => response,
+                () = stop.received() => {
+                    is_stopping = true;
                     continue;
                 }
             },
         };
-        let answer = answer.map_err(plain).context("follow the changes")?;
-        if answer.body().is_empty() {
+        let response = response.map_err(v2_error).context("follow the changes")?;
+        if response.body().is_empty() {
             continue;
         }
-        let change = understood(&answer).map_err(plain)?;
+        let change = parse_response(&response).map_err(v2_error)?;
         next = change.node.modified_index + 1;
         target
             .change(&change)
@@ -248,18 +252,18 @@ async fn follow(live: &Live, from: &Client, prefix: &str, index: u64, target: &m
 
 async fn compare(from: &Client, prefix: &str, target: &Target<'_>) -> Result<Difference> {
     let (entries, _) = all(from, prefix).await?;
-    let mut there = target.entries().await?;
+    let mut destination = target.entries().await?;
     let mut found = Difference::default();
     for (key, entry) in &entries {
-        if matches!(target.there, There::V3(_)) && entry.value.is_none() {
+        if matches!(target.destination, Destination::V3(_)) && entry.value.is_none() {
             continue;
         }
-        match there.remove(&target.renamed(key)) {
+        match destination.remove(&target.renamed(key)) {
             Some(value) if value == entry.value => found.equal += 1,
             _ => found.add(key.as_bytes()),
         }
     }
-    there.keys().for_each(|key| found.add(key.as_bytes()));
+    destination.keys().for_each(|key| found.add(key.as_bytes()));
     Ok(found)
 }
 
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_end_with_the_directory_above_them() {
+    fn keys_expire_with_the_directory_above_them() {
         let inner = vec![
             node("/d/a", 0, None),
             node("/d/b", 5, None),

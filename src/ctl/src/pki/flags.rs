@@ -6,7 +6,7 @@ use anyhow::Result;
 use quorate_pki::Role;
 use quorate_pki::names::PEER;
 
-use super::folder::{Folder, Leaf};
+use super::directory::{Leaf, PkiDir};
 use crate::Output;
 
 /// For `--help`, with the paths of the defaults.
@@ -24,11 +24,11 @@ Clients use ca.pem and their own folder:
   etcdctl --cacert=pki/ca.pem --cert=pki/clients/root/client.pem \\
     --key=pki/clients/root/client-key.pem …";
 
-/// Prints the flags of one member and one client of the folder.
-pub fn print(folder: &Folder, output: &mut Output) -> Result<()> {
-    let leaves = folder.leaves()?;
+/// Prints the flags of one member and one client of the directory.
+pub fn print(pki: &PkiDir, output: &mut Output) -> Result<()> {
+    let leaves = pki.leaves()?;
     let find = |role: Role| leaves.iter().find(|leaf| leaf.role == role);
-    let ca = quoted(&folder.bundle());
+    let ca = quoted(&pki.bundle());
     let pair = |leaf: &Leaf| (quoted(&leaf.cert()), quoted(&leaf.key()));
     if let Some((server, peer)) = find(Role::Server).zip(find(Role::Peer)) {
         let ((cert, key), (peer_cert, peer_key)) = (pair(server), pair(peer));

@@ -1,4 +1,4 @@
-//! `quoratectl pki init`: makes a CA and certificates, or adds those that are missing.
+//! `quoratectl pki init`: creates a CA and certificates, or adds those that are missing.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -10,9 +10,9 @@ use quorate_pki::lifetime::Lifetime;
 use quorate_pki::names::{Host, Member, Name, Service, is_kubernetes_name};
 use quorate_pki::{Authority, Certificate, Role, bundle};
 
-use super::folder::{Folder, Leaf, Staged};
-use super::{files, flags, issue};
-use crate::{Misuse, Output};
+use super::directory::{Leaf, PkiDir, StagedFile};
+use super::{flags, issue, load};
+use crate::{Output, UsageError};
 
 /// The user of etcd that may do everything.
 const FIRST_CLIENT: &str = "root";
@@ -60,7 +60,7 @@ fn service(text: &str) -> Result<String, String> {
 }
 
 /// A certificate that must exist, with its names.
-type Wanted = (Leaf, Vec<Host>);
+type RequiredLeaf = (Leaf, Vec<Host>);
 
 impl Arguments {
     /// The name of the StatefulSet, if its pods get a certificate.
@@ -70,33 +70,33 @@ impl Arguments {
 
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
         self.check_names()?;
-        let folder = Folder::create(dir)?;
-        let wanted = self.wanted(&folder)?;
+        let pki = PkiDir::create(dir)?;
+        let required = self.required(&pki)?;
         // Check everything before the first file is written.
         let mut missing = Vec::new();
-        for (leaf, hosts) in wanted {
+        for (leaf, hosts) in required {
             if self.is_missing(&leaf, &hosts)? {
                 missing.push((leaf, hosts));
             }
         }
-        if missing.is_empty() && folder.bundle().exists() {
+        if missing.is_empty() && pki.bundle().exists() {
             output.line(format_args!(
                 "all of these certificates exist already in {}",
                 dir.display()
             ));
         } else {
-            let authority = self.authority(&folder, output)?;
+            let authority = self.authority(&pki, output)?;
             for (leaf, hosts) in missing {
-                let made = issue::issue(&authority, &leaf, &hosts, self.lifetime.0)?;
+                let created = issue::issue(&authority, &leaf, &hosts, self.lifetime.0)?;
                 output.line(format_args!(
                     "issued {}, valid until {}",
                     leaf.cert().display(),
-                    made.not_after.date()
+                    created.not_after.date()
                 ));
-                super::warn_if_cut(&made, &authority.certificate, output);
+                super::warn_if_truncated(&created, &authority.certificate, output);
             }
         }
-        flags::print(&folder, output)
+        flags::print(&pki, output)
     }
 
     fn check_names(&self) -> Result<()> {
@@ -105,7 +105,7 @@ impl Arguments {
         for (names, flag) in [(members, "--member"), (self.clients.iter().collect(), "--client")] {
             let mut seen = BTreeSet::new();
             if let Some(twice) = names.into_iter().find(|name| !seen.insert(*name)) {
-                bail!(Misuse(format!(
+                bail!(UsageError(format!(
                     "{flag} names {twice} twice: give each name once, with all its hosts"
                 )));
             }
@@ -113,26 +113,26 @@ impl Arguments {
         Ok(())
     }
 
-    fn wanted(&self, folder: &Folder) -> Result<Vec<Wanted>> {
-        let mut wanted = Vec::new();
+    fn required(&self, pki: &PkiDir) -> Result<Vec<RequiredLeaf>> {
+        let mut required = Vec::new();
         for Member { name, hosts } in &self.members {
-            wanted.extend(pair(folder, name, hosts, &[]));
+            required.extend(pair(pki, name, hosts, &[]));
         }
         if let Some(pods) = &self.kubernetes {
             let domain = self.cluster_domain.to_string();
             let own = format!("{}-client", pods.name);
             let client_service = self.client_service.as_deref().unwrap_or(&own);
             let for_clients = pods.sibling_hosts(client_service, &domain);
-            wanted.extend(pair(folder, &pods.name, &pods.pod_hosts(&domain), &for_clients));
+            required.extend(pair(pki, &pods.name, &pods.pod_hosts(&domain), &for_clients));
         }
-        let has_client = folder.leaves()?.iter().any(|leaf| leaf.role == Role::Client);
+        let has_client = pki.leaves()?.iter().any(|leaf| leaf.role == Role::Client);
         let first = match self.clients.is_empty() && !has_client {
             true => FIRST_CLIENT.parse().ok(),
             false => None,
         };
         let clients = self.clients.iter().chain(&first);
-        wanted.extend(clients.map(|name| (folder.client(name), Vec::new())));
-        Ok(wanted)
+        required.extend(clients.map(|name| (pki.client(name), Vec::new())));
+        Ok(required)
     }
 
     fn is_missing(&self, leaf: &Leaf, hosts: &[Host]) -> Result<bool> {
@@ -153,13 +153,13 @@ impl Arguments {
         Ok(true)
     }
 
-    /// The CA of the folder, or a new one if there is none.
-    fn authority(&self, folder: &Folder, output: &mut Output) -> Result<Authority> {
-        let (path, key_path) = (folder.bundle(), folder.ca_key());
+    /// The CA of the directory, or a new one if there is none.
+    fn authority(&self, pki: &PkiDir, output: &mut Output) -> Result<Authority> {
+        let (path, key_path) = (pki.bundle(), pki.ca_key());
         if path.exists() {
-            return issue::authority(folder, &files::certificates(&path)?);
+            return issue::authority(pki, &load::certificates(&path)?);
         }
-        if let Some(leaf) = folder.leaves()?.first() {
+        if let Some(leaf) = pki.leaves()?.first() {
             bail!(
                 "{} is missing, but {} exists, which it issued: copy it back from a member or a backup",
                 path.display(),
@@ -168,16 +168,16 @@ impl Arguments {
         }
         // An interrupted first run has left a key without a certificate.
         let key = match key_path.exists() {
-            true => files::key(&key_path)?,
+            true => load::key(&key_path)?,
             false => {
                 let key = new_key()?;
-                Staged::key(&key_path, &key.serialize_pem())?.place()?;
+                StagedFile::key(&key_path, &key.serialize_pem())?.commit()?;
                 key
             }
         };
         let authority = Authority::create(key, self.ca_lifetime.0)?;
         let Certificate { subject, not_after, .. } = &authority.certificate;
-        Staged::cert(&path, &bundle::pem([&authority.certificate]))?.place()?;
+        StagedFile::cert(&path, &bundle::pem([&authority.certificate]))?.commit()?;
         output.line(format_args!(
             "made the CA {} with {subject}, valid until {}",
             path.display(),
@@ -192,13 +192,13 @@ impl Arguments {
 }
 
 /// The server and the peer certificate of a member. Programs on the same machine may use the server as localhost.
-fn pair(folder: &Folder, name: &Name, hosts: &[Host], for_clients: &[Host]) -> [Wanted; 2] {
+fn pair(pki: &PkiDir, name: &Name, hosts: &[Host], for_clients: &[Host]) -> [RequiredLeaf; 2] {
     let local = [
         Host::Dns("localhost".to_owned()),
         Host::Ip(Ipv4Addr::LOCALHOST.into()),
         Host::Ip(Ipv6Addr::LOCALHOST.into()),
     ];
-    folder.member(name).map(|leaf| {
+    pki.member(name).map(|leaf| {
         let more = match leaf.role {
             Role::Server => [for_clients, &local].concat(),
             _ => Vec::new(),

@@ -1,4 +1,4 @@
-//! Issues certificates into the folder, new ones and those that replace others.
+//! Issues certificates into the directory, new ones and those that replace others.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::SignedDuration;
@@ -7,19 +7,19 @@ use quorate_pki::names::Host;
 use quorate_pki::{Authority, Certificate, Error, Issued};
 use rcgen::PublicKeyData;
 
-use super::files;
-use super::folder::{Folder, Leaf, Staged};
+use super::directory::{Leaf, PkiDir, StagedFile};
+use super::load;
 
 /// Issues the certificate of `leaf`. It gets the key that is there, so that only one file changes: certificate and key
 /// match at every moment, whenever a node reads them.
 pub fn issue(authority: &Authority, leaf: &Leaf, hosts: &[Host], lifetime: SignedDuration) -> Result<Certificate> {
     if leaf.key().exists() {
-        let key = files::key(&leaf.key())?;
-        return place(leaf, sign(authority, leaf, hosts, lifetime, &key)?);
+        let key = load::key(&leaf.key())?;
+        return commit(leaf, sign(authority, leaf, hosts, lifetime, &key)?);
     }
     match leaf.read()? {
         // The private key is kept elsewhere, and the certificate holds all that is needed.
-        Some(old) => place(leaf, sign(authority, leaf, hosts, lifetime, &old.kept_key()?)?),
+        Some(old) => commit(leaf, sign(authority, leaf, hosts, lifetime, &old.kept_key()?)?),
         None => issue_with_new_key(authority, leaf, hosts, lifetime),
     }
 }
@@ -39,13 +39,13 @@ fn sign(
     }
 }
 
-fn place(leaf: &Leaf, issued: Issued) -> Result<Certificate> {
-    Staged::cert(&leaf.cert(), &issued.pem)?.place()?;
+fn commit(leaf: &Leaf, issued: Issued) -> Result<Certificate> {
+    StagedFile::cert(&leaf.cert(), &issued.pem)?.commit()?;
     Ok(issued.certificate)
 }
 
 /// Issues a certificate with a new key. Both files are complete before the first one gets its name, so they match again
-/// after microseconds. Between the two, Quorate keeps the old pair, and etcd refuses connections. If the process ends
+/// after microseconds. Between the two, Quorate keeps the old pair, and etcd refuses connections. If the process exits
 /// there, the next renewal finds the mismatch and issues a certificate for the key.
 pub fn issue_with_new_key(
     authority: &Authority,
@@ -55,14 +55,14 @@ pub fn issue_with_new_key(
 ) -> Result<Certificate> {
     let key = new_key()?;
     let issued = sign(authority, leaf, hosts, lifetime, &key)?;
-    let key = Staged::key(&leaf.key(), &key.serialize_pem())?;
-    let cert = Staged::cert(&leaf.cert(), &issued.pem)?;
-    key.place()?;
-    cert.place()?;
+    let key = StagedFile::key(&leaf.key(), &key.serialize_pem())?;
+    let cert = StagedFile::cert(&leaf.cert(), &issued.pem)?;
+    key.commit()?;
+    cert.commit()?;
     Ok(issued.certificate)
 }
 
-/// Why a certificate can't stay as it is.
+/// The reason why a certificate can't stay as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     OtherKey,
@@ -86,7 +86,7 @@ pub fn fault(leaf: &Leaf, certificate: &Certificate, trusted: &[Certificate]) ->
     if !leaf.key().exists() {
         return Ok(None);
     }
-    let key = files::key(&leaf.key())?;
+    let key = load::key(&leaf.key())?;
     let is_own = certificate_of(&key, std::slice::from_ref(certificate)).is_some();
     Ok((!is_own).then_some(Fault::OtherKey))
 }
@@ -111,12 +111,12 @@ pub fn reissue(
 }
 
 /// Loads the CA that issues certificates.
-pub fn authority(folder: &Folder, trusted: &[Certificate]) -> Result<Authority> {
+pub fn authority(pki: &PkiDir, trusted: &[Certificate]) -> Result<Authority> {
     ensure!(
-        folder.ca_key().exists(),
+        pki.ca_key().exists(),
         "{} is missing, and certificates can't be issued without it: copy it back from where you keep it, or replace \
          the CA, beginning with `quoratectl pki rotate-ca begin`",
-        folder.ca_key().display()
+        pki.ca_key().display()
     );
-    files::authority(trusted, &folder.bundle(), &folder.ca_key())
+    load::authority(trusted, &pki.bundle(), &pki.ca_key())
 }

@@ -8,8 +8,8 @@ use quorate_pki::lifetime::{Lifetime, rounded};
 use quorate_pki::utc;
 use quorate_pki::{Authority, Certificate};
 
-use super::folder::{Folder, Leaf};
-use super::{files, issue, warn_if_cut};
+use super::directory::{Leaf, PkiDir};
+use super::{issue, load, warn_if_truncated};
 use crate::Output;
 
 #[derive(Debug, Default, clap::Args)]
@@ -29,14 +29,14 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
-        let folder = Folder::open(dir)?;
-        let trusted = files::certificates(&folder.bundle())?;
+        let pki = PkiDir::open(dir)?;
+        let trusted = load::certificates(&pki.bundle())?;
         let mut authority = None;
         let mut next: Option<(DateTime, Leaf)> = None;
         let mut failed = Vec::new();
         let mut renewed = 0;
-        for leaf in folder.leaves()? {
-            let outcome = self.renew(&folder, &leaf, &trusted, &mut authority, output);
+        for leaf in pki.leaves()? {
+            let outcome = self.renew(&pki, &leaf, &trusted, &mut authority, output);
             let path = leaf.cert();
             match outcome {
                 Ok(Outcome::Kept(until)) if next.as_ref().is_none_or(|(first, _)| until < *first) => {
@@ -64,7 +64,7 @@ impl Arguments {
 
     fn renew(
         &self,
-        folder: &Folder,
+        pki: &PkiDir,
         leaf: &Leaf,
         trusted: &[Certificate],
         authority: &mut Option<Authority>,
@@ -82,7 +82,7 @@ impl Arguments {
         // The key of the CA may be kept elsewhere as long as nothing has to be renewed.
         let authority = match authority {
             Some(authority) => authority,
-            None => authority.insert(issue::authority(folder, trusted)?),
+            None => authority.insert(issue::authority(pki, trusted)?),
         };
         let ca = &authority.certificate;
         if fault.is_none() && old.not_after >= ca.not_after {
@@ -106,7 +106,7 @@ impl Arguments {
             leaf.cert().display(),
             new.not_after.date()
         ));
-        warn_if_cut(&new, ca, output);
+        warn_if_truncated(&new, ca, output);
         Ok(Outcome::Renewed)
     }
 }

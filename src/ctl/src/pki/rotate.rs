@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!           ca.pem      leaves of   ca-key.pem   also there
-//! at rest   old         old         old
+//! idle      old         old         old
 //! begin     old + new   old         old          next-ca-key.pem
 //! reissue   old + new   new         new          old-ca.pem
 //! finish    new         new         new
@@ -19,11 +19,11 @@ use quorate_pki::authority::{certificate_of, new_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::{Authority, Certificate, bundle};
 
+use super::directory::{Leaf, PkiDir, StagedFile};
 use super::flags::quoted;
-use super::folder::{Folder, Leaf, Staged};
-use super::{files, issue, warn_if_cut};
+use super::{issue, load, warn_if_truncated};
 use crate::Output;
-use crate::staged::remove;
+use crate::atomic_file::remove;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -56,26 +56,26 @@ enum Step {
 /// How far the rotation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    AtRest,
+    Idle,
     Begun,
     Reissued,
 }
 
 impl State {
-    pub fn of(folder: &Folder) -> Self {
-        if folder.next_ca_key().exists() {
+    pub fn of(pki: &PkiDir) -> Self {
+        if pki.next_ca_key().exists() {
             Self::Begun
-        } else if folder.old_ca().exists() {
+        } else if pki.old_ca().exists() {
             Self::Reissued
         } else {
-            Self::AtRest
+            Self::Idle
         }
     }
 
     /// The step that led here. To repeat it is harmless.
     pub const fn last_step(self) -> Option<&'static str> {
         match self {
-            Self::AtRest => None,
+            Self::Idle => None,
             Self::Begun => Some("begin"),
             Self::Reissued => Some("reissue"),
         }
@@ -84,28 +84,28 @@ impl State {
 
 impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
-        let folder = Folder::open(dir)?;
-        let trusted = files::certificates(&folder.bundle())?;
+        let pki = PkiDir::open(dir)?;
+        let trusted = load::certificates(&pki.bundle())?;
         match self.step {
-            Step::Begin { ca_lifetime } => begin(&folder, trusted, ca_lifetime, output),
-            Step::Reissue { lifetime, new_keys } => Reissue { lifetime, new_keys }.run(&folder, &trusted, output),
-            Step::Finish => finish(&folder, &trusted, output),
+            Step::Begin { ca_lifetime } => begin(&pki, trusted, ca_lifetime, output),
+            Step::Reissue { lifetime, new_keys } => Reissue { lifetime, new_keys }.run(&pki, &trusted, output),
+            Step::Finish => finish(&pki, &trusted, output),
         }
     }
 }
 
-fn begin(folder: &Folder, mut trusted: Vec<Certificate>, lifetime: Lifetime, output: &mut Output) -> Result<()> {
-    let key_path = folder.next_ca_key();
-    let key = match State::of(folder) {
+fn begin(pki: &PkiDir, mut trusted: Vec<Certificate>, lifetime: Lifetime, output: &mut Output) -> Result<()> {
+    let key_path = pki.next_ca_key();
+    let key = match State::of(pki) {
         State::Reissued => bail!(
             "the last rotation is not complete: {} still trusts its old CA. Run {} first",
-            folder.bundle().display(),
-            command(folder, "finish")
+            pki.bundle().display(),
+            command(pki, "finish")
         ),
-        State::Begun => files::key(&key_path)?,
-        State::AtRest => {
+        State::Begun => load::key(&key_path)?,
+        State::Idle => {
             let key = new_key()?;
-            Staged::key(&key_path, &key.serialize_pem())?.place()?;
+            StagedFile::key(&key_path, &key.serialize_pem())?.commit()?;
             key
         }
     };
@@ -118,16 +118,16 @@ fn begin(folder: &Folder, mut trusted: Vec<Certificate>, lifetime: Lifetime, out
             let new = Authority::create(key, lifetime.0)?.certificate;
             output.line(format_args!(
                 "{} now holds the old CA and the new one, {}, valid until {}",
-                folder.bundle().display(),
+                pki.bundle().display(),
                 new.subject,
                 new.not_after.date()
             ));
             trusted.push(new.clone());
-            Staged::cert(&folder.bundle(), &bundle::pem(&trusted))?.place()?;
+            StagedFile::cert(&pki.bundle(), &bundle::pem(&trusted))?.commit()?;
             new
         }
     };
-    next(folder, State::Begun, &new, output);
+    next(pki, State::Begun, &new, output);
     Ok(())
 }
 
@@ -137,25 +137,22 @@ struct Reissue {
 }
 
 impl Reissue {
-    fn run(self, folder: &Folder, trusted: &[Certificate], output: &mut Output) -> Result<()> {
-        let (new, old) = match State::of(folder) {
-            State::AtRest => bail!("there is no new CA yet: run {} first", command(folder, "begin")),
+    fn run(self, pki: &PkiDir, trusted: &[Certificate], output: &mut Output) -> Result<()> {
+        let (new, old) = match State::of(pki) {
+            State::Idle => bail!("there is no new CA yet: run {} first", command(pki, "begin")),
             State::Begun => {
-                let next = folder.next_ca_key();
-                if certificate_of(&files::key(&next)?, trusted).is_none() {
-                    bail!("the first step was interrupted: run {} again", command(folder, "begin"));
+                let next = pki.next_ca_key();
+                if certificate_of(&load::key(&next)?, trusted).is_none() {
+                    bail!("the first step was interrupted: run {} again", command(pki, "begin"));
                 }
-                let new = files::authority(trusted, &folder.bundle(), &next)?;
-                let old = replaced(folder, trusted, &new.certificate)?;
+                let new = load::authority(trusted, &pki.bundle(), &next)?;
+                let old = replaced(pki, trusted, &new.certificate)?;
                 (new, old)
             }
-            State::Reissued => (
-                issue::authority(folder, trusted)?,
-                files::certificates(&folder.old_ca())?,
-            ),
+            State::Reissued => (issue::authority(pki, trusted)?, load::certificates(&pki.old_ca())?),
         };
         let mut failed = Vec::new();
-        for leaf in folder.leaves()? {
+        for leaf in pki.leaves()? {
             if let Err(error) = self.reissue(&leaf, &new, &old, trusted, output) {
                 failed.push(format!("{}: {error:#}", leaf.cert().display()));
             }
@@ -166,10 +163,10 @@ impl Reissue {
                 failed.join("\n")
             );
         }
-        if State::of(folder) == State::Begun {
-            Staged::cert(&folder.old_ca(), &bundle::pem(&old))?.place()?;
+        if State::of(pki) == State::Begun {
+            StagedFile::cert(&pki.old_ca(), &bundle::pem(&old))?.commit()?;
             // This replaces the key of the old CA, which must issue nothing more.
-            let (next, current) = (folder.next_ca_key(), folder.ca_key());
+            let (next, current) = (pki.next_ca_key(), pki.ca_key());
             std::fs::rename(&next, &current)
                 .with_context(|| format!("rename {} to {}", next.display(), current.display()))?;
         }
@@ -178,7 +175,7 @@ impl Reissue {
             new.certificate.subject,
             subjects(&old)
         ));
-        next(folder, State::Reissued, &new.certificate, output);
+        next(pki, State::Reissued, &new.certificate, output);
         Ok(())
     }
 
@@ -205,42 +202,42 @@ impl Reissue {
             leaf.cert().display(),
             issued.not_after.date()
         ));
-        warn_if_cut(&issued, &new.certificate, output);
+        warn_if_truncated(&issued, &new.certificate, output);
         Ok(())
     }
 }
 
 /// The CAs that `new` replaces: the one that has issued certificates so far. If its key is lost, nothing tells which
 /// one that was, and all others are replaced.
-fn replaced(folder: &Folder, trusted: &[Certificate], new: &Certificate) -> Result<Vec<Certificate>> {
-    if folder.ca_key().exists() {
-        let old = issue::authority(folder, trusted)?.certificate;
+fn replaced(pki: &PkiDir, trusted: &[Certificate], new: &Certificate) -> Result<Vec<Certificate>> {
+    if pki.ca_key().exists() {
+        let old = issue::authority(pki, trusted)?.certificate;
         return Ok(vec![old]);
     }
     let others = trusted.iter().filter(|ca| ca.der != new.der);
     Ok(others.cloned().collect())
 }
 
-fn finish(folder: &Folder, trusted: &[Certificate], output: &mut Output) -> Result<()> {
-    match State::of(folder) {
-        State::AtRest => {
+fn finish(pki: &PkiDir, trusted: &[Certificate], output: &mut Output) -> Result<()> {
+    match State::of(pki) {
+        State::Idle => {
             output.line("no rotation of the CA is under way");
             return Ok(());
         }
         State::Begun => bail!(
             "certificates of the old CA are still in use: run {} first",
-            command(folder, "reissue")
+            command(pki, "reissue")
         ),
         State::Reissued => {}
     }
-    let old = files::certificates(&folder.old_ca())?;
-    for leaf in folder.leaves()? {
+    let old = load::certificates(&pki.old_ca())?;
+    for leaf in pki.leaves()? {
         let current = leaf.read()?;
         if current.is_some_and(|current| old.iter().any(|ca| current.is_issued_by(ca))) {
             bail!(
                 "{} is still issued by the old CA: run {} again",
                 leaf.cert().display(),
-                command(folder, "reissue")
+                command(pki, "reissue")
             );
         }
     }
@@ -248,11 +245,11 @@ fn finish(folder: &Folder, trusted: &[Certificate], output: &mut Output) -> Resu
         .iter()
         .filter(|ca| old.iter().all(|old| old.der != ca.der))
         .collect();
-    Staged::cert(&folder.bundle(), &bundle::pem(kept))?.place()?;
-    remove(&folder.old_ca()).with_context(|| format!("remove {}", folder.old_ca().display()))?;
+    StagedFile::cert(&pki.bundle(), &bundle::pem(kept))?.commit()?;
+    remove(&pki.old_ca()).with_context(|| format!("remove {}", pki.old_ca().display()))?;
     output.line(format_args!(
         "{} no longer holds {}; the rotation is complete",
-        folder.bundle().display(),
+        pki.bundle().display(),
         subjects(&old)
     ));
     output.line("Copy it to all members and clients that have a copy of their own.");
@@ -264,15 +261,15 @@ fn subjects(certificates: &[Certificate]) -> String {
     subjects.join(" and ")
 }
 
-fn command(folder: &Folder, step: &str) -> String {
-    format!("`quoratectl pki rotate-ca {step} --dir {}`", quoted(folder.path()))
+fn command(pki: &PkiDir, step: &str) -> String {
+    format!("`quoratectl pki rotate-ca {step} --dir {}`", quoted(pki.path()))
 }
 
 /// Says what to do after a step, and how to see that it has taken effect.
-fn next(folder: &Folder, state: State, new: &Certificate, output: &mut Output) {
+fn next(pki: &PkiDir, state: State, new: &Certificate, output: &mut Output) {
     let new = new.subject.trim_start_matches("CN=");
     let (files, seen, restart, step) = match state {
-        State::AtRest => return,
+        State::Idle => return,
         State::Begun => (
             "ca.pem",
             format!("'{new}'"),
@@ -288,6 +285,6 @@ fn next(folder: &Folder, state: State, new: &Certificate, output: &mut Output) {
          for its client port and for its peer port. From elsewhere, this prints a line for a port that uses them:\n       \
          openssl s_client -connect HOST:2379 </dev/null 2>/dev/null | grep {seen}{restart}\n  \
          3. Run {}",
-        command(folder, step)
+        command(pki, step)
     ));
 }

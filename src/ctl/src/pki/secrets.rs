@@ -1,5 +1,5 @@
-//! `quoratectl pki secrets`: keeps the certificates of a cluster in Kubernetes in Secrets. The chart runs it as a Job at
-//! each installation and upgrade.
+//! `quoratectl pki secrets`: keeps the certificates of a cluster in Kubernetes in Secrets. The chart runs it as a Job
+//! at each installation and upgrade.
 //!
 //! ```text
 //! NAME-ca        tls.crt, tls.key           the CA; no pod mounts it
@@ -8,8 +8,8 @@
 //! NAME-client    tls.crt, tls.key, ca.crt, endpoints
 //! ```
 //!
-//! It fills a folder from the Secrets, lets `init` and `renew` work on it, and writes back what they have changed. So a
-//! Secret that exists keeps its key, and a certificate is renewed only when it is due.
+//! It fills a directory from the Secrets, lets `init` and `renew` work on it, and writes back what they have changed.
+//! So a Secret that exists keeps its key, and a certificate is renewed only when it is due.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::Secret;
 use quorate_pki::names::Name;
 use quorate_pki::secret::{CA, CERTIFICATE, ENDPOINTS, KEY};
 
-use super::folder::{Folder, Staged};
+use super::directory::{PkiDir, StagedFile};
 use super::{init, renew};
 use crate::Output;
 use crate::kubernetes::{SecretsClient, entry};
@@ -42,54 +42,54 @@ pub struct Arguments {
 }
 
 /// A Secret, and the files that it holds.
-struct Kept {
+struct ManagedSecret {
     name: String,
     files: Vec<(&'static str, PathBuf)>,
     /// As it was read.
-    found: Option<Secret>,
+    existing: Option<Secret>,
 }
 
 impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
         let api = SecretsClient::in_cluster()?;
-        let folder = Folder::create(dir)?;
-        let mut secrets = self.kept(&folder)?;
-        drop(folder);
-        for kept in &mut secrets {
-            kept.found = api.get(&kept.name)?;
-            kept.unpack()?;
+        let pki = PkiDir::create(dir)?;
+        let mut secrets = self.managed_secrets(&pki)?;
+        drop(pki);
+        for managed in &mut secrets {
+            managed.existing = api.get(&managed.name)?;
+            managed.unpack()?;
         }
-        let mut said = Output::default();
-        self.init.run(dir, &mut said)?;
-        renew::Arguments::default().run(dir, &mut said)?;
-        output.warnings += &said.warnings;
-        for kept in &secrets {
-            let content = kept.content(&self.endpoints)?;
-            let what = match &kept.found {
-                Some(found) if is_same(found, &content)? => "has not changed",
-                found => {
-                    api.store(&kept.name, &kept.updated(content, &self.labels))?;
-                    if found.is_some() { "was renewed" } else { "was made" }
+        let mut inner_output = Output::default();
+        self.init.run(dir, &mut inner_output)?;
+        renew::Arguments::default().run(dir, &mut inner_output)?;
+        output.warnings += &inner_output.warnings;
+        for managed in &secrets {
+            let content = managed.content(&self.endpoints)?;
+            let what = match &managed.existing {
+                Some(existing) if is_same(existing, &content)? => "has not changed",
+                existing => {
+                    api.store(&managed.name, &managed.updated(content, &self.labels))?;
+                    if existing.is_some() { "was renewed" } else { "was made" }
                 }
             };
-            output.line(format_args!("Secret {}/{} {what}", api.namespace(), kept.name));
+            output.line(format_args!("Secret {}/{} {what}", api.namespace(), managed.name));
         }
         Ok(())
     }
 
-    fn kept(&self, folder: &Folder) -> Result<Vec<Kept>> {
+    fn managed_secrets(&self, pki: &PkiDir) -> Result<Vec<ManagedSecret>> {
         let owner = self.init.pods().context("--kubernetes is missing")?;
-        let [server, peer] = folder.member(owner);
-        let client = folder.client(&"root".parse::<Name>().map_err(anyhow::Error::msg)?);
-        let leaf = |suffix: &str, leaf: &super::folder::Leaf| Kept {
+        let [server, peer] = pki.member(owner);
+        let client = pki.client(&"root".parse::<Name>().map_err(anyhow::Error::msg)?);
+        let leaf = |suffix: &str, leaf: &super::directory::Leaf| ManagedSecret {
             name: format!("{}-{suffix}", self.secrets),
-            files: vec![(CERTIFICATE, leaf.cert()), (KEY, leaf.key()), (CA, folder.bundle())],
-            found: None,
+            files: vec![(CERTIFICATE, leaf.cert()), (KEY, leaf.key()), (CA, pki.bundle())],
+            existing: None,
         };
-        let ca = Kept {
+        let ca = ManagedSecret {
             name: format!("{}-ca", self.secrets),
-            files: vec![(CERTIFICATE, folder.bundle()), (KEY, folder.ca_key())],
-            found: None,
+            files: vec![(CERTIFICATE, pki.bundle()), (KEY, pki.ca_key())],
+            existing: None,
         };
         Ok(vec![
             ca,
@@ -100,13 +100,13 @@ impl Arguments {
     }
 }
 
-impl Kept {
-    /// Writes the entries into the folder. The CA's certificate comes from its own Secret.
+impl ManagedSecret {
+    /// Writes the entries into the directory. The CA's certificate comes from its own Secret.
     fn unpack(&self) -> Result<()> {
-        let Some(found) = &self.found else { return Ok(()) };
+        let Some(existing) = &self.existing else { return Ok(()) };
         for (key, path) in self.files.iter().filter(|(key, _)| *key != CA) {
-            if let Some(text) = entry(found, key)? {
-                Staged::key(path, text)?.place()?;
+            if let Some(text) = entry(existing, key)? {
+                StagedFile::key(path, text)?.commit()?;
             }
         }
         Ok(())
@@ -126,7 +126,7 @@ impl Kept {
 
     /// An existing Secret keeps its metadata and its other entries.
     fn updated(&self, content: Vec<(&str, String)>, labels: &[String]) -> Secret {
-        let mut secret = self.found.clone().unwrap_or_else(|| {
+        let mut secret = self.existing.clone().unwrap_or_else(|| {
             let labels = labels.iter().filter_map(|label| label.split_once('='));
             let mut secret = Secret::default();
             secret.metadata.name = Some(self.name.clone());
@@ -139,9 +139,9 @@ impl Kept {
     }
 }
 
-fn is_same(found: &Secret, content: &[(&'static str, String)]) -> Result<bool> {
+fn is_same(existing: &Secret, content: &[(&'static str, String)]) -> Result<bool> {
     for (key, text) in content {
-        if entry(found, key)? != Some(text) {
+        if entry(existing, key)? != Some(text) {
             return Ok(false);
         }
     }
@@ -156,23 +156,25 @@ mod tests {
 
     #[test]
     fn a_secret_that_exists_keeps_what_others_wrote() {
-        let mut kept = Kept {
+        let mut managed = ManagedSecret {
             name: "kv-client".to_owned(),
             files: Vec::new(),
-            found: None,
+            existing: None,
         };
-        let made = json!(kept.updated(vec![("tls.crt", "new".to_owned())], &["app=kv".to_owned()]));
-        assert_eq!(made["metadata"]["labels"]["app"], "kv");
-        assert_eq!(made["stringData"]["tls.crt"], "new");
-        let found = json!({
+        let created = json!(managed.updated(vec![("tls.crt", "new".to_owned())], &["app=kv".to_owned()]));
+        assert_eq!(created["metadata"]["labels"]["app"], "kv");
+        assert_eq!(created["stringData"]["tls.crt"], "new");
+        let existing = json!({
             "metadata": { "name": "kv-client", "resourceVersion": "7", "annotations": { "a": "b" } },
             "data": { "more": "eA==", "tls.crt": "b2xk" },
         });
-        let secret = kept.found.insert(serde_json::from_value(found.clone()).unwrap());
+        let secret = managed
+            .existing
+            .insert(serde_json::from_value(existing.clone()).unwrap());
         assert!(!is_same(secret, &[("tls.crt", "new".to_owned())]).unwrap());
         assert!(is_same(secret, &[("tls.crt", "old".to_owned())]).unwrap());
-        let changed = json!(kept.updated(vec![("tls.crt", "new".to_owned())], &[]));
-        assert_eq!(changed["metadata"], found["metadata"]);
+        let changed = json!(managed.updated(vec![("tls.crt", "new".to_owned())], &[]));
+        assert_eq!(changed["metadata"], existing["metadata"]);
         assert_eq!(changed["data"]["more"], "eA==");
     }
 }

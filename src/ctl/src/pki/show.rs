@@ -11,26 +11,26 @@ use quorate_pki::text::printable;
 use quorate_pki::utc;
 use serde::Serialize;
 
-use super::folder::Folder;
+use super::directory::PkiDir;
 use super::rotate::State;
-use super::{files, issue};
+use super::{issue, load};
 use crate::Output;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     /// The form of the output
     #[arg(long, value_name = "FORM", default_value = "text")]
-    output: Form,
+    output: Format,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Form {
+enum Format {
     Text,
     Json,
 }
 
 #[derive(Debug, Serialize)]
-struct Shown {
+struct CertificateInfo {
     file: String,
     subject: String,
     names: Vec<String>,
@@ -39,7 +39,7 @@ struct Shown {
     serial: String,
     not_before: String,
     not_after: String,
-    /// Why the certificate can't be used.
+    /// The reason why the certificate can't be used.
     problem: Option<String>,
     #[serde(skip)]
     end: DateTime,
@@ -47,18 +47,18 @@ struct Shown {
 
 impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
-        let folder = Folder::open(dir)?;
-        let trusted = files::certificates(&folder.bundle())?;
-        let mut shown: Vec<Shown> = Vec::new();
+        let pki = PkiDir::open(dir)?;
+        let trusted = load::certificates(&pki.bundle())?;
+        let mut shown: Vec<CertificateInfo> = Vec::new();
         for ca in &trusted {
-            shown.push(Shown::of(&folder.bundle(), ca, None));
+            shown.push(CertificateInfo::of(&pki.bundle(), ca, None));
         }
         let mut failed = Vec::new();
-        for leaf in folder.leaves()? {
+        for leaf in pki.leaves()? {
             let read = leaf.read().and_then(|read| {
                 let certificate = read.context("the file was removed while the command ran")?;
                 let fault = issue::fault(&leaf, &certificate, &trusted)?;
-                Ok(Shown::of(&leaf.cert(), &certificate, fault.map(|fault| fault.text())))
+                Ok(CertificateInfo::of(&leaf.cert(), &certificate, fault.map(|fault| fault.text())))
             });
             match read {
                 Ok(one) => shown.push(one),
@@ -66,10 +66,10 @@ impl Arguments {
             }
         }
         match self.output {
-            Form::Json => output.line(serde_json::to_string_pretty(&shown).context("write JSON")?),
-            Form::Text => {
+            Format::Json => output.line(serde_json::to_string_pretty(&shown).context("write JSON")?),
+            Format::Text => {
                 shown.iter().for_each(|one| one.print(output));
-                if let Some(step) = State::of(&folder).last_step() {
+                if let Some(step) = State::of(&pki).last_step() {
                     output.line(format_args!(
                         "\nThe CA is being replaced. `quoratectl pki rotate-ca {step}` says what to do next."
                     ));
@@ -83,7 +83,7 @@ impl Arguments {
     }
 }
 
-impl Shown {
+impl CertificateInfo {
     fn of(file: &Path, certificate: &Certificate, fault: Option<&str>) -> Self {
         let now = utc::now();
         let time = |time: DateTime| format!("{time}Z");

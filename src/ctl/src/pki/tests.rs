@@ -1,4 +1,4 @@
-//! The commands on real folders.
+//! The commands on real directorys.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,7 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, DnValue, IsCa, KeyPair,
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::files;
+use super::load;
 
 struct Said {
     status: u8,
@@ -16,7 +16,7 @@ struct Said {
     err: String,
 }
 
-/// A folder for one test, and the commands in it.
+/// A directory for one test, and the commands in it.
 struct Pki(TempDir);
 
 impl Pki {
@@ -24,8 +24,8 @@ impl Pki {
         Self(tempfile::tempdir().unwrap())
     }
 
-    /// A folder with the member `m0` and the client `root`.
-    fn made() -> Self {
+    /// A directory with the member `m0` and the client `root`.
+    fn created() -> Self {
         let pki = Self::new();
         pki.ok("init --member m0=10.0.0.1,m0.example");
         pki
@@ -85,7 +85,7 @@ const SERVER: &str = "members/m0/server.pem";
 const SERVER_KEY: &str = "members/m0/server-key.pem";
 
 #[test]
-fn init_makes_a_ca_and_certificates_for_all() {
+fn init_creates_a_ca_and_certificates_for_all() {
     let pki = Pki::new();
     let out = pki.ok("init --member m0=10.0.0.1,m0.example --member m1=::2");
     assert!(out.contains("--peer-cert-allowed-cn=quorate-peer"), "{out}");
@@ -96,7 +96,7 @@ fn init_makes_a_ca_and_certificates_for_all() {
     assert_eq!((mode("ca.pem"), mode(SERVER)), (0o644, 0o644));
     assert_eq!((mode(""), mode("members"), mode("members/m0")), (0o700, 0o700, 0o700));
 
-    let key = files::certificates(&pki.path(SERVER)).unwrap()[0].public_key.len();
+    let key = load::certificates(&pki.path(SERVER)).unwrap()[0].public_key.len();
     assert_eq!(key, 91, "a P-256 key");
     let server = pki.shown_file(SERVER);
     let names = serde_json::json!(["10.0.0.1", "m0.example", "localhost", "127.0.0.1", "::1"]);
@@ -110,7 +110,7 @@ fn init_makes_a_ca_and_certificates_for_all() {
     assert_eq!(client["usages"], serde_json::json!(["signature", "client"]));
     assert_eq!(pki.problems(), Vec::<String>::new());
     let days = |file: &str| {
-        let read = files::certificates(&pki.path(file)).unwrap();
+        let read = load::certificates(&pki.path(file)).unwrap();
         read[0].lifetime().as_hours() / 24
     };
     assert_eq!((days("ca.pem"), days(SERVER)), (3650, 365));
@@ -118,7 +118,7 @@ fn init_makes_a_ca_and_certificates_for_all() {
 
 #[test]
 fn a_second_init_changes_nothing_and_adds_what_is_missing() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     let files = ["ca.pem", "ca-key.pem", SERVER, SERVER_KEY];
     let all = || files.map(|file| pki.read(file));
     let before = all();
@@ -204,7 +204,7 @@ fn failures_say_what_to_do() {
     pki.fails("renew", 1, "open the folder");
     pki.fails("init", 1, "pki");
 
-    let pki = Pki::made();
+    let pki = Pki::created();
     let key = pki.path("ca-key.pem");
     fs::rename(&key, pki.path("moved")).unwrap();
     pki.ok("init --member m0=10.0.0.1,m0.example"); // nothing is missing, so no key is needed
@@ -223,7 +223,7 @@ fn failures_say_what_to_do() {
 
 #[test]
 fn renewal_keeps_names_usages_and_keys() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     let out = pki.ok("renew");
     assert!(out.contains("nothing to renew") && out.contains("in 365 days"), "{out}");
     let before = (pki.shown_file(SERVER), pki.read(SERVER_KEY));
@@ -252,7 +252,7 @@ fn renewal_keeps_names_usages_and_keys() {
 
 #[test]
 fn renewal_repairs_a_certificate_whose_key_was_replaced() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     fs::copy(pki.path("members/m0/peer-key.pem"), pki.path(SERVER_KEY)).unwrap();
     assert_eq!(pki.problems(), ["its key belongs to another certificate"]);
     let out = pki.ok("renew");
@@ -262,7 +262,7 @@ fn renewal_repairs_a_certificate_whose_key_was_replaced() {
 
 #[test]
 fn a_link_stays_a_link_when_its_file_is_renewed() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     let elsewhere = pki.0.path().join("server.pem");
     fs::rename(pki.path(SERVER), &elsewhere).unwrap();
     symlink(&elsewhere, pki.path(SERVER)).unwrap();
@@ -273,7 +273,7 @@ fn a_link_stays_a_link_when_its_file_is_renewed() {
 }
 
 #[test]
-fn certificates_end_with_their_ca() {
+fn certificates_expire_with_their_ca() {
     let pki = Pki::new();
     let said = pki.call("init --member m0=10.0.0.1 --ca-lifetime 30d");
     assert!(
@@ -289,7 +289,7 @@ fn certificates_end_with_their_ca() {
     pki.fails("renew --within 1y", 1, "longer than its CA");
     pki.ok("rotate-ca begin");
     pki.ok("rotate-ca reissue");
-    let read = files::certificates(&pki.path(SERVER)).unwrap();
+    let read = load::certificates(&pki.path(SERVER)).unwrap();
     assert_eq!(
         read[0].lifetime().as_hours() / 24,
         365,
@@ -299,7 +299,7 @@ fn certificates_end_with_their_ca() {
 
 #[test]
 fn the_ca_is_replaced_in_three_steps() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     pki.fails("rotate-ca reissue", 1, "rotate-ca begin");
     assert!(pki.ok("rotate-ca finish").contains("no rotation"));
     let old = pki.read("ca.pem");
@@ -343,7 +343,7 @@ fn the_ca_is_replaced_in_three_steps() {
 
 #[test]
 fn interrupted_steps_are_completed_by_the_same_command() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     let old = pki.read("ca.pem");
     pki.ok("rotate-ca begin");
     fs::write(pki.path("ca.pem"), &old).unwrap(); // the new key was written, its certificate not
@@ -363,7 +363,7 @@ fn interrupted_steps_are_completed_by_the_same_command() {
 
 #[test]
 fn a_ca_whose_key_is_lost_can_be_replaced() {
-    let pki = Pki::made();
+    let pki = Pki::created();
     fs::remove_file(pki.path("ca-key.pem")).unwrap();
     for step in ["begin", "reissue", "finish"] {
         pki.ok(&format!("rotate-ca {step}"));

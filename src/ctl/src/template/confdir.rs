@@ -1,4 +1,4 @@
-//! Reads confd's folder: `confd.toml`, and the template resources below `conf.d`.
+//! Reads confd's directory: `confd.toml`, and the template resources below `conf.d`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -54,19 +54,18 @@ struct Options {
 }
 
 /// Returns the resources in the order of their paths. `confd.toml` fills in the flags that were not given.
-pub fn load(folder: &Path, flags: &mut Arguments) -> Result<Vec<Resource>> {
+pub fn load(dir: &Path, flags: &mut Arguments) -> Result<Vec<Resource>> {
     if flags.keys != ["/"] || flags.mode.is_some() || flags.check.is_some() || flags.reload.is_some() {
         note(format_args!(
             "warning: --keys, --mode, --check and --reload have no effect with --confdir: set them in conf.d"
         ));
     }
-    let settings = folder.join("confd.toml");
+    let settings = dir.join("confd.toml");
     if settings.exists() {
         apply_settings(&settings, flags).with_context(|| format!("load {}", settings.display()))?;
     }
-    let read =
-        |file: &PathBuf| resource(file, folder, &flags.prefix).with_context(|| format!("load {}", file.display()));
-    resource_files(&folder.join("conf.d"))?.iter().map(read).collect()
+    let read = |file: &PathBuf| resource(file, dir, &flags.prefix).with_context(|| format!("load {}", file.display()));
+    resource_files(&dir.join("conf.d"))?.iter().map(read).collect()
 }
 
 fn apply_settings(file: &Path, flags: &mut Arguments) -> Result<()> {
@@ -91,23 +90,19 @@ fn apply_settings(file: &Path, flags: &mut Arguments) -> Result<()> {
     Ok(())
 }
 
-fn resource_files(folder: &Path) -> Result<Vec<PathBuf>> {
+fn resource_files(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in WalkDir::new(folder).sort_by_file_name() {
-        let path = entry.with_context(|| format!("list {}", folder.display()))?.into_path();
+    for entry in WalkDir::new(dir).sort_by_file_name() {
+        let path = entry.with_context(|| format!("list {}", dir.display()))?.into_path();
         if path.to_string_lossy().ends_with("toml") && !path.is_dir() {
             files.push(path);
         }
     }
-    ensure!(
-        !files.is_empty(),
-        "{} has no file that ends with .toml",
-        folder.display()
-    );
+    ensure!(!files.is_empty(), "{} has no file that ends with .toml", dir.display());
     Ok(files)
 }
 
-fn resource(file: &Path, folder: &Path, global_prefix: &str) -> Result<Resource> {
+fn resource(file: &Path, dir: &Path, global_prefix: &str) -> Result<Resource> {
     let options = parse::<ResourceFile>(file)?.template;
     warn_of(&options.unknown, file);
     ensure!(
@@ -127,7 +122,7 @@ fn resource(file: &Path, folder: &Path, global_prefix: &str) -> Result<Resource>
         ));
     }
     // confd looks for an absolute path below `templates`, too.
-    let templates = folder.join("templates");
+    let templates = dir.join("templates");
     let below = templates.join(options.src.trim_start_matches('/'));
     let id = |id: Option<i64>| id.filter(|id| *id != -1).map(u32::try_from).transpose();
     Ok(Resource {

@@ -21,7 +21,7 @@ thread_local! {
     static KEYS: RefCell<BTreeMap<String, String>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-type Answer = Result<Value, FuncError>;
+type FuncResult = Result<Value, FuncError>;
 
 const FUNCTIONS: &[(&str, Func)] = &[
     ("exists", exists),
@@ -29,62 +29,60 @@ const FUNCTIONS: &[(&str, Func)] = &[
     ("gets", gets),
     ("getv", getv),
     ("getvs", getvs),
-    ("ls", |words| list(words, child_name)),
-    ("lsdir", |words| list(words, subdirectory_name)),
+    ("ls", |args| list(args, child_name)),
+    ("lsdir", |args| list(args, subdirectory_name)),
     ("getenv", getenv),
-    ("base", |words| Ok(path::base(&one(words)?).into())),
-    ("dir", |words| Ok(path::dir(&one(words)?).into())),
-    ("split", |words| {
-        two(words, |text, separator| split(&text, &separator).into())
+    ("base", |args| Ok(path::base(&one(args)?).into())),
+    ("dir", |args| Ok(path::dir(&one(args)?).into())),
+    ("split", |args| {
+        two(args, |text, separator| split(&text, &separator).into())
     }),
     ("join", join),
-    ("toUpper", |words| {
-        Ok(one(words)?.chars().map(upper).collect::<String>().into())
+    ("toUpper", |args| {
+        Ok(one(args)?.chars().map(upper).collect::<String>().into())
     }),
-    ("toLower", |words| {
-        Ok(one(words)?.chars().map(lower).collect::<String>().into())
+    ("toLower", |args| {
+        Ok(one(args)?.chars().map(lower).collect::<String>().into())
     }),
-    ("contains", |words| two(words, |text, part| text.contains(&part).into())),
-    ("trimSuffix", |words| {
-        two(words, |text, end| text.strip_suffix(&end).unwrap_or(&text).into())
+    ("contains", |args| two(args, |text, part| text.contains(&part).into())),
+    ("trimSuffix", |args| {
+        two(args, |text, end| text.strip_suffix(&end).unwrap_or(&text).into())
     }),
     ("replace", replace),
-    ("json", |words| parsed(words, Value::Map(HashMap::new()))),
-    ("jsonArray", |words| parsed(words, Value::Array(Vec::new()))),
+    ("json", |args| parsed(args, Value::Map(HashMap::new()))),
+    ("jsonArray", |args| parsed(args, Value::Array(Vec::new()))),
     ("map", map),
     ("reverse", reverse),
     ("sortByLength", sort_by_length),
     ("sortKVByLength", sort_by_length),
-    ("lookupIP", |words| lookup_ip(words, |_| true)),
-    ("lookupIPV4", |words| lookup_ip(words, IpAddr::is_ipv4)),
-    ("lookupIPV6", |words| lookup_ip(words, IpAddr::is_ipv6)),
+    ("lookupIP", |args| lookup_ip(args, |_| true)),
+    ("lookupIPV4", |args| lookup_ip(args, IpAddr::is_ipv4)),
+    ("lookupIPV6", |args| lookup_ip(args, IpAddr::is_ipv6)),
     ("lookupSRV", lookup_srv),
-    ("base64Encode", |words| {
-        Ok(STANDARD.encode(to_bytes(&one(words)?)).into())
-    }),
+    ("base64Encode", |args| Ok(STANDARD.encode(to_bytes(&one(args)?)).into())),
     ("base64Decode", base64_decode),
-    ("parseBool", |words| {
-        let text = one(words)?;
+    ("parseBool", |args| {
+        let text = one(args)?;
         let value = quorate_types::go::parse_bool(&text);
         value
             .map(Value::from)
             .ok_or_else(|| failed(format!("parseBool: {text:?} is neither true nor false")))
     }),
-    ("atoi", |words| number(&text(words.first())).map(Value::from)),
-    ("add", |words| calculated(words, i64::checked_add)),
-    ("sub", |words| calculated(words, i64::checked_sub)),
-    ("mul", |words| calculated(words, i64::checked_mul)),
-    ("div", |words| calculated(words, i64::checked_div)),
-    ("mod", |words| calculated(words, i64::checked_rem)),
+    ("atoi", |args| number(&text(args.first())).map(Value::from)),
+    ("add", |args| calculated(args, i64::checked_add)),
+    ("sub", |args| calculated(args, i64::checked_sub)),
+    ("mul", |args| calculated(args, i64::checked_mul)),
+    ("div", |args| calculated(args, i64::checked_div)),
+    ("mod", |args| calculated(args, i64::checked_rem)),
     ("seq", seq),
-    ("fileExists", |words| {
-        let is_missing = std::fs::metadata(one(words)?).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    ("fileExists", |args| {
+        let is_missing = std::fs::metadata(one(args)?).is_err_and(|error| error.kind() == ErrorKind::NotFound);
         Ok((!is_missing).into())
     }),
     ("datetime", |_| Ok(datetime::now().into())),
-    (datetime::METHOD, |words| {
-        let layout = words.get(2).map(Value::to_string);
-        Ok(datetime::call(&one(words)?, &text(words.get(1)), layout.as_deref())?)
+    (datetime::METHOD, |args| {
+        let layout = args.get(2).map(Value::to_string);
+        Ok(datetime::call(&one(args)?, &text(args.get(1)), layout.as_deref())?)
     }),
 ];
 
@@ -119,15 +117,15 @@ fn text(word: Option<&Value>) -> String {
     }
 }
 
-fn one(words: &[Value]) -> Result<String, FuncError> {
-    match words {
-        [_, ..] => Ok(text(words.first())),
+fn one(args: &[Value]) -> Result<String, FuncError> {
+    match args {
+        [_, ..] => Ok(text(args.first())),
         [] => Err(failed("an argument is missing".to_owned())),
     }
 }
 
-fn two(words: &[Value], result: impl FnOnce(String, String) -> Value) -> Answer {
-    match words {
+fn two(args: &[Value], result: impl FnOnce(String, String) -> Value) -> FuncResult {
+    match args {
         [one, other] => Ok(result(text(Some(one)), text(Some(other)))),
         _ => Err(failed("this function takes two arguments".to_owned())),
     }
@@ -137,8 +135,8 @@ fn number(text: &str) -> Result<i64, FuncError> {
     text.parse().map_err(|_| failed(format!("{text:?} is no number")))
 }
 
-fn calculated(words: &[Value], result: impl FnOnce(i64, i64) -> Option<i64>) -> Answer {
-    let [one, other] = words else {
+fn calculated(args: &[Value], result: impl FnOnce(i64, i64) -> Option<i64>) -> FuncResult {
+    let [one, other] = args else {
         return Err(failed("this function takes two numbers".to_owned()));
     };
     let result = result(number(&text(Some(one)))?, number(&text(Some(other)))?);
@@ -152,8 +150,8 @@ fn pair(key: &str, value: &str) -> Value {
     Value::Object(HashMap::from(fields))
 }
 
-fn exists(words: &[Value]) -> Answer {
-    let key = one(words)?;
+fn exists(args: &[Value]) -> FuncResult {
+    let key = one(args)?;
     Ok(KEYS.with_borrow(|keys| keys.contains_key(&key)).into())
 }
 
@@ -161,8 +159,8 @@ fn missing(key: &str) -> FuncError {
     failed(format!("key does not exist: {key}"))
 }
 
-fn get(words: &[Value]) -> Answer {
-    let key = one(words)?;
+fn get(args: &[Value]) -> FuncResult {
+    let key = one(args)?;
     KEYS.with_borrow(|keys| {
         keys.get(&key)
             .map(|value| pair(&key, value))
@@ -171,18 +169,18 @@ fn get(words: &[Value]) -> Answer {
 }
 
 /// With a second argument, that is the value of a key that does not exist.
-fn getv(words: &[Value]) -> Answer {
-    let key = one(words)?;
+fn getv(args: &[Value]) -> FuncResult {
+    let key = one(args)?;
     let found = KEYS.with_borrow(|keys| keys.get(&key).cloned());
-    match (found, words.get(1)) {
+    match (found, args.get(1)) {
         (Some(value), _) => Ok(value.into()),
         (None, Some(default)) => Ok(default.clone()),
         (None, None) => Err(missing(&key)),
     }
 }
 
-fn matching<T>(words: &[Value], shown: impl Fn(&str, &str) -> T) -> Result<Vec<T>, FuncError> {
-    let pattern = one(words)?;
+fn matching<T>(args: &[Value], shown: impl Fn(&str, &str) -> T) -> Result<Vec<T>, FuncError> {
+    let pattern = one(args)?;
     let pattern = Pattern::parse(&pattern).ok_or_else(|| failed(format!("syntax error in pattern {pattern:?}")))?;
     Ok(KEYS.with_borrow(|keys| {
         let found = keys.iter().filter(|(key, _)| pattern.matches(key));
@@ -190,19 +188,19 @@ fn matching<T>(words: &[Value], shown: impl Fn(&str, &str) -> T) -> Result<Vec<T
     }))
 }
 
-fn gets(words: &[Value]) -> Answer {
-    Ok(Value::Array(matching(words, pair)?))
+fn gets(args: &[Value]) -> FuncResult {
+    Ok(Value::Array(matching(args, pair)?))
 }
 
-fn getvs(words: &[Value]) -> Answer {
-    let mut values = matching(words, |_, value| value.to_owned())?;
+fn getvs(args: &[Value]) -> FuncResult {
+    let mut values = matching(args, |_, value| value.to_owned())?;
     values.sort();
     Ok(values.into())
 }
 
 /// The sorted names that the keys contribute to the listing of a directory.
-fn list(words: &[Value], name_of: fn(&str, &str) -> Option<String>) -> Answer {
-    let directory = one(words)?;
+fn list(args: &[Value], name_of: fn(&str, &str) -> Option<String>) -> FuncResult {
+    let directory = one(args)?;
     let names: BTreeSet<_> = KEYS.with_borrow(|keys| keys.keys().filter_map(|key| name_of(&directory, key)).collect());
     Ok(Vec::from_iter(names).into())
 }
@@ -228,10 +226,10 @@ fn subdirectory_name(directory: &str, key: &str) -> Option<String> {
     between(directory, key)?.split('/').nth(1).map(str::to_owned)
 }
 
-fn getenv(words: &[Value]) -> Answer {
-    let value = std::env::var_os(one(words)?).filter(|value| !value.is_empty());
+fn getenv(args: &[Value]) -> FuncResult {
+    let value = std::env::var_os(one(args)?).filter(|value| !value.is_empty());
     Ok(value
-        .map_or_else(|| text(words.get(1)), |value| to_text(value.as_encoded_bytes()))
+        .map_or_else(|| text(args.get(1)), |value| to_text(value.as_encoded_bytes()))
         .into())
 }
 
@@ -253,8 +251,8 @@ fn lower(letter: char) -> char {
 }
 
 /// Sorts strings by their length, and pairs by the length of their keys.
-fn sort_by_length(words: &[Value]) -> Answer {
-    let [Value::Array(items)] = words else {
+fn sort_by_length(args: &[Value]) -> FuncResult {
+    let [Value::Array(items)] = args else {
         return Err(failed("only a list can be sorted".to_owned()));
     };
     let mut items = items.clone();
@@ -266,15 +264,15 @@ fn sort_by_length(words: &[Value]) -> Answer {
 }
 
 /// As in confd, a failed lookup gives an empty list.
-fn lookup_ip(words: &[Value], is_wanted: fn(&IpAddr) -> bool) -> Answer {
-    let found = (one(words)?, 0).to_socket_addrs().into_iter().flatten();
-    let found = found.map(|address| address.ip().to_canonical()).filter(is_wanted);
+fn lookup_ip(args: &[Value], is_selected: fn(&IpAddr) -> bool) -> FuncResult {
+    let found = (one(args)?, 0).to_socket_addrs().into_iter().flatten();
+    let found = found.map(|address| address.ip().to_canonical()).filter(is_selected);
     let sorted: BTreeSet<_> = found.map(|address| address.to_string()).collect();
     Ok(Vec::from_iter(sorted).into())
 }
 
-fn lookup_srv(words: &[Value]) -> Answer {
-    let name = match words {
+fn lookup_srv(args: &[Value]) -> FuncResult {
+    let name = match args {
         [service, protocol, name] if format!("{service}{protocol}").is_empty() => name.to_string(),
         [service, protocol, name] => format!("_{service}._{protocol}.{name}"),
         _ => return Err(failed("lookupSRV takes a service, a protocol and a domain".to_owned())),
@@ -294,8 +292,8 @@ fn lookup_srv(words: &[Value]) -> Answer {
     Ok(Value::Array(records.collect()))
 }
 
-fn join(words: &[Value]) -> Answer {
-    match words {
+fn join(args: &[Value]) -> FuncResult {
+    match args {
         [Value::Array(items), between] => {
             let items: Vec<_> = items.iter().map(|item| text(Some(item))).collect();
             Ok(items.join(&text(Some(between))).into())
@@ -305,8 +303,8 @@ fn join(words: &[Value]) -> Answer {
 }
 
 /// `replace TEXT OLD NEW COUNT`; a negative count replaces all.
-fn replace(words: &[Value]) -> Answer {
-    let [whole, old, new, count] = words else {
+fn replace(args: &[Value]) -> FuncResult {
+    let [whole, old, new, count] = args else {
         return Err(failed(
             "replace takes a text, an old part, a new part and a number".to_owned(),
         ));
@@ -320,8 +318,8 @@ fn replace(words: &[Value]) -> Answer {
 }
 
 /// `null` gives the `empty` value.
-fn parsed(words: &[Value], empty: Value) -> Answer {
-    let value: Option<_> = serde_json::from_str(&one(words)?).map_err(|error| failed(format!("json: {error}")))?;
+fn parsed(args: &[Value], empty: Value) -> FuncResult {
+    let value: Option<_> = serde_json::from_str(&one(args)?).map_err(|error| failed(format!("json: {error}")))?;
     Ok(value.map_or(empty, of_json))
 }
 
@@ -341,31 +339,31 @@ fn of_json(value: serde_json::Value) -> Value {
     }
 }
 
-fn map(words: &[Value]) -> Answer {
-    if !words.len().is_multiple_of(2) {
+fn map(args: &[Value]) -> FuncResult {
+    if !args.len().is_multiple_of(2) {
         return Err(failed("map takes pairs of a name and a value".to_owned()));
     }
-    let pairs = words.chunks(2).map(|pair| (text(pair.first()), pair[1].clone()));
+    let pairs = args.chunks(2).map(|pair| (text(pair.first()), pair[1].clone()));
     Ok(Value::Map(pairs.collect()))
 }
 
-fn reverse(words: &[Value]) -> Answer {
-    match words {
+fn reverse(args: &[Value]) -> FuncResult {
+    match args {
         [Value::Array(items)] => Ok(Value::Array(items.iter().rev().cloned().collect())),
         _ => Err(failed("reverse takes a list".to_owned())),
     }
 }
 
-fn base64_decode(words: &[Value]) -> Answer {
+fn base64_decode(args: &[Value]) -> FuncResult {
     // Go skips line breaks and unused bits.
     let engine = GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
-    let decoded = engine.decode(one(words)?.replace(['\r', '\n'], ""));
+    let decoded = engine.decode(one(args)?.replace(['\r', '\n'], ""));
     let decoded = decoded.map_err(|error| failed(format!("base64Decode: {error}")))?;
     Ok(to_text(&decoded).into())
 }
 
-fn seq(words: &[Value]) -> Answer {
-    let [first, last] = words else {
+fn seq(args: &[Value]) -> FuncResult {
+    let [first, last] = args else {
         return Err(failed("seq takes the first and the last number".to_owned()));
     };
     let numbers = number(&text(Some(first)))?..=number(&text(Some(last)))?;

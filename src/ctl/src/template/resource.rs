@@ -10,8 +10,8 @@ use anyhow::{Context, Result};
 use super::selection::Selection;
 use super::source::Values;
 use super::{binary, functions, shell};
+use crate::atomic_file::{self, StagedFile};
 use crate::progress::note;
-use crate::staged::{self, Staged};
 use crate::text_file;
 
 const PERMISSION_BITS: u32 = 0o7777;
@@ -77,7 +77,7 @@ impl Resource {
 
     fn replace(&self, content: &[u8]) -> Result<()> {
         let dest = self.dest.display();
-        let staged = Staged::new(&self.dest).and_then(|(staged, file)| self.fill(file, content).map(|()| staged));
+        let staged = StagedFile::new(&self.dest).and_then(|(staged, file)| self.fill(file, content).map(|()| staged));
         let mut staged = staged.with_context(|| format!("write beside {dest}"))?;
         if let Some(command) = &self.check {
             shell::run(command, "src", staged.temporary()).context("the check refuses the new file")?;
@@ -91,14 +91,14 @@ impl Resource {
             };
             marked.with_context(|| format!("write beside {dest}"))?;
         }
-        let placed = match staged.place() {
+        let committed = match staged.commit() {
             // A file that is mounted into a container can only be overwritten.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                 File::create(staged.target()).and_then(|file| self.fill(file, content))
             }
-            placed => placed,
+            committed => committed,
         };
-        placed.with_context(|| format!("replace {dest}"))
+        committed.with_context(|| format!("replace {dest}"))
     }
 
     fn fill(&self, mut file: File, content: &[u8]) -> io::Result<()> {
@@ -124,6 +124,6 @@ impl Resource {
             return Ok(());
         };
         shell::run(command, "dest", &self.dest).context("reload")?;
-        staged::remove(&marker).with_context(|| format!("remove {}", marker.display()))
+        atomic_file::remove(&marker).with_context(|| format!("remove {}", marker.display()))
     }
 }

@@ -16,12 +16,12 @@ use tokio::time::{sleep, timeout};
 use super::binary::to_text;
 use super::resource::Resource;
 use super::selection::{Selection, Subtree};
-use super::{RETRY, SETTLE};
+use super::{DEBOUNCE, RETRY_DELAY};
 use crate::copy::{Pages, range_of};
-use crate::etcdctl::{Failure, Global};
+use crate::etcdctl::{Failure, GlobalFlags};
 use crate::progress::note;
 use crate::v2::client as v2;
-use crate::v2::keys::{Node, path, understood};
+use crate::v2::keys::{Node, parse_response, path};
 
 /// For one v2 request to one member, unless `--command-timeout` is given.
 const V2_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ pub struct Source {
 }
 
 impl Source {
-    pub async fn connect(settings: &Global, only: Option<Api>) -> Result<Self, Failure> {
+    pub async fn connect(settings: &GlobalFlags, only: Option<Api>) -> Result<Self, Failure> {
         let v2_timeout = settings.given_command_timeout()?.unwrap_or(V2_TIMEOUT);
         Ok(Self {
             v3: match only {
@@ -126,7 +126,7 @@ impl Source {
                 .send(Method::GET, &path(key.root(), &query), v2::Body::None)
                 .await
             {
-                Ok(response) => collect(&understood(&response)?.node, &key.cleaned, &mut values),
+                Ok(response) => collect(&parse_response(&response)?.node, &key.cleaned, &mut values),
                 // With v2 alone, a missing key is an error, as in confd.
                 Err(error) if is_absent(&error) && self.v3.is_some() => {}
                 Err(error) => return Err(error),
@@ -162,7 +162,7 @@ fn is_denied(status: &Status) -> bool {
 
 /// The key is missing, or one of its parents is no directory.
 fn is_absent(error: &v2::Error) -> bool {
-    error.is_about_key() && !error.is_unauthorized()
+    error.is_key_error() && !error.is_unauthorized()
 }
 
 /// A `revision` of 0 is replaced by the latest one.
@@ -228,7 +228,7 @@ impl Watcher {
                 Err(status) if is_denied(&status) => {}
                 Err(status) => note(format_args!("warning: watch {}: {}", self.root, status.message())),
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -236,7 +236,7 @@ impl Watcher {
         let Some(client) = &self.source.v2 else { return };
         loop {
             let Err(error) = self.wait_for_v2_change(client).await else {
-                sleep(SETTLE).await;
+                sleep(DEBOUNCE).await;
                 continue;
             };
             let is_used = self.source.has_v2_keys.load(Ordering::Relaxed);
@@ -244,7 +244,7 @@ impl Watcher {
                 note(format_args!("warning: watch {} in the v2 API: {error}", self.root));
             }
             let is_lasting = !is_used && (error.is_api_missing() || error.is_unauthorized());
-            sleep(if is_lasting { V2_WAIT_MAX } else { RETRY }).await;
+            sleep(if is_lasting { V2_WAIT_MAX } else { RETRY_DELAY }).await;
         }
     }
 
@@ -272,7 +272,7 @@ impl Watcher {
     async fn v2_index(&self, client: &v2::Client) -> Result<u64, v2::Error> {
         let path = path(&self.root, &[("quorum", "true".to_owned())]);
         match client.send(Method::GET, &path, v2::Body::None).await {
-            Ok(response) => Ok(understood(&response)?.index),
+            Ok(response) => Ok(parse_response(&response)?.index),
             Err(ref error @ v2::Error::Key(ref key)) if is_absent(error) => Ok(key.index),
             Err(error) => Err(error),
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_datadir::restore::{self, Input, Settings};
 
-use super::{BAD_ARGS, Done, Failure, Session};
+use super::{BAD_ARGS, CommandResult, Failure, Session};
 
 /// Copy the data of a stopped member to a new data directory, with new ids
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub fn run(self, session: Session<'_>) -> Done {
+    pub fn run(self, session: Session<'_>) -> CommandResult {
         let restored = restore::restore(&Settings {
             input: Input::Member {
                 data_dir: self.data_dir,
@@ -47,10 +47,10 @@ impl Backup {
         for warning in &restored.warnings {
             writeln!(session.err, "warning: {warning}")?;
         }
-        let folder = restored.data_dir.display();
+        let dir = restored.data_dir.display();
         Ok(writeln!(
             session.err,
-            "copied the data to {folder}: start a member with it"
+            "copied the data to {dir}: start a member with it"
         )?)
     }
 }

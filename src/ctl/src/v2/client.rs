@@ -15,8 +15,8 @@ use quorate_client::{ClientTls, ClientTlsOptions, Credentials, endpoint, srv};
 use quorate_types::{Url, go};
 use serde::Deserialize;
 
-use super::{BAD_ARGS, BAD_CONNECTION, Failure, Global, SERVER_ERROR};
-use crate::etcdctl::ask_password;
+use super::{BAD_ARGS, BAD_CONNECTION, Failure, GlobalFlags, SERVER_ERROR};
+use crate::etcdctl::prompt_password;
 use crate::go_text;
 
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
@@ -36,7 +36,7 @@ pub struct Client {
 
 #[derive(Debug)]
 pub enum Error {
-    /// No member has answered. Why, for each of them.
+    /// No member has responded. Why, for each of them.
     Unavailable(Vec<String>),
     TimedOut,
     /// Etcd's error for a key.
@@ -85,7 +85,7 @@ impl Error {
     }
 
     /// Whether the state of a key does not allow the request.
-    pub fn is_about_key(&self) -> bool {
+    pub fn is_key_error(&self) -> bool {
         matches!(self, Self::Key(KeyError { code: 100..200, .. }))
     }
 
@@ -109,7 +109,7 @@ impl Error {
         matches!(self, Self::ApiMissing(_))
     }
 
-    /// What etcdctl prints below the error.
+    /// The lines that etcdctl prints below the error.
     pub fn details(&self) -> String {
         let Self::Unavailable(reasons) = self else {
             return String::new();
@@ -127,7 +127,7 @@ pub enum Body {
 }
 
 impl Client {
-    pub async fn new(global: &Global, err: &mut dyn Write) -> Result<Self, Failure> {
+    pub async fn new(global: &GlobalFlags, err: &mut dyn Write) -> Result<Self, Failure> {
         let variable = |flag: &Option<String>, name: &str| {
             let given = flag.clone().filter(|value| !value.is_empty());
             given.or_else(|| std::env::var(name).ok().filter(|value| !value.is_empty()))
@@ -191,7 +191,7 @@ impl Client {
                     true => user,
                     false => {
                         let typed =
-                            ask_password("Password: ").map_err(|failure| Failure::new(BAD_ARGS, failure.text))?;
+                            prompt_password("Password: ").map_err(|failure| Failure::new(BAD_ARGS, failure.text))?;
                         format!("{user}:{typed}")
                     }
                 };
@@ -209,7 +209,7 @@ impl Client {
     }
 
     /// A client with the settings of a command for the v3 API.
-    pub async fn of(settings: &crate::etcdctl::Global) -> Result<Self, crate::etcdctl::Failure> {
+    pub async fn of(settings: &crate::etcdctl::GlobalFlags) -> Result<Self, crate::etcdctl::Failure> {
         let tls = settings.tls_client()?;
         let endpoints = settings.endpoints().await?;
         let endpoints = endpoints.iter().map(|text| endpoint::parse(text, tls.is_some()));
@@ -235,7 +235,7 @@ impl Client {
         self
     }
 
-    /// Asks the given members for all others, as etcdctl does before each command.
+    /// Fetches the member list from the given members, as etcdctl does before each command.
     pub async fn sync(&mut self) -> Result<(), Failure> {
         let shown = self.shown_endpoints(",");
         self.note(format_args!("start to sync cluster using endpoints({shown})"));
@@ -268,7 +268,7 @@ impl Client {
         urls.join(between)
     }
 
-    pub fn tell_endpoints(&self) {
+    pub fn log_endpoints(&self) {
         self.note(format_args!("Cluster-Endpoints: {}", self.shown_endpoints(", ")));
     }
 
@@ -279,8 +279,8 @@ impl Client {
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        let answer = self.send(Method::GET, "/v2/members", Body::None).await?;
-        read::<Members>(&answer).map(|list| list.members)
+        let response = self.send(Method::GET, "/v2/members", Body::None).await?;
+        read::<Members>(&response).map(|list| list.members)
     }
 
     /// Sends a request within the time for the whole command.
@@ -294,7 +294,7 @@ impl Client {
         self.try_all(Method::GET, path, Body::None, Duration::MAX).await
     }
 
-    /// Asks one member after another. A write goes to the next one only if it was not sent.
+    /// Tries one member after another. A write goes to the next one only if it was not sent.
     async fn try_all(
         &self,
         method: Method,
@@ -307,14 +307,14 @@ impl Client {
             self.note(format_args!("{}", curl(&method, url, path, &body)));
             let request = self.request(&method, path, &body)?;
             let (why, was_sent) = match self.http.send(url, request, timeout).await {
-                Ok(answer) if !answer.status().is_server_error() => return judged(answer),
+                Ok(response) if !response.status().is_server_error() => return check_status(response),
                 // The memory quota is full. The body says what to do.
-                Ok(answer) if answer.status().as_u16() == 507 => return judged(answer),
-                Ok(answer) => {
-                    let why = match answer.status().as_u16() {
+                Ok(response) if response.status().as_u16() == 507 => return check_status(response),
+                Ok(response) => {
+                    let why = match response.status().as_u16() {
                         500 | 503 => format!("client: etcd member {url} has no leader"),
                         _ => {
-                            let reason = answer.status().canonical_reason().unwrap_or_default();
+                            let reason = response.status().canonical_reason().unwrap_or_default();
                             format!("client: etcd member {url} returns server error [{reason}]")
                         }
                     };
@@ -346,7 +346,7 @@ impl Client {
         request.body(bytes).map_err(|error| Error::Refused(error.to_string()))
     }
 
-    /// Asks one URL for the health of its member.
+    /// Queries one URL for the health of its member.
     pub async fn health(&self, url: &str) -> Result<Bytes, String> {
         let parsed = endpoint::parse(url, false).map_err(|error| error.to_string())?;
         let request = self.request(&Method::GET, "/health", &Body::None);
@@ -403,11 +403,11 @@ fn curl(method: &Method, url: &Url, path: &str, body: &Body) -> String {
     format!("cURL Command: curl -X {method} {url}{path}{data}")
 }
 
-fn trusts_dns(global: &Global) -> bool {
+fn trusts_dns(global: &GlobalFlags) -> bool {
     global.insecure_discovery || std::env::var_os("ETCDCTL_INSECURE_DISCOVERY").is_some()
 }
 
-async fn discovered(global: &Global, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
+async fn discovered(global: &GlobalFlags, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
     let mut found = srv::endpoints(domain, "")
         .await
         .map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
@@ -420,22 +420,22 @@ async fn discovered(global: &Global, domain: &str, err: &mut dyn Write) -> Resul
 }
 
 /// Errors have a status of their own, and a body that says more.
-fn judged(answer: Response<Bytes>) -> Result<Response<Bytes>, Error> {
-    if answer.status().is_success() {
-        return Ok(answer);
+fn check_status(response: Response<Bytes>) -> Result<Response<Bytes>, Error> {
+    if response.status().is_success() {
+        return Ok(response);
     }
-    if let Ok(error) = serde_json::from_slice(answer.body()) {
+    if let Ok(error) = serde_json::from_slice(response.body()) {
         return Err(Error::Key(error));
     }
     #[derive(Deserialize)]
     struct Message {
         message: String,
     }
-    if let Ok(Message { message }) = serde_json::from_slice(answer.body()) {
+    if let Ok(Message { message }) = serde_json::from_slice(response.body()) {
         return Err(Error::Refused(message));
     }
-    let page = match String::from_utf8_lossy(answer.body()).trim() {
-        "" => answer.status().to_string(),
+    let page = match String::from_utf8_lossy(response.body()).trim() {
+        "" => response.status().to_string(),
         page => page.to_owned(),
     };
     // Members send `404 page not found`. A proxy's HTML page does not prove that the member behind it has no v2 keys.
@@ -445,8 +445,8 @@ fn judged(answer: Response<Bytes>) -> Result<Response<Bytes>, Error> {
     })
 }
 
-pub fn read<'a, T: Deserialize<'a>>(answer: &'a Response<Bytes>) -> Result<T, Error> {
-    serde_json::from_slice(answer.body())
+pub fn read<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Result<T, Error> {
+    serde_json::from_slice(response.body())
         .map_err(|error| Error::Refused(format!("the answer of the server can't be read: {error}")))
 }
 

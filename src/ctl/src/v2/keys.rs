@@ -9,7 +9,7 @@ use serde::Deserialize;
 use url::form_urlencoded::Serializer;
 
 use super::client::{Body, Client, Error, read};
-use super::{BAD_ARGS, Done, Failure, Session, text, value_or_input};
+use super::{BAD_ARGS, CommandResult, Failure, Session, text, value_or_input};
 use crate::etcdctl::json::{self, Object};
 
 #[derive(Debug, Args)]
@@ -124,7 +124,7 @@ pub struct Node {
 }
 
 #[derive(Clone, Debug, Deserialize)]
-pub struct Answer {
+pub struct KeysResponse {
     pub action: String,
     #[serde(default)]
     pub node: Node,
@@ -164,9 +164,9 @@ pub fn escaped(segment: &str) -> String {
     escaped.replace('+', "%20")
 }
 
-pub fn understood(answer: &Response<Bytes>) -> Result<Answer, Error> {
-    let mut read: Answer = read(answer)?;
-    let index = answer
+pub fn parse_response(response: &Response<Bytes>) -> Result<KeysResponse, Error> {
+    let mut read: KeysResponse = read(response)?;
+    let index = response
         .headers()
         .get("x-etcd-index")
         .and_then(|value| value.to_str().ok());
@@ -174,8 +174,8 @@ pub fn understood(answer: &Response<Bytes>) -> Result<Answer, Error> {
     Ok(read)
 }
 
-async fn ask(client: &Client, method: Method, path: &str, body: Body) -> Result<Answer, Error> {
-    understood(&client.send(method, path, body).await?)
+async fn send(client: &Client, method: Method, path: &str, body: Body) -> Result<KeysResponse, Error> {
+    parse_response(&client.send(method, path, body).await?)
 }
 
 pub fn key_of(words: &[OsString]) -> Result<String, Failure> {
@@ -197,14 +197,14 @@ fn json_of(node: &Node) -> String {
         .end()
 }
 
-/// Prints an answer in the format that the user has chosen.
-pub fn show(session: &mut Session<'_>, answer: &Answer) -> Done {
-    let Answer {
+/// Prints a response in the format that the user has chosen.
+pub fn show(session: &mut Session<'_>, response: &KeysResponse) -> CommandResult {
+    let KeysResponse {
         action,
         node,
         before,
         index,
-    } = answer;
+    } = response;
     let before_value = before.as_ref().map(|before| before.value.as_str());
     let out = &mut session.out;
     match &session.global.output[..] {
@@ -236,7 +236,7 @@ pub fn show(session: &mut Session<'_>, answer: &Answer) -> Done {
 }
 
 impl Get {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let query = [
             ("quorum", self.quorum.to_string()),
@@ -244,10 +244,10 @@ impl Get {
             ("sorted", self.sort.to_string()),
         ];
         let path = path(&key_of(&self.key)?, &query);
-        let answer = ask(&client, Method::GET, &path, Body::None).await?;
-        match answer.node.dir {
-            true => Err(Failure::new(BAD_ARGS, format!("{}: is a directory", answer.node.key))),
-            false => show(&mut session, &answer),
+        let response = send(&client, Method::GET, &path, Body::None).await?;
+        match response.node.dir {
+            true => Err(Failure::new(BAD_ARGS, format!("{}: is a directory", response.node.key))),
+            false => show(&mut session, &response),
         }
     }
 }
@@ -258,8 +258,8 @@ async fn put(
     key: &str,
     query: Vec<(&str, String)>,
     form: Vec<(&str, String)>,
-) -> Result<Answer, Error> {
-    ask(client, Method::PUT, &path(key, &query), Body::Form(encoded(&form))).await
+) -> Result<KeysResponse, Error> {
+    send(client, Method::PUT, &path(key, &query), Body::Form(encoded(&form))).await
 }
 
 /// The field of a TTL, if there is one.
@@ -272,7 +272,7 @@ fn value(value: String) -> (&'static str, String) {
 }
 
 impl Set {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
         let form = ttl(self.ttl).into_iter().chain([value(value_or_input(&self.words)?)]);
@@ -284,23 +284,23 @@ impl Set {
 }
 
 impl Mk {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
         let form: Vec<_> = ttl(self.ttl)
             .into_iter()
             .chain([value(value_or_input(&self.words)?)])
             .collect();
-        let answer = match self.in_order {
-            true => ask(&client, Method::POST, &path(&key, &[]), Body::Form(encoded(&form))).await?,
+        let response = match self.in_order {
+            true => send(&client, Method::POST, &path(&key, &[]), Body::Form(encoded(&form))).await?,
             false => put(&client, &key, vec![("prevExist", "false".to_owned())], form).await?,
         };
-        show(&mut session, &answer)
+        show(&mut session, &response)
     }
 }
 
 impl Update {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
         let form = ttl(self.ttl).into_iter().chain([value(value_or_input(&self.words)?)]);
@@ -311,21 +311,21 @@ impl Update {
 
 impl Directory {
     /// `exists`: whether the directory must exist already, or must not.
-    pub async fn run(self, exists: Option<bool>, mut session: Session<'_>) -> Done {
+    pub async fn run(self, exists: Option<bool>, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.key)?;
         let exists = exists.map(|exists| ("prevExist", exists.to_string()));
         let query = [("dir", "true".to_owned())].into_iter().chain(exists).collect();
-        let answer = put(&client, &key, query, ttl(self.ttl).into_iter().collect()).await?;
+        let response = put(&client, &key, query, ttl(self.ttl).into_iter().collect()).await?;
         match &session.global.output[..] {
             "simple" => Ok(()),
-            _ => show(&mut session, &answer),
+            _ => show(&mut session, &response),
         }
     }
 }
 
 impl Ls {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = match self.key.is_empty() {
             true => "/".to_owned(),
@@ -336,15 +336,15 @@ impl Ls {
             ("recursive", self.recursive.to_string()),
             ("sorted", self.sort.to_string()),
         ];
-        let answer = ask(&client, Method::GET, &path(&key, &query), Body::None).await?;
+        let response = send(&client, Method::GET, &path(&key, &query), Body::None).await?;
         if session.global.output != "simple" {
-            return show(&mut session, &answer);
+            return show(&mut session, &response);
         }
         let mut lines = String::new();
-        if !answer.node.dir {
-            lines += &format!("{}\n", answer.node.key);
+        if !response.node.dir {
+            lines += &format!("{}\n", response.node.key);
         }
-        self.list(answer.node.nodes.as_deref().unwrap_or_default(), &mut lines);
+        self.list(response.node.nodes.as_deref().unwrap_or_default(), &mut lines);
         Ok(session.out.write_all(lines.as_bytes())?)
     }
 
@@ -357,18 +357,18 @@ impl Ls {
     }
 }
 
-async fn delete(mut session: Session<'_>, key: &[OsString], query: Vec<(&str, String)>) -> Done {
+async fn delete(mut session: Session<'_>, key: &[OsString], query: Vec<(&str, String)>) -> CommandResult {
     let client = session.client().await?;
     let path = path(&key_of(key)?, &query);
-    let answer = ask(&client, Method::DELETE, &path, Body::None).await?;
-    match answer.node.dir && session.global.output == "simple" {
+    let response = send(&client, Method::DELETE, &path, Body::None).await?;
+    match response.node.dir && session.global.output == "simple" {
         true => Ok(()),
-        false => show(&mut session, &answer),
+        false => show(&mut session, &response),
     }
 }
 
 impl Rm {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let flag = |name, is_set: bool| is_set.then(|| (name, "true".to_owned()));
         let index = (self.with_index > 0).then(|| ("prevIndex", self.with_index.to_string()));
         let before = (!self.with_value.is_empty()).then_some(("prevValue", self.with_value));
@@ -378,7 +378,7 @@ impl Rm {
 }
 
 impl Rmdir {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         delete(session, &self.key, vec![("dir", "true".to_owned())]).await
     }
 }

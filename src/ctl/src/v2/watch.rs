@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use clap::Args;
 
 use super::client::{Client, Error};
-use super::keys::{Answer, key_of, path, show, understood};
-use super::{BAD_ARGS, Done, Failure, Session};
+use super::keys::{KeysResponse, key_of, parse_response, path, show};
+use super::{BAD_ARGS, CommandResult, Failure, Session};
 
 #[derive(Debug, Args)]
 pub struct Watch {
@@ -16,7 +16,7 @@ pub struct Watch {
     #[arg(short, long)]
     forever: bool,
     #[command(flatten)]
-    place: Place,
+    flags: WatchFlags,
 }
 
 #[derive(Debug, Args)]
@@ -26,11 +26,11 @@ pub struct ExecWatch {
     #[arg(last = true, hide = true)]
     program: Vec<OsString>,
     #[command(flatten)]
-    place: Place,
+    flags: WatchFlags,
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct WatchFlags {
     /// Begin after the change with this index
     #[arg(long, default_value_t = 0)]
     after_index: u64,
@@ -49,29 +49,29 @@ struct Changes {
 }
 
 impl Changes {
-    fn new(client: Client, key: String, place: &Place) -> Self {
+    fn new(client: Client, key: String, flags: &WatchFlags) -> Self {
         Self {
             client,
             key,
-            recursive: place.recursive,
-            next: if place.after_index > 0 {
-                place.after_index + 1
+            recursive: flags.recursive,
+            next: if flags.after_index > 0 {
+                flags.after_index + 1
             } else {
                 0
             },
         }
     }
 
-    async fn next(&mut self) -> Result<Answer, Error> {
+    async fn next(&mut self) -> Result<KeysResponse, Error> {
         loop {
             let mut query = vec![("recursive", self.recursive.to_string()), ("wait", "true".to_owned())];
             if self.next > 0 {
                 query.push(("waitIndex", self.next.to_string()));
             }
-            let answer = self.client.wait(&path(&self.key, &query)).await?;
-            // A server that stops, or that has waited long enough, ends the answer without a change.
-            if !answer.body().is_empty() {
-                let change = understood(&answer)?;
+            let response = self.client.wait(&path(&self.key, &query)).await?;
+            // A server that stops, or that has waited long enough, ends the response without a change.
+            if !response.body().is_empty() {
+                let change = parse_response(&response)?;
                 self.next = change.node.modified_index + 1;
                 return Ok(change);
             }
@@ -80,15 +80,15 @@ impl Changes {
 }
 
 impl Watch {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
-        let mut changes = Changes::new(client, key_of(&self.key)?, &self.place);
+        let mut changes = Changes::new(client, key_of(&self.key)?, &self.flags);
         loop {
             let change = changes.next().await?;
             if change.node.dir {
                 continue;
             }
-            if self.place.recursive {
+            if self.flags.recursive {
                 writeln!(session.out, "[{}] {}", change.action, change.node.key)?;
             }
             show(&mut session, &change)?;
@@ -100,7 +100,7 @@ impl Watch {
 }
 
 impl ExecWatch {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         // Without `--`, the key comes last.
         let (key, program) = match (&self.program[..], &self.words[..]) {
@@ -108,7 +108,7 @@ impl ExecWatch {
             ([_, ..], [key, ..]) => (key, &self.program[..]),
             _ => return Err(Failure::named(BAD_ARGS, "key and command to exec required")),
         };
-        let mut changes = Changes::new(client, super::text(key)?, &self.place);
+        let mut changes = Changes::new(client, super::text(key)?, &self.flags);
         loop {
             let change = changes.next().await?;
             if change.node.dir {

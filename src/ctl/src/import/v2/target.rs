@@ -10,23 +10,23 @@ use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
 
-use super::{Entries, Entry, all, plain, top_names};
+use super::{Entries, Entry, all, top_names, v2_error};
 use crate::copy::claim::{self, conflict};
 use crate::copy::{Pages, range_of};
 use crate::import::live::text;
 use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{Answer, encoded, path, understood};
+use crate::v2::keys::{KeysResponse, encoded, parse_response, path};
 
 /// Keys with their values. `None`: an empty directory.
 pub type Values = BTreeMap<String, Option<String>>;
 
-pub enum There {
+pub enum Destination {
     V2(Box<Client>),
     V3(V3),
 }
 
 pub struct Target<'a> {
-    pub there: There,
+    pub destination: Destination,
     /// Both have no slash at the end.
     prefix: &'a str,
     new_prefix: &'a str,
@@ -34,14 +34,14 @@ pub struct Target<'a> {
     replace: bool,
     /// The index or revision at which this import last wrote each key.
     written: BTreeMap<String, u64>,
-    /// The directories that it has made or written into.
+    /// The directories that it has created or written into.
     directories: BTreeSet<String>,
 }
 
 impl<'a> Target<'a> {
-    pub fn new(there: There, prefix: &'a str, new_prefix: &'a str, replace: bool) -> Self {
+    pub fn new(destination: Destination, prefix: &'a str, new_prefix: &'a str, replace: bool) -> Self {
         Self {
-            there,
+            destination,
             prefix,
             new_prefix,
             replace,
@@ -55,7 +55,7 @@ impl<'a> Target<'a> {
     }
 
     /// Writes one change of the old cluster.
-    pub async fn change(&mut self, change: &Answer) -> Result<()> {
+    pub async fn change(&mut self, change: &KeysResponse) -> Result<()> {
         let node = &change.node;
         match &change.action[..] {
             // A watch also reports the deletion of a directory above its key.
@@ -75,11 +75,11 @@ impl<'a> Target<'a> {
         let parents = key.match_indices('/').map(|(at, _)| key[..at].to_owned());
         self.directories.extend(parents);
         let Some(value) = &entry.value else {
-            return self.make_directory(key, entry.ttl).await;
+            return self.create_directory(key, entry.ttl).await;
         };
-        let written = match &self.there {
-            There::V2(client) => self.set_v2(client, &key, value, entry.ttl).await?,
-            There::V3(client) => {
+        let written = match &self.destination {
+            Destination::V2(client) => self.set_v2(client, &key, value, entry.ttl).await?,
+            Destination::V3(client) => {
                 let lease = match entry.ttl {
                     Some(ttl) => client.send(LeaseGrantRequest { ttl, id: 0 }).await.map_err(text)?.id,
                     None => 0,
@@ -97,18 +97,20 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    async fn make_directory(&mut self, key: String, ttl: Option<i64>) -> Result<()> {
+    async fn create_directory(&mut self, key: String, ttl: Option<i64>) -> Result<()> {
         if self.written.contains_key(&key) {
             self.remove(&key).await?;
         }
         // v3 has no directories.
-        let There::V2(client) = &self.there else { return Ok(()) };
-        let made = put(client, &key, ("dir", "true"), ttl, &[("prevExist", "false".to_owned())]).await;
+        let Destination::V2(client) = &self.destination else {
+            return Ok(());
+        };
+        let created = put(client, &key, ("dir", "true"), ttl, &[("prevExist", "false".to_owned())]).await;
         self.directories.insert(key);
-        match made {
+        match created {
             // It exists already. If it is a client's key, the final comparison says so.
-            Err(error) if error.is_about_key() => Ok(()),
-            made => made.map(drop).map_err(plain),
+            Err(error) if error.is_key_error() => Ok(()),
+            created => created.map(drop).map_err(v2_error),
         }
     }
 
@@ -142,9 +144,9 @@ impl<'a> Target<'a> {
         let files = self.written.range(below.clone()).chain(self.written.get_key_value(key));
         let files: Vec<_> = files.map(|(file, index)| (file.clone(), *index)).collect();
         for (file, index) in files {
-            match &self.there {
-                There::V2(client) => delete(client, &file, ("prevIndex", index.to_string())).await?,
-                There::V3(client) => {
+            match &self.destination {
+                Destination::V2(client) => delete(client, &file, ("prevIndex", index.to_string())).await?,
+                Destination::V3(client) => {
                     self.write_v3(client, &file, claim::delete(file.clone().into(), Vec::new()))
                         .await?;
                 }
@@ -153,7 +155,7 @@ impl<'a> Target<'a> {
         }
         let directories = self.directories.range(below).rev().chain(self.directories.get(key));
         for directory in directories.filter(|name| !name.is_empty()).cloned().collect::<Vec<_>>() {
-            if let There::V2(client) = &self.there {
+            if let Destination::V2(client) = &self.destination {
                 // Not recursive, so it fails if a client has a key there.
                 let flag = if self.replace { "recursive" } else { "dir" };
                 delete(client, &directory, (flag, "true".to_owned())).await?;
@@ -164,15 +166,15 @@ impl<'a> Target<'a> {
     }
 
     /// Fails if the new cluster would refuse the largest of these keys. It writes nothing.
-    pub async fn rehearse(&self, entries: &Entries) -> Result<()> {
+    pub async fn validate(&self, entries: &Entries) -> Result<()> {
         let files = entries
             .iter()
             .filter_map(|(key, entry)| Some((self.renamed(key), entry.value.as_ref()?)));
         let Some((key, value)) = files.max_by_key(|(key, value)| key.len() + value.len()) else {
             return Ok(());
         };
-        match &self.there {
-            There::V2(client) => match put(
+        match &self.destination {
+            Destination::V2(client) => match put(
                 client,
                 &key,
                 ("value", value),
@@ -181,14 +183,14 @@ impl<'a> Target<'a> {
             )
             .await
             {
-                Err(error) if !error.is_about_key() || error.is_unauthorized() => {
+                Err(error) if !error.is_key_error() || error.is_unauthorized() => {
                     bail!("the new cluster refuses {key}: {error}")
                 }
                 _ => Ok(()),
             },
-            There::V3(client) => {
+            Destination::V3(client) => {
                 let txn = unless_modified(&key, 0, claim::put(key.clone().into(), value.clone().into()));
-                let tried = claim::rehearse(client, txn).await;
+                let tried = claim::validate(client, txn).await;
                 tried.map_err(|status| anyhow!("the new cluster refuses {key}: {}", status.message()))
             }
         }
@@ -197,15 +199,15 @@ impl<'a> Target<'a> {
     /// Deletes the keys that [`Self::entries`] has found, for `--replace`.
     pub async fn clear(&self, present: &Values) -> Result<()> {
         let prefix = self.new_prefix;
-        match &self.there {
-            There::V2(client) => {
+        match &self.destination {
+            Destination::V2(client) => {
                 let itself = present.contains_key(prefix).then(String::new);
                 for name in top_names(present, prefix).into_iter().chain(itself) {
                     delete(client, &format!("{prefix}{name}"), ("recursive", "true".to_owned())).await?;
                 }
                 Ok(())
             }
-            There::V3(client) => {
+            Destination::V3(client) => {
                 let (start, end) = range_of(format!("{prefix}/").as_bytes());
                 let mut success = vec![claim::delete(start, end)];
                 success.extend(
@@ -227,12 +229,12 @@ impl<'a> Target<'a> {
 
     /// All keys that the new cluster has at and below the prefix.
     pub async fn entries(&self) -> Result<Values> {
-        let client = match &self.there {
-            There::V2(client) => {
+        let client = match &self.destination {
+            Destination::V2(client) => {
                 let (entries, _) = all(client, self.new_prefix).await?;
                 return Ok(entries.into_iter().map(|(key, entry)| (key, entry.value)).collect());
             }
-            There::V3(client) => client,
+            Destination::V3(client) => client,
         };
         let mut found = Values::new();
         let start = if self.new_prefix.is_empty() {
@@ -275,7 +277,7 @@ pub async fn put(
     let response = client
         .send(Method::PUT, &path(key, condition), Body::Form(encoded(&form)))
         .await?;
-    Ok(understood(&response)?.node.modified_index)
+    Ok(parse_response(&response)?.node.modified_index)
 }
 
 pub async fn delete(client: &Client, key: &str, option: (&str, String)) -> Result<()> {
@@ -288,6 +290,6 @@ pub async fn delete(client: &Client, key: &str, option: (&str, String)) -> Resul
 fn refused(key: &str, error: Error) -> anyhow::Error {
     match error.is_conflict() {
         true => anyhow!(conflict(key)),
-        false => plain(error),
+        false => v2_error(error),
     }
 }

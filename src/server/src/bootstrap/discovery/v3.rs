@@ -77,7 +77,7 @@ impl KeyService {
         })
     }
 
-    fn send<C: Call>(&self, request: C) -> Result<C::Answer, RequestError> {
+    fn send<C: Call>(&self, request: C) -> Result<C::Response, RequestError> {
         self.runtime.block_on(self.client.send(request)).map_err(failed)
     }
 

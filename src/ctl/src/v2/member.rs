@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::client::{Body, Client, Error, Member as Listed, read};
-use super::{BAD_ARGS, Done, Failure, NOT_HEALTHY, SERVER_ERROR, Session, text};
+use super::client::{Body, Client, Error, Member as MemberInfo, read};
+use super::{BAD_ARGS, CommandResult, Failure, NOT_HEALTHY, SERVER_ERROR, Session, text};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,28 +40,28 @@ pub struct Health {
     forever: bool,
 }
 
-fn misuse(text: &str) -> Failure {
+fn usage_error(text: &str) -> Failure {
     Failure::new(BAD_ARGS, text)
 }
 
 impl Member {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         match self {
             Self::List { words } => match &words[..] {
                 [] => list(session).await,
-                _ => Err(misuse("No arguments accepted")),
+                _ => Err(usage_error("No arguments accepted")),
             },
             Self::Add { words } => match &words[..] {
                 [name, url] => add(session, text(name)?, text(url)?).await,
-                _ => Err(misuse("Provide a name and a single member peerURL")),
+                _ => Err(usage_error("Provide a name and a single member peerURL")),
             },
             Self::Remove { words } => match &words[..] {
                 [id] => remove(session, text(id)?).await,
-                _ => Err(misuse("Provide a single member ID")),
+                _ => Err(usage_error("Provide a single member ID")),
             },
             Self::Update { words } => match &words[..] {
                 [id, urls] => update(session, text(id)?, text(urls)?).await,
-                _ => Err(misuse(
+                _ => Err(usage_error(
                     "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
                 )),
             },
@@ -69,16 +69,16 @@ impl Member {
     }
 }
 
-async fn leader(client: &Client) -> Result<Listed, Error> {
+async fn leader(client: &Client) -> Result<MemberInfo, Error> {
     read(&client.send(Method::GET, "/v2/members/leader", Body::None).await?)
 }
 
-async fn list(mut session: Session<'_>) -> Done {
+async fn list(mut session: Session<'_>) -> CommandResult {
     let client = session.client().await?;
     let members = client.members().await.map_err(Failure::plain)?;
     let leader = leader(&client).await;
-    let leader = leader.map_err(|error| misuse(&format!("Failed to get leader:  {error}")))?;
-    for Listed {
+    let leader = leader.map_err(|error| usage_error(&format!("Failed to get leader:  {error}")))?;
+    for MemberInfo {
         id,
         name,
         peer_urls,
@@ -97,11 +97,11 @@ async fn list(mut session: Session<'_>) -> Done {
     Ok(())
 }
 
-async fn add(mut session: Session<'_>, name: String, url: String) -> Done {
+async fn add(mut session: Session<'_>, name: String, url: String) -> CommandResult {
     let client = session.client().await?;
     let body = Body::Json(json!({ "peerURLs": [url] }));
     let added = client.send(Method::POST, "/v2/members", body).await;
-    let added: Listed = added.and_then(|answer| read(&answer)).map_err(Failure::plain)?;
+    let added: MemberInfo = added.and_then(|response| read(&response)).map_err(Failure::plain)?;
     writeln!(session.out, "Added member named {name} with ID {} to cluster", added.id)?;
     let members = client.members().await.map_err(Failure::plain)?;
     let pairs = members.iter().flat_map(|member| {
@@ -116,11 +116,11 @@ async fn add(mut session: Session<'_>, name: String, url: String) -> Done {
     )?)
 }
 
-async fn remove(mut session: Session<'_>, id: String) -> Done {
+async fn remove(mut session: Session<'_>, id: String) -> CommandResult {
     let client = session.client().await?;
     let members = client.members().await;
     let members =
-        members.map_err(|error| misuse(&format!("Error while verifying ID against known members: {error}")))?;
+        members.map_err(|error| usage_error(&format!("Error while verifying ID against known members: {error}")))?;
     if let Some(member) = members.iter().find(|member| member.name == id) {
         writeln!(
             session.err,
@@ -130,16 +130,16 @@ async fn remove(mut session: Session<'_>, id: String) -> Done {
     }
     if !members.iter().any(|member| member.id == id) {
         let text = format!("Couldn't find a member in the cluster with an ID of {id}.");
-        return Err(misuse(&text));
+        return Err(usage_error(&text));
     }
     let removed = client
         .send(Method::DELETE, &format!("/v2/members/{id}"), Body::None)
         .await;
-    removed.map_err(|error| misuse(&format!("Received an error trying to remove member {id}: {error}")))?;
+    removed.map_err(|error| usage_error(&format!("Received an error trying to remove member {id}: {error}")))?;
     Ok(writeln!(session.out, "Removed member {id} from cluster")?)
 }
 
-async fn update(mut session: Session<'_>, id: String, urls: String) -> Done {
+async fn update(mut session: Session<'_>, id: String, urls: String) -> CommandResult {
     let client = session.client().await?;
     let urls: Vec<_> = urls.split(',').collect();
     let body = Body::Json(json!({ "peerURLs": urls }));
@@ -149,10 +149,10 @@ async fn update(mut session: Session<'_>, id: String, urls: String) -> Done {
 }
 
 impl Health {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let Session { global, out, err } = session;
         let client = Client::new(global, err).await?;
-        client.tell_endpoints();
+        client.log_endpoints();
         let members = match client.members().await {
             Ok(members) => members,
             Err(error) => {
@@ -187,22 +187,22 @@ impl Health {
     }
 }
 
-/// What is to say of a member, and whether it is healthy.
-async fn check(client: &Client, member: &Listed) -> (String, bool) {
-    let Listed { id, client_urls, .. } = member;
+/// The report on a member, and whether it is healthy.
+async fn check(client: &Client, member: &MemberInfo) -> (String, bool) {
+    let MemberInfo { id, client_urls, .. } = member;
     if client_urls.is_empty() {
         let line = format!("member {id} is unreachable: no available published client urls\n");
         return (line, false);
     }
     let mut lines = String::new();
     for url in client_urls {
-        let said = client.health(url).await;
-        let said = said.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()));
-        match said {
+        let health = client.health(url).await;
+        let health = health.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()));
+        match health {
             Err(why) => lines += &format!("failed to check the health of member {id} on {url}: {why}\n"),
-            Ok(said) => {
-                let said: Value = said;
-                let is_healthy = said["health"] == "true" || said["health"] == true;
+            Ok(health) => {
+                let health: Value = health;
+                let is_healthy = health["health"] == "true" || health["health"] == true;
                 let state = if is_healthy { "healthy" } else { "unhealthy" };
                 lines += &format!("member {id} is {state}: got {state} result from {url}\n");
                 return (lines, is_healthy);

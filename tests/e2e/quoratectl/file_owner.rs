@@ -13,7 +13,7 @@ use crate::support::TestDir;
 
 const MEMBER: (u32, u32) = (1001, 2000);
 
-fn give(path: &Path, (user, group): (u32, u32)) {
+fn set_owner(path: &Path, (user, group): (u32, u32)) {
     for path in all_paths(path) {
         chown(path, Some(user), Some(group)).unwrap();
     }
@@ -34,7 +34,7 @@ fn offline_commands_keep_the_owner() {
     let mut node = filled(dir.path());
     node.terminate();
     let (data_dir, flag) = (node.config.data_dir(), flag(&node));
-    give(&data_dir, MEMBER);
+    set_owner(&data_dir, MEMBER);
     let run = |command: &[&str]| {
         let _ = fs::remove_file(data_dir.join("lock"));
         ok(&[command, &[&flag]].concat());
@@ -50,7 +50,7 @@ fn offline_commands_keep_the_owner() {
     run(&["repair", "--accept-loss"]);
 
     // An interrupted command leaves this.
-    give(&file(&node, "store.redb"), (0, 0));
+    set_owner(&file(&node, "store.redb"), (0, 0));
     assert!(fails(&["check", &flag]).contains("store.redb belongs to root"));
     run(&["repair"]);
 
@@ -72,21 +72,21 @@ fn new_files_go_to_the_owner_of_the_destination_or_else_of_the_source() {
     node.etcdctl().ok(&["snapshot", "save", snapshot.to_str().unwrap()]);
     node.terminate();
     let data_dir = node.config.data_dir();
-    give(&data_dir, MEMBER);
+    set_owner(&data_dir, MEMBER);
     let import = |to: &Path| ok(&["import", &flag(&node), &format!("--to={}", to.display())]);
 
     assert!(import(&dir.path().join("new/data")).contains("user 1001 and group 2000"));
     assert_owner(&dir.path().join("new"), MEMBER);
     let existing = dir.path().join("existing");
     fs::create_dir(&existing).unwrap();
-    give(&existing, (1002, 1002));
+    set_owner(&existing, (1002, 1002));
     import(&existing);
     assert_owner(&existing, (1002, 1002));
 
     // The root directory of a new file system.
     node.wipe();
     fs::create_dir(&data_dir).unwrap();
-    give(&data_dir, MEMBER);
+    set_owner(&data_dir, MEMBER);
     fs::create_dir(data_dir.join("lost+found")).unwrap();
     assert!(restore(&snapshot, &node.config).contains("user 1001 and group 2000"));
     assert_owner(&data_dir.join("member"), MEMBER);

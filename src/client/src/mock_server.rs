@@ -1,4 +1,4 @@
-//! Stand-ins for members. They send HTTP/2 frames that a real server sends only at moments which a test can't control.
+//! Mock servers. They send HTTP/2 frames that a real server sends only at moments which a test can't control.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,10 +18,11 @@ const END_HEADERS: u8 = 4;
 /// How the member responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behavior {
-    Answers,
-    /// Answers the first request, then excludes the second with a GOAWAY that names the first as the last one processed.
+    Responds,
+    /// Responds to the first request, then excludes the second with a GOAWAY that names the first as the last one
+    /// processed.
     ExcludesSecond,
-    /// Reads the first request and closes the connection without an answer.
+    /// Reads the first request and closes the connection without a response.
     ClosesOnFirst,
 }
 
@@ -60,7 +61,7 @@ async fn serve(mut stream: TcpStream, behavior: Behavior, seen: &AtomicUsize) ->
                         let body = [u32::to_be_bytes(last), [0; 4]].concat(); // NO_ERROR
                         send(&mut stream, GOAWAY, 0, 0, &body).await?;
                     }
-                    _ => answer(&mut stream, id).await?,
+                    _ => respond(&mut stream, id).await?,
                 }
                 first.get_or_insert(id);
             }
@@ -69,8 +70,8 @@ async fn serve(mut stream: TcpStream, behavior: Behavior, seen: &AtomicUsize) ->
     }
 }
 
-/// Sends an empty message, which is a valid answer to every request.
-async fn answer(stream: &mut TcpStream, id: u32) -> std::io::Result<()> {
+/// Sends an empty message, which is a valid response to every request.
+async fn respond(stream: &mut TcpStream, id: u32) -> std::io::Result<()> {
     send(stream, HEADERS, END_HEADERS, id, b"\x88").await?; // `:status: 200` of the static table
     send(stream, DATA, 0, id, &[0; 5]).await?;
     send(stream, HEADERS, END_HEADERS | END_STREAM, id, b"\0\x0bgrpc-status\x010").await

@@ -1,4 +1,4 @@
-//! Makes room in the destination, after all checks have passed.
+//! Checks both clusters, and clears the destination only after all checks have passed.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -7,14 +7,14 @@ use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::{Follower, compare, delete_key, text};
-use crate::copy::claim::{Claim, MARKERS, Origin, is_marker, marker_key, ranges_without_markers};
-use crate::copy::{Copy, Pages};
-use crate::import::{Live, occupied};
+use super::{ChangeStream, compare, delete_key, text};
+use crate::copy::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
+use crate::copy::{Copier, Pages};
+use crate::import::{LiveFlags, occupied};
 use crate::progress::note;
 
-/// What both clusters have before the import writes anything.
-pub struct Survey {
+/// The state of both clusters before the import writes anything.
+pub struct Preflight {
     pub old_keys: i64,
     /// Keys that are in the way.
     pub new_keys: i64,
@@ -23,28 +23,28 @@ pub struct Survey {
     has_plain_marker: bool,
 }
 
-impl Survey {
-    pub async fn take(copy: &Copy, live: &Live) -> Result<Self> {
+impl Preflight {
+    pub async fn take(copy: &Copier, live: &LiveFlags) -> Result<Self> {
         let (old_keys, old) = count(&copy.from, &copy.prefix).await.context("read the old cluster")?;
         let (new_keys, new) = count(&copy.to, &copy.new_prefix)
             .await
             .context("read the new cluster")?;
-        let origin = Origin {
+        let origin = ImportSource {
             old_cluster: old.cluster_id,
             new_cluster: new.cluster_id,
             prefix: live.prefix.clone(),
         };
-        let plain = read_marker(copy, MARKERS.into()).await?;
+        let v2_error = read_marker(copy, MARKERS.into()).await?;
         Ok(Self {
             old_keys,
             new_keys,
             claim: Claim::new(origin, old.revision, new.revision),
-            has_plain_marker: plain.is_some_and(|marker| marker.value == copy.new_prefix),
+            has_plain_marker: v2_error.is_some_and(|marker| marker.value == copy.new_prefix),
         })
     }
 
-    /// Why the keys in the destination must not be deleted; `None` if they may.
-    pub async fn obstacle(&self, copy: &Copy, live: &Live) -> Result<Option<String>> {
+    /// The reason why the keys in the destination must not be deleted; `None` if they may.
+    pub async fn obstacle(&self, copy: &Copier, live: &LiveFlags) -> Result<Option<String>> {
         if self.new_keys == 0 || live.replace {
             return Ok(None);
         }
@@ -75,12 +75,12 @@ impl Survey {
     }
 
     /// Leaves the destination without keys below the prefix, or fails and leaves it unchanged.
-    pub async fn make_room(mut self, copy: &Copy, live: &Live) -> Result<Claim> {
+    pub async fn clear_destination(mut self, copy: &Copier, live: &LiveFlags) -> Result<Claim> {
         if let Some(obstacle) = self.obstacle(copy, live).await? {
             bail!(obstacle);
         }
         if self.new_keys > 0 {
-            self.rehearse(copy, live).await.context("nothing was deleted")?;
+            self.validate(copy, live).await.context("nothing was deleted")?;
         }
         self.claim
             .begin(copy, live.replace)
@@ -97,14 +97,14 @@ impl Survey {
     }
 
     /// Tries each kind of request that the import will send, without an effect.
-    async fn rehearse(&self, copy: &Copy, live: &Live) -> Result<()> {
+    async fn validate(&self, copy: &Copier, live: &LiveFlags) -> Result<()> {
         let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
         let mut largest = None;
         while let Some(page) = pages.next().await.map_err(text).context("read the old cluster")? {
             let pairs = page.into_iter().filter(|kv| !is_marker(&kv.key));
             largest = pairs.chain(largest).max_by_key(|kv| kv.key.len() + kv.value.len());
         }
-        Follower::new(copy, pages.revision).await?;
+        ChangeStream::new(copy, pages.revision).await?;
         read_leases(&copy.from)
             .await
             .context("read the leases of the old cluster")?;
@@ -113,7 +113,7 @@ impl Survey {
         }
         let Some(kv) = largest else { return Ok(()) };
         let context = format!("the new cluster refuses {}", kv.key.escape_ascii());
-        self.claim.rehearse(copy, kv).await.map_err(text).context(context)
+        self.claim.validate(copy, kv).await.map_err(text).context(context)
     }
 }
 
@@ -134,7 +134,7 @@ async fn count(client: &Client, prefix: &[u8]) -> Result<(i64, ResponseHeader)> 
     Ok((count, header.unwrap_or_default()))
 }
 
-async fn read_marker(copy: &Copy, key: Bytes) -> Result<Option<KeyValue>> {
+async fn read_marker(copy: &Copier, key: Bytes) -> Result<Option<KeyValue>> {
     let context = format!("read {} in the new cluster", key.escape_ascii());
     let response = copy
         .to

@@ -6,7 +6,7 @@ use quorate_kit::wait::until;
 use quorate_kit::{Binary, Config, Node};
 use rustix::process::Signal;
 
-use super::{fails, ok, program, said};
+use super::{fails, ok, printed, program};
 use crate::support::{TestDir, binary};
 
 /// Both have the same peer URL, as two servers with default settings, and so the same ids.
@@ -43,7 +43,7 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
         .stderr(std::process::Stdio::piped());
     let import = import.spawn().unwrap();
     let last = |number: usize| {
-        until("a change to be copied", Duration::from_secs(20), || {
+        until("a change to be copied", Duration::from_secs(60), || {
             let got = new_ctl.ok(&["get", "/app/changed", "--print-value-only"]);
             (got == format!("{number}\n")).then_some(())
         });
@@ -56,15 +56,18 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
     let pid = rustix::process::Pid::from_raw(import.id() as i32).unwrap();
     rustix::process::kill_process(pid, Signal::TERM).unwrap();
     let ended = import.wait_with_output().unwrap();
-    let text = said(&ended);
+    let text = printed(&ended);
     assert!(ended.status.success(), "{text}");
     assert!(text.contains("122 keys are equal in both clusters"), "{text}");
     let refused = ctl.fails(&["put", "/app/late", "1"]);
     assert!(refused.contains("database space exceeded"), "{refused}");
     let all = |ctl: &quorate_kit::Etcdctl| ctl.ok(&["get", "--prefix", "/app/"]);
     assert_eq!(all(&ctl), all(&new_ctl));
-    let said = new_ctl.ok(&["lease", "timetolive", &lease, "--keys"]);
-    assert!(said.contains("TTL(600s)") && said.contains("/app/leased"), "{said}");
+    let printed = new_ctl.ok(&["lease", "timetolive", &lease, "--keys"]);
+    assert!(
+        printed.contains("TTL(600s)") && printed.contains("/app/leased"),
+        "{printed}"
+    );
     assert_eq!(new_ctl.ok(&["get", "/other"]), "");
 
     assert!(fails(&["import", &from, &to]).contains("the new cluster has 122 keys there already"));

@@ -1,4 +1,4 @@
-//! What concerns the cluster as a whole: `alarm`, `defrag`, `move-leader`, `downgrade`.
+//! Maintenance commands: `alarm`, `defrag`, `move-leader`, `downgrade`.
 
 use std::ffi::OsString;
 use std::time::Instant;
@@ -13,7 +13,7 @@ use super::endpoint::endpoints;
 use super::json::Object;
 use super::member::{id, resolve};
 use super::output::{Show, Text};
-use super::{Done, FAILED, Failure, Session, text};
+use super::{CommandResult, FAILED, Failure, Session, text};
 use crate::dialect::Dialect;
 
 #[derive(Debug, Subcommand)]
@@ -59,7 +59,7 @@ pub fn kind(alarm: i32) -> &'static str {
 }
 
 impl Alarm {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let (words, name, action) = match self {
             Self::List { words } => (words, "list", AlarmAction::Get),
             Self::Disarm { words } => (words, "disarm", AlarmAction::Deactivate),
@@ -71,19 +71,19 @@ impl Alarm {
             action: AlarmAction::Get as i32,
             ..Default::default()
         };
-        let mut answer = session.send(list).await?;
+        let mut response = session.send(list).await?;
         if action == AlarmAction::Deactivate {
-            // Each alarm is ended by itself. As in etcdctl, the answer shows all of them, and has no header.
-            for alarm in std::mem::take(&mut answer).alarms {
+            // Each alarm is disarmed by itself. As in etcdctl, the response shows all of them, and has no header.
+            for alarm in std::mem::take(&mut response).alarms {
                 let end = AlarmRequest {
                     action: action as i32,
                     member_id: alarm.member_id,
                     alarm: alarm.alarm,
                 };
-                answer.alarms.extend(session.send(end).await?.alarms);
+                response.alarms.extend(session.send(end).await?.alarms);
             }
         }
-        session.printer.show(&answer, session.out)
+        session.printer.show(&response, session.out)
     }
 }
 
@@ -114,10 +114,10 @@ impl Show for AlarmResponse {
 }
 
 impl Defrag {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let mut failures = 0;
         for endpoint in endpoints(&session, self.cluster).await? {
-            let client = session.global.client_of(vec![endpoint.clone()])?;
+            let client = session.global.client_for(vec![endpoint.clone()])?;
             let began = Instant::now();
             let done = client.send(DefragmentRequest {}).await;
             let took = GoDuration(began.elapsed());
@@ -147,7 +147,7 @@ impl Defrag {
 }
 
 impl MoveLeader {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let [word] = &self.id[..] else {
             return Err(Failure::args("move-leader command needs 1 argument"));
         };
@@ -157,12 +157,12 @@ impl MoveLeader {
         };
         let endpoints = session.global.endpoints().await?;
         for endpoint in &endpoints {
-            let client = session.global.client_of(vec![endpoint.clone()])?;
+            let client = session.global.client_for(vec![endpoint.clone()])?;
             let status = client.send(StatusRequest {}).await?;
             if status.header.unwrap_or_default().member_id == status.leader {
-                let answer = client.send(MoveLeaderRequest { target_id }).await?;
+                let response = client.send(MoveLeaderRequest { target_id }).await?;
                 let line = format!("Leadership transferred from {:x} to {target_id:x}", status.leader);
-                return session.tell(&line, &answer);
+                return session.print_result(&line, &response);
             }
         }
         Err(Failure::args(format!(
@@ -173,7 +173,7 @@ impl MoveLeader {
 }
 
 impl Downgrade {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let (name, action, words) = match self {
             Self::Validate { version } => ("validate", DowngradeAction::Validate, Some(version)),
             Self::Enable { version } => ("enable", DowngradeAction::Enable, Some(version)),
@@ -189,9 +189,9 @@ impl Downgrade {
             action: action as i32,
             version,
         };
-        let answer = session.send(request).await?;
-        let line = format!("Downgrade {name} success, cluster version {}", answer.version);
-        session.tell(&line, &answer)
+        let response = session.send(request).await?;
+        let line = format!("Downgrade {name} success, cluster version {}", response.version);
+        session.print_result(&line, &response)
     }
 }
 

@@ -20,7 +20,7 @@ pub const TOKEN: &str = "token";
 pub enum Credentials {
     #[default]
     None,
-    /// The client asks a server for a token, and for another one when that has expired.
+    /// The client requests a token, and another one when that has expired.
     Password { user: String, password: String },
     /// A token that was made elsewhere, such as a JWT.
     Token(String),
@@ -45,43 +45,43 @@ pub struct InvalidToken;
 
 /// The token in use.
 #[derive(Debug)]
-enum Held {
-    /// The next request must ask for one.
+enum TokenState {
+    /// The next request must fetch one.
     Missing,
     /// `None` if the server has authentication switched off.
     Present(Option<Token>),
 }
 
 #[derive(Debug)]
-pub struct Login {
+pub struct Authenticator {
     credentials: Credentials,
-    /// Held while a request asks for a token, so that the others wait for it instead of asking, too.
-    held: Mutex<Held>,
+    /// Held while a request fetches a token, so that the others wait for it instead of fetching their own.
+    state: Mutex<TokenState>,
 }
 
-impl Login {
+impl Authenticator {
     pub fn new(credentials: Credentials) -> Result<Self, InvalidToken> {
-        let held = match &credentials {
-            Credentials::None => Held::Present(None),
-            Credentials::Password { .. } => Held::Missing,
-            Credentials::Token(token) => Held::Present(Some(usable(token)?)),
+        let state = match &credentials {
+            Credentials::None => TokenState::Present(None),
+            Credentials::Password { .. } => TokenState::Missing,
+            Credentials::Token(token) => TokenState::Present(Some(parse_token(token)?)),
         };
         Ok(Self {
             credentials,
-            held: Mutex::new(held),
+            state: Mutex::new(state),
         })
     }
 
-    /// The token to send. Asks the server behind `channel` for one if necessary.
+    /// The token to send. Requests one over `channel` if necessary.
     pub async fn token(&self, channel: &Channel) -> Result<Option<Token>, Status> {
         let Credentials::Password { user, password } = &self.credentials else {
-            return Ok(match &*self.held.lock().await {
-                Held::Present(token) => token.clone(),
-                Held::Missing => None,
+            return Ok(match &*self.state.lock().await {
+                TokenState::Present(token) => token.clone(),
+                TokenState::Missing => None,
             });
         };
-        let mut held = self.held.lock().await;
-        if let Held::Present(token) = &*held {
+        let mut state = self.state.lock().await;
+        if let TokenState::Present(token) = &*state {
             return Ok(token.clone());
         }
         let request = AuthenticateRequest {
@@ -89,27 +89,27 @@ impl Login {
             password: password.clone(),
         };
         let token = match unary(channel.clone(), Request::new(request)).await {
-            Ok(answer) => Some(usable(&answer.token).map_err(|error| Status::internal(error.to_string()))?),
+            Ok(response) => Some(parse_token(&response.token).map_err(|error| Status::internal(error.to_string()))?),
             Err(status) if status.is(Error::AuthNotEnabled) => None,
             Err(status) => return Err(status),
         };
-        *held = Held::Present(token.clone());
+        *state = TokenState::Present(token.clone());
         Ok(token)
     }
 
     /// Called when a server refused `token`. Returns whether the client can get another one.
     pub async fn renew(&self, token: &Option<Token>) -> bool {
-        let can_ask = matches!(self.credentials, Credentials::Password { .. });
-        let mut held = self.held.lock().await;
+        let has_password = matches!(self.credentials, Credentials::Password { .. });
+        let mut state = self.state.lock().await;
         // Another request may have got a new token already.
-        if can_ask && matches!(&*held, Held::Present(now) if now == token) {
-            *held = Held::Missing;
+        if has_password && matches!(&*state, TokenState::Present(now) if now == token) {
+            *state = TokenState::Missing;
         }
-        can_ask
+        has_password
     }
 }
 
-fn usable(token: &str) -> Result<Token, InvalidToken> {
+fn parse_token(token: &str) -> Result<Token, InvalidToken> {
     let token: Result<Token, _> = token.parse();
     let mut token = token.map_err(|_| InvalidToken)?;
     token.set_sensitive(true);

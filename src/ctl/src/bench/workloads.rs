@@ -1,4 +1,4 @@
-//! What one client does.
+//! The requests that one client sends in each workload.
 
 use std::sync::{Arc, LazyLock};
 
@@ -36,7 +36,7 @@ impl Keys {
     }
 
     /// The directory of the v2 keys.
-    pub fn v2_folder(&self) -> String {
+    pub fn v2_dir(&self) -> String {
         format!("/v2/keys/{}", self.prefix.trim_matches('/'))
     }
 
@@ -101,7 +101,7 @@ impl Client {
     }
 
     /// Changes a key. `note` gets the new value just before it is sent.
-    pub async fn put_noted(&mut self, note: impl FnOnce(&Bytes)) -> Result<()> {
+    pub async fn put_with_hook(&mut self, note: impl FnOnce(&Bytes)) -> Result<()> {
         let number = self.random.below(self.keys.count);
         let request = self.put_request(number);
         note(&request.value);
@@ -123,9 +123,13 @@ impl Client {
             serializable: self.keys.is_serializable,
             ..Default::default()
         };
-        let answer: RangeResponse = self.caller.unary(Rpc::Range, &request).await?;
-        let wanted = (last - first) as usize;
-        ensure!(answer.kvs.len() == wanted, "got {} of {wanted} keys", answer.kvs.len());
+        let response: RangeResponse = self.caller.unary(Rpc::Range, &request).await?;
+        let expected = (last - first) as usize;
+        ensure!(
+            response.kvs.len() == expected,
+            "got {} of {expected} keys",
+            response.kvs.len()
+        );
         Ok(())
     }
 
@@ -149,8 +153,8 @@ impl Client {
             success: vec![op(Request::RequestPut(put))],
             failure: vec![op(Request::RequestRange(get))],
         };
-        let answer: TxnResponse = self.caller.unary(Rpc::Txn, &request).await?;
-        ensure!(answer.succeeded, "a condition that is always true was not");
+        let response: TxnResponse = self.caller.unary(Rpc::Txn, &request).await?;
+        ensure!(response.succeeded, "a condition that is always true was not");
         Ok(())
     }
 
@@ -206,21 +210,21 @@ impl V2Client {
 impl Worker for V2Client {
     async fn step(&mut self) -> Result<Step> {
         let number = self.random.below(self.keys.count);
-        let path = format!("{}/{:03}/{number}", self.keys.v2_folder(), number % 100);
+        let path = format!("{}/{:03}/{number}", self.keys.v2_dir(), number % 100);
         if self.keys.is_read(&mut self.random) {
-            let answer = self.connection.send("GET", &path, "").await?;
+            let response = self.connection.send("GET", &path, "").await?;
             ensure!(
-                matches!(answer.status, 200 | 404),
+                matches!(response.status, 200 | 404),
                 "the server answers a read with {}",
-                answer.status
+                response.status
             );
         } else {
             let form = format!("value={number:0width$}", width = self.keys.value_bytes);
-            let answer = self.connection.send("PUT", &path, &form).await?;
+            let response = self.connection.send("PUT", &path, &form).await?;
             ensure!(
-                matches!(answer.status, 200 | 201),
+                matches!(response.status, 200 | 201),
                 "the server answers a write with {}",
-                answer.status
+                response.status
             );
         }
         Ok(Step::Done)

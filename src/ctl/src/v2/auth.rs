@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::client::{Body, Client, read};
 use super::keys::escaped;
-use super::{BAD_ARGS, Done, Failure, Session, text};
-use crate::etcdctl::ask_password;
+use super::{BAD_ARGS, CommandResult, Failure, Session, text};
+use crate::etcdctl::prompt_password;
 
 #[derive(Debug, Subcommand)]
 pub enum User {
@@ -52,13 +52,13 @@ pub enum Role {
     /// Remove a role
     Remove { name: Vec<OsString> },
     /// Let a role read or write a path
-    Grant(Rights),
+    Grant(PermissionFlags),
     /// Take this back
-    Revoke(Rights),
+    Revoke(PermissionFlags),
 }
 
 #[derive(Debug, Args)]
-pub struct Rights {
+pub struct PermissionFlags {
     name: Vec<OsString>,
     /// The path. A star at its end stands for all that follows
     #[arg(long, default_value = "")]
@@ -79,14 +79,14 @@ pub enum Auth {
     Disable { words: Vec<OsString> },
 }
 
-fn misuse(text: &str) -> Failure {
+fn usage_error(text: &str) -> Failure {
     Failure::new(BAD_ARGS, text)
 }
 
 fn one(words: &[OsString], what: &str) -> Result<String, Failure> {
     match words {
         [name] => text(name),
-        _ => Err(misuse(what)),
+        _ => Err(usage_error(what)),
     }
 }
 
@@ -94,10 +94,10 @@ fn user_name(words: &[OsString]) -> Result<String, Failure> {
     one(words, "Please provide a username")
 }
 
-fn none(words: &[OsString]) -> Done {
+fn none(words: &[OsString]) -> CommandResult {
     match words {
         [] => Ok(()),
-        _ => Err(misuse("No arguments accepted")),
+        _ => Err(usage_error("No arguments accepted")),
     }
 }
 
@@ -108,19 +108,19 @@ fn path(kind: &str, name: &str) -> String {
 
 async fn send(client: &Client, method: Method, path: &str, body: Option<Value>) -> Result<Value, Failure> {
     let body = body.map_or(Body::None, Body::Json);
-    let answer = client.send(method, path, body).await.map_err(Failure::plain)?;
-    match answer.body().is_empty() {
+    let response = client.send(method, path, body).await.map_err(Failure::plain)?;
+    match response.body().is_empty() {
         true => Ok(Value::Null),
-        false => read(&answer).map_err(Failure::plain),
+        false => read(&response).map_err(Failure::plain),
     }
 }
 
 /// Prints the field `name` of each item in the list `kind`. Older servers list only the names.
-async fn list(mut session: Session<'_>, words: &[OsString], kind: &str, name: &str) -> Done {
+async fn list(mut session: Session<'_>, words: &[OsString], kind: &str, name: &str) -> CommandResult {
     none(words)?;
     let client = session.client().await?;
-    let answer = send(&client, Method::GET, &format!("/v2/auth/{kind}"), None).await?;
-    for item in answer[kind].as_array().into_iter().flatten() {
+    let response = send(&client, Method::GET, &format!("/v2/auth/{kind}"), None).await?;
+    for item in response[kind].as_array().into_iter().flatten() {
         let item = item.as_str().or(item[name].as_str());
         writeln!(session.out, "{}", item.unwrap_or_default())?;
     }
@@ -128,12 +128,12 @@ async fn list(mut session: Session<'_>, words: &[OsString], kind: &str, name: &s
 }
 
 fn new_password() -> Result<String, Failure> {
-    let typed = ask_password("New password: ");
-    typed.map_err(|failure| misuse(&format!("Error reading password: {}", failure.text)))
+    let typed = prompt_password("New password: ");
+    typed.map_err(|failure| usage_error(&format!("Error reading password: {}", failure.text)))
 }
 
 impl User {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         match self {
             Self::List { words } => list(session, &words, "users", "user").await,
             Self::Add { name } => {
@@ -176,9 +176,9 @@ impl User {
 }
 
 impl Roles {
-    async fn change(self, action: &str, mut session: Session<'_>) -> Done {
+    async fn change(self, action: &str, mut session: Session<'_>) -> CommandResult {
         if self.roles.is_empty() {
-            return Err(misuse("No roles specified; please use `--roles`"));
+            return Err(usage_error("No roles specified; please use `--roles`"));
         }
         let name = user_name(&self.name)?;
         let client = session.client().await?;
@@ -188,7 +188,7 @@ impl Roles {
     }
 }
 
-/// What a role may do, as the server describes it.
+/// The permissions of a role, as the server describes them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Permissions {
@@ -203,7 +203,7 @@ struct Keys {
 }
 
 impl Role {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let role_name = |words: &[OsString]| one(words, "Please provide a role name");
         match self {
             Self::List { words } => list(session, &words, "roles", "role").await,
@@ -211,7 +211,7 @@ impl Role {
                 let name = role_name(&name)?;
                 let client = session.client().await?;
                 if send(&client, Method::GET, &path("roles", &name), None).await.is_ok() {
-                    return Err(misuse(&format!("Role {name} already exists")));
+                    return Err(usage_error(&format!("Role {name} already exists")));
                 }
                 let role = json!({ "role": name, "permissions": { "kv": { "read": [], "write": [] } } });
                 send(&client, Method::PUT, &path("roles", &name), Some(role)).await?;
@@ -221,8 +221,8 @@ impl Role {
                 let name = role_name(&name)?;
                 let client = session.client().await?;
                 let mut role = send(&client, Method::GET, &path("roles", &name), None).await?;
-                let rights = serde_json::from_value(role["permissions"].take());
-                let Permissions { kv } = rights.map_err(|error| misuse(&error.to_string()))?;
+                let permissions = serde_json::from_value(role["permissions"].take());
+                let Permissions { kv } = permissions.map_err(|error| usage_error(&error.to_string()))?;
                 let lines = |paths: Option<Vec<String>>| -> String {
                     let paths = paths.unwrap_or_default();
                     paths.iter().map(|path| format!("\t{path}\n")).collect()
@@ -236,8 +236,8 @@ impl Role {
                 send(&client, Method::DELETE, &path("roles", &name), None).await?;
                 Ok(writeln!(session.out, "Role {name} removed")?)
             }
-            Self::Grant(rights) => rights.change("grant", session).await,
-            Self::Revoke(rights) => rights.change("revoke", session).await,
+            Self::Grant(permissions) => permissions.change("grant", session).await,
+            Self::Revoke(permissions) => permissions.change("revoke", session).await,
         }
     }
 }
@@ -249,14 +249,16 @@ fn canonical(path: &str) -> String {
     format!("/{}{slash}", segments.join("/"))
 }
 
-impl Rights {
-    async fn change(self, action: &str, mut session: Session<'_>) -> Done {
+impl PermissionFlags {
+    async fn change(self, action: &str, mut session: Session<'_>) -> CommandResult {
         if self.path.is_empty() {
-            return Err(misuse("No path specified; please use `--path`"));
+            return Err(usage_error("No path specified; please use `--path`"));
         }
         let wanted = canonical(&self.path);
         if wanted != self.path {
-            return Err(misuse(&format!("Not canonical path; please use `--path={wanted}`")));
+            return Err(usage_error(&format!(
+                "Not canonical path; please use `--path={wanted}`"
+            )));
         }
         if [self.read, self.write, self.readwrite]
             .iter()
@@ -264,22 +266,24 @@ impl Rights {
             .count()
             != 1
         {
-            return Err(misuse("Please specify exactly one of --read, --write or --readwrite"));
+            return Err(usage_error(
+                "Please specify exactly one of --read, --write or --readwrite",
+            ));
         }
         let name = one(&self.name, "Please provide a role name")?;
         let client = session.client().await?;
         let paths = |is_meant: bool| if is_meant { vec![&self.path] } else { Vec::new() };
-        let rights = json!({
+        let permissions = json!({
             "kv": { "read": paths(self.read || self.readwrite), "write": paths(self.write || self.readwrite) }
         });
-        let role = json!({ "role": name, action: rights });
+        let role = json!({ "role": name, action: permissions });
         send(&client, Method::PUT, &path("roles", &name), Some(role)).await?;
         Ok(writeln!(session.out, "Role {name} updated")?)
     }
 }
 
 impl Auth {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let (words, method, done) = match &self {
             Self::Enable { words } => (words, Method::PUT, "Enabled"),
             Self::Disable { words } => (words, Method::DELETE, "Disabled"),

@@ -1,4 +1,4 @@
-//! Reads the files of the folder.
+//! Reads the files of the directory.
 
 use std::path::Path;
 

@@ -20,10 +20,10 @@ use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::json::Object;
-use super::keys::{Del, Get, Put};
+use super::kv::{Del, Get, Put};
 use super::output::{Show, Text};
-use super::{BAD_INPUT, Done, Failure, Session};
-use crate::switches;
+use super::{BAD_INPUT, CommandResult, Failure, Session};
+use crate::bool_flags;
 
 #[derive(Debug, Args)]
 pub struct Txn {
@@ -50,7 +50,7 @@ enum Op {
 }
 
 impl Txn {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         if !self.words.is_empty() {
             return Err(Failure::args("txn command does not accept argument"));
         }
@@ -61,7 +61,7 @@ impl Txn {
                 writeln!(session.out, "{title}")?;
                 session.out.flush()?;
             }
-            lines(input.begun()?)
+            lines(input.reader()?)
         };
         let compare = part("compares:")?
             .iter()
@@ -71,14 +71,14 @@ impl Txn {
         let success = success.iter().map(|line| request(line)).collect::<Result<_, _>>()?;
         let failure = part("failure requests (get, put, del):")?;
         let failure = failure.iter().map(|line| request(line)).collect::<Result<_, _>>()?;
-        let answer = client
+        let response = client
             .send(TxnRequest {
                 compare,
                 success,
                 failure,
             })
             .await?;
-        session.printer.show(&answer, session.out)
+        session.printer.show(&response, session.out)
     }
 }
 
@@ -90,14 +90,14 @@ enum Input {
 }
 
 impl Input {
-    fn begun(&mut self) -> Result<&mut dyn BufRead, Failure> {
+    fn reader(&mut self) -> Result<&mut dyn BufRead, Failure> {
         if let Self::Unread = self {
             let mut stdin = std::io::stdin().lock();
             *self = match stdin.fill_buf()? {
                 [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
                     let mut bytes = Vec::new();
                     stdin.read_to_end(&mut bytes)?;
-                    Self::Utf16(std::io::Cursor::new(decode(&bytes).map_err(refused)?))
+                    Self::Utf16(std::io::Cursor::new(decode(&bytes).map_err(bad_input)?))
                 }
                 _ => Self::Utf8(stdin),
             };
@@ -105,12 +105,12 @@ impl Input {
         Ok(match self {
             Self::Utf16(text) => text,
             Self::Utf8(stdin) => stdin,
-            Self::Unread => return Err(refused("EOF")),
+            Self::Unread => return Err(bad_input("EOF")),
         })
     }
 }
 
-fn refused(text: impl Into<String>) -> Failure {
+fn bad_input(text: impl Into<String>) -> Failure {
     Failure::new(BAD_INPUT, text)
 }
 
@@ -121,7 +121,7 @@ fn lines(input: &mut dyn BufRead) -> Result<Vec<String>, Failure> {
         let mut line = String::new();
         input.read_line(&mut line)?;
         if !line.ends_with('\n') {
-            return Err(refused("EOF"));
+            return Err(bad_input("EOF"));
         }
         // Editors may put a byte-order mark before the first line.
         match line.trim().trim_start_matches('\u{feff}') {
@@ -133,7 +133,7 @@ fn lines(input: &mut dyn BufRead) -> Result<Vec<String>, Failure> {
 
 /// Reads a condition such as `mod("key") > "0"`.
 fn condition(line: &str) -> Result<Compare, Failure> {
-    let malformed = || refused(format!("malformed comparison: {line}"));
+    let malformed = || bad_input(format!("malformed comparison: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
     let (key, rest) = unquoted(rest).ok_or_else(malformed)?;
     let rest = rest.strip_prefix(')').ok_or_else(malformed)?;
@@ -148,14 +148,14 @@ fn condition(line: &str) -> Result<Compare, Failure> {
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
         _ => {
-            return Err(refused(format!(
+            return Err(bad_input(format!(
                 "malformed comparison: {line} (unknown operator {sign})"
             )));
         }
     };
     let number = || {
         let value = std::str::from_utf8(&value).ok().and_then(|value| value.parse().ok());
-        value.ok_or_else(|| refused(format!("invalid txn compare request: {line}")))
+        value.ok_or_else(|| bad_input(format!("invalid txn compare request: {line}")))
     };
     let (target, value) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
@@ -166,11 +166,11 @@ fn condition(line: &str) -> Result<Compare, Failure> {
             let lease = std::str::from_utf8(&value)
                 .ok()
                 .and_then(|value| super::lease::id(value).ok());
-            let lease = lease.ok_or_else(|| refused(format!("invalid txn compare request: {line}")))?;
+            let lease = lease.ok_or_else(|| bad_input(format!("invalid txn compare request: {line}")))?;
             (CompareTarget::Lease, TargetUnion::Lease(lease))
         }
         _ => {
-            return Err(refused(format!(
+            return Err(bad_input(format!(
                 "malformed comparison: {line} (unknown target {target})"
             )));
         }
@@ -186,14 +186,14 @@ fn condition(line: &str) -> Result<Compare, Failure> {
 
 /// Reads a request such as `put key "value"`, with the flags of the command.
 fn request(line: &str) -> Result<RequestOp, Failure> {
-    let words = split(line).ok_or_else(|| refused(format!("invalid txn request: {line}")))?;
+    let words = split(line).ok_or_else(|| bad_input(format!("invalid txn request: {line}")))?;
     if words.len() < 2 {
-        return Err(refused(format!("invalid txn compare request: {line}")));
+        return Err(bad_input(format!("invalid txn compare request: {line}")));
     }
     // The parser of switches expects a name before the command.
     let words = std::iter::once(OsString::new()).chain(words).collect::<Vec<_>>();
-    let words = switches::resolve(&words, &Line::command()).map_err(refused)?;
-    let parsed = Line::try_parse_from(&words[1..]).map_err(|_| refused(format!("invalid txn request: {line}")))?;
+    let words = bool_flags::resolve(&words, &Line::command()).map_err(bad_input)?;
+    let parsed = Line::try_parse_from(&words[1..]).map_err(|_| bad_input(format!("invalid txn request: {line}")))?;
     let request = match parsed.request {
         Op::Get(get) => Request::RequestRange(get.request()?),
         Op::Put(put) => Request::RequestPut(put.request(true)?),
@@ -275,10 +275,10 @@ impl Show for TxnResponse {
         for response in &self.responses {
             text.line("");
             match &response.response {
-                Some(Response::ResponseRange(answer)) => answer.simple(text),
-                Some(Response::ResponsePut(answer)) => answer.simple(text),
-                Some(Response::ResponseDeleteRange(answer)) => answer.simple(text),
-                Some(Response::ResponseTxn(answer)) => answer.simple(text),
+                Some(Response::ResponseRange(inner)) => inner.simple(text),
+                Some(Response::ResponsePut(inner)) => inner.simple(text),
+                Some(Response::ResponseDeleteRange(inner)) => inner.simple(text),
+                Some(Response::ResponseTxn(inner)) => inner.simple(text),
                 None => {}
             }
         }
@@ -288,25 +288,25 @@ impl Show for TxnResponse {
         text.header(self.header);
         text.field("Succeeded", self.succeeded);
         self.responses.iter().all(|response| match &response.response {
-            Some(Response::ResponseRange(answer)) => answer.fields(text),
-            Some(Response::ResponsePut(answer)) => answer.fields(text),
-            Some(Response::ResponseDeleteRange(answer)) => answer.fields(text),
-            Some(Response::ResponseTxn(answer)) => answer.fields(text),
+            Some(Response::ResponseRange(inner)) => inner.fields(text),
+            Some(Response::ResponsePut(inner)) => inner.fields(text),
+            Some(Response::ResponseDeleteRange(inner)) => inner.fields(text),
+            Some(Response::ResponseTxn(inner)) => inner.fields(text),
             None => true,
         })
     }
 
     fn json(&self, hex: bool) -> String {
         let responses = self.responses.iter().map(|response| {
-            let (name, answer) = match &response.response {
-                Some(Response::ResponseRange(answer)) => ("response_range", answer.json(hex)),
-                Some(Response::ResponsePut(answer)) => ("response_put", answer.json(hex)),
-                Some(Response::ResponseDeleteRange(answer)) => ("response_delete_range", answer.json(hex)),
-                Some(Response::ResponseTxn(answer)) => ("response_txn", answer.json(hex)),
+            let (name, json) = match &response.response {
+                Some(Response::ResponseRange(inner)) => ("response_range", inner.json(hex)),
+                Some(Response::ResponsePut(inner)) => ("response_put", inner.json(hex)),
+                Some(Response::ResponseDeleteRange(inner)) => ("response_delete_range", inner.json(hex)),
+                Some(Response::ResponseTxn(inner)) => ("response_txn", inner.json(hex)),
                 None => return r#"{"Response":{}}"#.to_owned(),
             };
-            let answer = Object::default().raw(name, answer).end();
-            Object::default().raw("Response", answer).end()
+            let json = Object::default().raw(name, json).end();
+            Object::default().raw("Response", json).end()
         });
         Object::default()
             .header(self.header)

@@ -1,4 +1,4 @@
-//! The folder of one cluster's certificates: which files there are, and how they are written.
+//! The directory of one cluster's certificates: which files there are, and how they are written.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
@@ -9,15 +9,15 @@ use anyhow::{Context as _, Error, Result, anyhow};
 use quorate_pki::names::Name;
 use quorate_pki::{Certificate, Role};
 
-use super::files;
-use crate::staged;
+use super::load;
+use crate::atomic_file;
 
 const CERT_MODE: u32 = 0o644;
 const KEY_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 
-/// The folder, locked: while a command changes it, others wait.
-pub struct Folder {
+/// The directory, locked: while a command changes it, others wait.
+pub struct PkiDir {
     path: PathBuf,
     _lock: File,
 }
@@ -52,14 +52,14 @@ impl Leaf {
     pub fn read(&self) -> Result<Option<Certificate>> {
         let path = self.cert();
         match path.try_exists().with_context(|| format!("read {}", path.display()))? {
-            true => Ok(files::certificates(&path)?.into_iter().next()),
+            true => Ok(load::certificates(&path)?.into_iter().next()),
             false => Ok(None),
         }
     }
 }
 
-impl Folder {
-    /// Opens the folder, or creates it.
+impl PkiDir {
+    /// Opens the directory, or creates it.
     pub fn create(path: &Path) -> Result<Self> {
         create_dir(path)?;
         Self::open(path)
@@ -77,7 +77,7 @@ impl Folder {
             };
             anyhow!("open the folder {}: {error}{hint}", path.display())
         })?;
-        // Some network file systems can't lock a folder. Then nothing but the user prevents two commands at once.
+        // Some network file systems can't lock a directory. Then nothing but the user prevents two commands at once.
         let _ = lock.lock();
         Ok(Self {
             path: path.to_owned(),
@@ -133,7 +133,7 @@ impl Folder {
             ("members", &[Role::Server, Role::Peer][..]),
             ("clients", &[Role::Client]),
         ] {
-            let mut owners = folders(&self.path.join(kind))?;
+            let mut owners = subdirectories(&self.path.join(kind))?;
             owners.sort();
             for dir in owners {
                 let owner = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -149,8 +149,8 @@ impl Folder {
     }
 }
 
-/// The folders in `path`, without hidden ones. None if `path` does not exist.
-fn folders(path: &Path) -> Result<Vec<PathBuf>> {
+/// The directorys in `path`, without hidden ones. None if `path` does not exist.
+fn subdirectories(path: &Path) -> Result<Vec<PathBuf>> {
     let reading = || format!("read the folder {}", path.display());
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -170,11 +170,11 @@ fn folders(path: &Path) -> Result<Vec<PathBuf>> {
 fn create_dir(path: &Path) -> Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(DIR_MODE);
-    builder.create(path).map_err(|error| not_written(error, path))
+    builder.create(path).map_err(|error| write_error(error, path))
 }
 
 /// Adds what the user can do about it.
-fn not_written(error: io::Error, path: &Path) -> Error {
+fn write_error(error: io::Error, path: &Path) -> Error {
     let hint = match error.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             "; run the command as a user who may write there, or name another folder with --dir"
@@ -185,9 +185,9 @@ fn not_written(error: io::Error, path: &Path) -> Error {
 }
 
 /// A file that is complete and on the disk, but does not have its name yet. Dropping it removes it.
-pub struct Staged(staged::Staged);
+pub struct StagedFile(atomic_file::StagedFile);
 
-impl Staged {
+impl StagedFile {
     pub fn cert(path: &Path, text: &str) -> Result<Self> {
         Self::new(path, text, CERT_MODE)
     }
@@ -200,21 +200,21 @@ impl Staged {
         if let Some(dir) = path.parent() {
             create_dir(dir)?;
         }
-        let written = staged::Staged::new(path).and_then(|(staged, file)| {
+        let written = atomic_file::StagedFile::new(path).and_then(|(staged, file)| {
             fill(file, staged.target(), text, mode)?;
             Ok(Self(staged))
         });
-        written.map_err(|error| not_written(error, path))
+        written.map_err(|error| write_error(error, path))
     }
 
     /// Gives the file its name. A file that had the name is replaced in one step.
-    pub fn place(mut self) -> Result<()> {
-        self.0.place().map_err(|error| not_written(error, self.0.target()))
+    pub fn commit(mut self) -> Result<()> {
+        self.0.commit().map_err(|error| write_error(error, self.0.target()))
     }
 }
 
-/// A file that replaces another one gets its owner and mode, so that a node with its own user can still read it when root
-/// has renewed it.
+/// A file that replaces another one gets its owner and mode, so that a node with its own user can still read it when
+/// root has renewed it.
 fn fill(mut file: File, target: &Path, text: &str, mode: u32) -> io::Result<()> {
     let own = file.metadata()?;
     let mode = match fs::metadata(target) {

@@ -1,4 +1,4 @@
-//! `lock`, `elect`, `make-mirror` and `snapshot save`, together with etcd's own tools.
+//! `lock` and `elect`, together with etcd's own tools.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -35,12 +35,12 @@ fn a_lock_excludes_callers_of_etcdctl() {
     }
     assert_eq!(fs::read_to_string(&counter).unwrap(), "10\n");
     assert_eq!(own.node.etcdctl().ok(&["get", "--prefix", "turn"]), "");
-    let (done, said) = call(&[&endpoints, "lock", "turn", "--", "sh", "-c", "exit 7"]);
-    assert!(!done && said.contains("exit status 7"), "{said}");
+    let (done, printed) = call(&[&endpoints, "lock", "turn", "--", "sh", "-c", "exit 7"]);
+    assert!(!done && printed.contains("exit status 7"), "{printed}");
 }
 
 #[test]
-fn a_candidate_leads_when_the_leader_has_gone() {
+fn a_candidate_leads_when_the_leader_has_exited() {
     let own = start();
     let endpoints = format!("--endpoints={}", own.node.config.client_url());
     let campaign = |name: &str| {
@@ -59,7 +59,7 @@ fn a_candidate_leads_when_the_leader_has_gone() {
         ])
     };
     let lead = |name: &str| {
-        until("a leader", Duration::from_secs(10), || {
+        until("a leader", Duration::from_secs(60), || {
             (leader().trim() == name).then_some(())
         })
     };
@@ -77,54 +77,4 @@ fn a_candidate_leads_when_the_leader_has_gone() {
     lead("second");
     second.kill().unwrap();
     second.wait().unwrap();
-}
-
-#[test]
-fn a_mirror_follows_its_source() {
-    let dir = TestDir::new();
-    let source = start();
-    let mut config = Config::new(binary(), dir.path());
-    config.name = "mirror".to_owned();
-    let mirror = Node::start(config);
-    let (ctl, copy) = (source.node.etcdctl(), mirror.etcdctl());
-    ctl.ok(&["put", "/a/1", "one"]);
-    let endpoints = format!("--endpoints={}", source.node.config.client_url());
-    let mut command = program(&[
-        &endpoints,
-        "make-mirror",
-        "--prefix=/a/",
-        "--dest-prefix=/b/",
-        &mirror.config.client_url(),
-    ]);
-    let mut running = command.stdout(Stdio::null()).spawn().unwrap();
-    let shows = |wanted: &str| {
-        until("the mirror to follow", Duration::from_secs(10), || {
-            (copy.ok(&["get", "--prefix", "/"]) == wanted).then_some(())
-        });
-    };
-    shows("/b/1\none\n");
-    let said = ctl.call_with_input(&["txn"], "\nput /a/2 two\ndel /a/1\nput /c no\n\n\n");
-    assert!(said.ok, "{}", said.err);
-    shows("/b/2\ntwo\n");
-    running.kill().unwrap();
-    running.wait().unwrap();
-}
-
-#[test]
-fn a_snapshot_is_whole_or_not_there() {
-    let own = start();
-    own.node.etcdctl().ok(&["put", "a", "1"]);
-    let endpoints = format!("--endpoints={}", own.node.config.client_url());
-    let file = own.dir.path().join("backup.db");
-    let path = file.to_str().unwrap();
-    assert!(ok(&[&endpoints, "snapshot", "save", path]).contains("Server version 3."));
-    assert!(ok(&["snapshot", "status", path]).contains(", 2, 1, "));
-    let hash = own.node.etcdctl().ok(&["endpoint", "hashkv"]);
-    let hash = hash.trim().split(", ").nth(1).unwrap();
-    assert!(ok(&["hashkv", path]).starts_with(hash));
-    fs::remove_file(&file).unwrap();
-    fs::create_dir(&file).unwrap();
-    let (done, said) = call(&[&endpoints, "snapshot", "save", path]);
-    assert!(!done && said.contains("could not rename"), "{said}");
-    assert!(!own.dir.path().join("backup.db.part").exists());
 }

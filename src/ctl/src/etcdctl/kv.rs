@@ -14,10 +14,10 @@ use quorate_types::proto::mvccpb::KeyValue;
 
 use super::json::{self, Object};
 use super::output::{Format, Show, Text, quoted};
-use super::{BAD_FEATURE, Done, FAILED, Failure, Session, bytes, text};
+use super::{BAD_FEATURE, CommandResult, FAILED, Failure, Session, bytes, text};
 
-const BOTH: &str = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
-const TOO_MANY: &str = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
+const PREFIX_AND_FROM_KEY: &str = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
+const TOO_MANY_ARGUMENTS: &str = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
 
 /// How long a delete of a range can be interrupted.
 const WARNING_TIME: Duration = Duration::from_secs(2);
@@ -114,7 +114,7 @@ pub struct Compaction {
     physical: bool,
 }
 
-/// Whether reads may be answered by one member.
+/// Whether reads may be served by one member.
 pub fn is_serializable(consistency: &str) -> Result<bool, Failure> {
     match consistency {
         "l" => Ok(false),
@@ -127,7 +127,7 @@ pub fn is_serializable(consistency: &str) -> Result<bool, Failure> {
 fn range(keys: &[OsString], prefix: bool, from_key: bool) -> Result<(Vec<u8>, Vec<u8>), Failure> {
     let key = bytes(&keys[0]);
     if keys.len() > 1 && (prefix || from_key) {
-        return Err(Failure::args(TOO_MANY));
+        return Err(Failure::args(TOO_MANY_ARGUMENTS));
     }
     Ok(match keys.get(1) {
         Some(end) => (key, bytes(end)),
@@ -148,7 +148,7 @@ impl Get {
             return Err(Failure::args(text));
         }
         if self.prefix && self.from_key {
-            return Err(Failure::args(BOTH));
+            return Err(Failure::args(PREFIX_AND_FROM_KEY));
         }
         if self.keys_only && self.count_only {
             let text = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
@@ -192,11 +192,11 @@ impl Get {
         })
     }
 
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request()?;
         let client = session.global.client().await?;
-        let answer = match self.stream {
-            true => in_parts(&client, request).await?,
+        let response = match self.stream {
+            true => range_stream(&client, request).await?,
             false => client.send(request).await?,
         };
         let format = session.printer.format;
@@ -204,18 +204,18 @@ impl Get {
             return Err(Failure::args("--count-only is only for `--write-out=fields`"));
         }
         if !self.print_value_only {
-            return session.printer.show(&answer, session.out);
+            return session.printer.show(&response, session.out);
         }
         if format != Format::Simple {
             return Err(Failure::args("print-value-only is only for `--write-out=simple`"));
         }
-        let values = Values(answer.kvs);
+        let values = Values(response.kvs);
         session.printer.show_list(&values, None, session.out)
     }
 }
 
-/// Puts the parts of an answer together.
-async fn in_parts(client: &Client, request: RangeRequest) -> Result<RangeResponse, Status> {
+/// Puts the parts of a response together.
+async fn range_stream(client: &Client, request: RangeRequest) -> Result<RangeResponse, Status> {
     let mut parts = client.stream(request).await?;
     let mut whole = RangeResponse::default();
     while let Some(part) = parts.message().await? {
@@ -228,7 +228,7 @@ async fn in_parts(client: &Client, request: RangeRequest) -> Result<RangeRespons
     Ok(whole)
 }
 
-/// The values of an answer without their keys.
+/// The values of a response without their keys.
 struct Values(Vec<KeyValue>);
 
 impl Show for Values {
@@ -276,10 +276,10 @@ impl Put {
         })
     }
 
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request(false)?;
-        let answer = session.global.client().await?.send(request).await?;
-        session.printer.show(&answer, session.out)
+        let response = session.global.client().await?.send(request).await?;
+        session.printer.show(&response, session.out)
     }
 }
 
@@ -290,7 +290,7 @@ impl Del {
             return Err(Failure::args(text));
         }
         if self.prefix && self.from_key {
-            return Err(Failure::args(BOTH));
+            return Err(Failure::args(PREFIX_AND_FROM_KEY));
         }
         let (key, range_end) = range(&self.keys, self.prefix, self.from_key)?;
         Ok(DeleteRangeRequest {
@@ -300,7 +300,7 @@ impl Del {
         })
     }
 
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request()?;
         if self.keys.len() == 2 && !self.range {
             writeln!(
@@ -312,13 +312,13 @@ impl Del {
             )?;
             tokio::time::sleep(WARNING_TIME).await;
         }
-        let answer = session.global.client().await?.send(request).await?;
-        session.printer.show(&answer, session.out)
+        let response = session.global.client().await?.send(request).await?;
+        session.printer.show(&response, session.out)
     }
 }
 
 impl Compaction {
-    pub async fn run(self, session: Session<'_>) -> Done {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
         let [revision] = &self.revision[..] else {
             return Err(Failure::args("compaction command needs 1 argument"));
         };

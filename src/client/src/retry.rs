@@ -1,8 +1,8 @@
-//! What became of a failed request, and whether it may be sent again. The rules are those of etcd's Go client:
+//! Decides whether a failed request may be retried. The rules are those of etcd's Go client:
 //!
 //! * A request that no server processed is sent again. Either it never left, or the server refused it while closing.
-//! * A read is also repeated if the connection broke, or if the server has no leader or is stopping.
-//! * A write is not repeated then, because the server may have applied it.
+//! * A read is also retried if the connection broke, or if the server has no leader or is stopping.
+//! * A write is not retried then, because the server may have applied it.
 
 use std::error::Error;
 
@@ -12,22 +12,22 @@ use tonic::{Code, ConnectError, Status};
 use crate::status::StatusExt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The connection had ended before the request was sent.
+pub enum FailureKind {
+    /// The connection had closed before the request was sent.
     NotSent,
     /// The server refused the request unread, because it closes the connection.
     NotProcessed,
     /// The server does not accept the token. It did not process the request.
     TokenRefused,
-    /// Users or roles changed while the server judged the request. It did not process it.
-    RightsChanged,
+    /// Users or roles changed while the server authorized the request. It did not process it.
+    PermissionsChanged,
     /// The outcome is unknown, or the server can't serve requests now.
     Unavailable,
-    /// The server answered with an error that another attempt won't change.
+    /// The server responded with an error that another attempt won't change.
     Refused,
 }
 
-impl Fate {
+impl FailureKind {
     pub fn of(status: &Status) -> Self {
         let mut from_transport = false;
         let mut cause = status.source();
@@ -45,7 +45,7 @@ impl Fate {
             return Self::TokenRefused;
         }
         if status.is(ApiError::AuthOldRevision) {
-            return Self::RightsChanged;
+            return Self::PermissionsChanged;
         }
         // tonic reports broken connections with several codes.
         match from_transport || status.code() == Code::Unavailable {
@@ -69,28 +69,34 @@ mod tests {
 
     #[test]
     fn the_text_of_a_server_tells_whether_another_attempt_helps() {
-        for (status, fate) in [
-            (Status::unavailable("etcdserver: leader changed"), Fate::Unavailable),
-            (Status::unavailable("etcdserver: request timed out"), Fate::Unavailable),
+        for (status, kind) in [
+            (
+                Status::unavailable("etcdserver: leader changed"),
+                FailureKind::Unavailable,
+            ),
+            (
+                Status::unavailable("etcdserver: request timed out"),
+                FailureKind::Unavailable,
+            ),
             (
                 Status::unauthenticated("etcdserver: invalid auth token"),
-                Fate::TokenRefused,
+                FailureKind::TokenRefused,
             ),
             (
                 Status::invalid_argument("etcdserver: user name is empty"),
-                Fate::TokenRefused,
+                FailureKind::TokenRefused,
             ),
             (
                 Status::invalid_argument("etcdserver: revision of auth store is old"),
-                Fate::RightsChanged,
+                FailureKind::PermissionsChanged,
             ),
             (
                 Status::invalid_argument("etcdserver: key is not provided"),
-                Fate::Refused,
+                FailureKind::Refused,
             ),
-            (Status::unknown("etcdserver: too many requests"), Fate::Refused),
+            (Status::unknown("etcdserver: too many requests"), FailureKind::Refused),
         ] {
-            assert_eq!(Fate::of(&status), fate, "{status:?}");
+            assert_eq!(FailureKind::of(&status), kind, "{status:?}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_kit::wait::until;
 use quorate_kit::{Config, Node};
 
-use super::moving::pair;
+use super::import::pair;
 use super::{call, fails, ok, program};
 use crate::support::{TestDir, binary};
 
@@ -36,8 +36,8 @@ fn import(old: &Node, new: &Node, flags: &str) -> String {
 
 #[track_caller]
 fn expect(line: &str, succeeds: bool, text: &str) {
-    let (done, said) = call(&words(line));
-    assert!(done == succeeds && said.contains(text), "{line}: {said}");
+    let (done, printed) = call(&words(line));
+    assert!(done == succeeds && printed.contains(text), "{line}: {printed}");
 }
 
 fn wait_for(node: &Node, key: &str, value: &str) {
@@ -58,18 +58,18 @@ impl Following {
             .spawn();
         let following = Self(child.unwrap(), log);
         until("the import to follow", TIMEOUT, || {
-            following.said().contains("following").then_some(())
+            following.printed().contains("following").then_some(())
         });
         following
     }
 
-    fn said(&self) -> String {
+    fn printed(&self) -> String {
         fs::read_to_string(&self.1).unwrap()
     }
 
     fn fails_with(mut self, text: &str) {
         let status = until("the import to end", TIMEOUT, || self.0.try_wait().unwrap());
-        assert!(!status.success() && self.said().contains(text), "{}", self.said());
+        assert!(!status.success() && self.printed().contains(text), "{}", self.printed());
     }
 }
 
@@ -182,7 +182,7 @@ fn a_following_v2_import_changes_its_own_keys() {
             rustix::process::Signal::TERM,
         )
         .unwrap();
-        assert!(following.0.wait().unwrap().success(), "{}", following.said());
+        assert!(following.0.wait().unwrap().success(), "{}", following.printed());
     }
     assert_eq!(v2(&new, "get /p--v2/a") + &v2(&new, "get /p--v2/d"), "2\n3\n");
     assert_eq!(v3(&new, "get --prefix /p --print-value-only"), "2\n3\n1\n");
@@ -232,14 +232,14 @@ fn replace_deletes_nothing_before_all_checks_have_passed() {
         "role root",
     );
     assert_eq!(v3(&new, "get --from-key /"), "/keep\n1\n");
-    let said = ok(&words(&import(
+    let printed = ok(&words(&import(
         &old,
         &new,
         "--replace --from-user=root:pw --stop-writes",
     )));
     assert!(
-        said.contains("v2 keys") && said.contains("authentication is off in the new one"),
-        "{said}"
+        printed.contains("v2 keys") && printed.contains("authentication is off in the new one"),
+        "{printed}"
     );
 }
 

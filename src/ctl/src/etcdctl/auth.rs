@@ -9,11 +9,11 @@ use quorate_types::proto::authpb::permission::Type;
 use quorate_types::proto::authpb::{Permission, UserAddOptions};
 use quorate_types::proto::etcdserverpb::*;
 
-use super::global::ask_password;
+use super::global_flags::prompt_password;
 use super::json::{Object, text as quoted_text};
-use super::keys::prefix_end;
+use super::kv::prefix_end;
 use super::output::{Format, Show, Text, quoted};
-use super::{Done, Failure, Session, bytes, text};
+use super::{CommandResult, Failure, Session, bytes, text};
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {
@@ -120,7 +120,7 @@ fn two(words: &[OsString], missing: &str) -> Result<[String; 2], Failure> {
 }
 
 impl Auth {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         match self {
             Self::Enable => {
                 let enabled = session.client().await?.send(AuthEnableRequest {}).await;
@@ -144,12 +144,12 @@ impl Auth {
                 Ok(writeln!(session.out, "Authentication Disabled")?)
             }
             Self::Status => {
-                let answer = session.send(AuthStatusRequest {}).await?;
+                let response = session.send(AuthStatusRequest {}).await?;
                 let line = format!(
                     "Authentication Status: {}\nAuthRevision: {}",
-                    answer.enabled, answer.auth_revision
+                    response.enabled, response.auth_revision
                 );
-                session.tell(&line, &answer)
+                session.print_result(&line, &response)
             }
         }
     }
@@ -162,18 +162,18 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
         std::io::stdin().read_line(&mut line)?;
         return Ok(line.trim_end_matches(['\n', '\r']).to_owned());
     }
-    let password = ask_password(&format!("Password of {name}: "))?;
+    let password = prompt_password(&format!("Password of {name}: "))?;
     if password.is_empty() {
         return Err(Failure::args("empty password"));
     }
-    match ask_password(&format!("Type password of {name} again for confirmation: "))? == password {
+    match prompt_password(&format!("Type password of {name} again for confirmation: "))? == password {
         true => Ok(password),
         false => Err(Failure::args("given passwords are different")),
     }
 }
 
 impl User {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         match self {
             Self::Add {
                 name,
@@ -198,31 +198,31 @@ impl User {
                     options: Some(UserAddOptions { no_password }),
                     ..Default::default()
                 };
-                let answer = session.send(request).await?;
-                session.tell(&format!("User {name} created"), &answer)
+                let response = session.send(request).await?;
+                session.print_result(&format!("User {name} created"), &response)
             }
             Self::Delete { name } => {
                 let name = one(&name, "user delete command requires user name as its argument")?;
-                let answer = session.send(AuthUserDeleteRequest { name: name.clone() }).await?;
-                session.tell(&format!("User {name} deleted"), &answer)
+                let response = session.send(AuthUserDeleteRequest { name: name.clone() }).await?;
+                session.print_result(&format!("User {name} deleted"), &response)
             }
             Self::Get { name, detail } => {
                 let name = one(&name, "user get command requires user name as its argument")?;
-                let answer = session.send(AuthUserGetRequest { name: name.clone() }).await?;
+                let response = session.send(AuthUserGetRequest { name: name.clone() }).await?;
                 if !detail {
-                    let roles: String = answer.roles.iter().map(|role| format!(" {role}")).collect();
-                    return session.tell(&format!("User: {name}\nRoles:{roles}"), &answer);
+                    let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
+                    return session.print_result(&format!("User: {name}\nRoles:{roles}"), &response);
                 }
                 writeln!(session.out, "User: {name}")?;
-                for role in answer.roles {
+                for role in response.roles {
                     writeln!(session.out)?;
                     show_role(&mut session, role).await?;
                 }
                 Ok(())
             }
             Self::List => {
-                let answer = session.send(AuthUserListRequest {}).await?;
-                session.printer.show(&answer, session.out)
+                let response = session.send(AuthUserListRequest {}).await?;
+                session.printer.show(&response, session.out)
             }
             Self::Passwd { name, interactive } => {
                 let name = one(&name, "user passwd command requires user name as its argument")?;
@@ -231,22 +231,22 @@ impl User {
                     name,
                     ..Default::default()
                 };
-                let answer = session.send(request).await?;
-                session.tell("Password updated", &answer)
+                let response = session.send(request).await?;
+                session.print_result("Password updated", &response)
             }
             Self::GrantRole { names } => {
                 let missing = "user grant command requires user name and role name as its argument";
                 let [user, role] = two(&names, missing)?;
                 let line = format!("Role {role} is granted to user {user}");
-                let answer = session.send(AuthUserGrantRoleRequest { user, role }).await?;
-                session.tell(&line, &answer)
+                let response = session.send(AuthUserGrantRoleRequest { user, role }).await?;
+                session.print_result(&line, &response)
             }
             Self::RevokeRole { names } => {
                 let missing = "user revoke-role requires user name and role name as its argument";
                 let [name, role] = two(&names, missing)?;
                 let line = format!("Role {role} is revoked from user {name}");
-                let answer = session.send(AuthUserRevokeRoleRequest { name, role }).await?;
-                session.tell(&line, &answer)
+                let response = session.send(AuthUserRevokeRoleRequest { name, role }).await?;
+                session.print_result(&line, &response)
             }
         }
     }
@@ -274,25 +274,25 @@ fn keys(words: &[OsString], prefix: bool, from_key: bool) -> Result<(Vec<u8>, Ve
 }
 
 impl Role {
-    pub async fn run(self, mut session: Session<'_>) -> Done {
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         match self {
             Self::Add { name } => {
                 let name = one(&name, "role add command requires role name as its argument")?;
-                let answer = session.send(AuthRoleAddRequest { name: name.clone() }).await?;
-                session.tell(&format!("Role {name} created"), &answer)
+                let response = session.send(AuthRoleAddRequest { name: name.clone() }).await?;
+                session.print_result(&format!("Role {name} created"), &response)
             }
             Self::Delete { name } => {
                 let role = one(&name, "role delete command requires role name as its argument")?;
-                let answer = session.send(AuthRoleDeleteRequest { role: role.clone() }).await?;
-                session.tell(&format!("Role {role} deleted"), &answer)
+                let response = session.send(AuthRoleDeleteRequest { role: role.clone() }).await?;
+                session.print_result(&format!("Role {role} deleted"), &response)
             }
             Self::Get { name } => {
                 let name = one(&name, "role get command requires role name as its argument")?;
                 show_role(&mut session, name).await
             }
             Self::List => {
-                let answer = session.send(AuthRoleListRequest {}).await?;
-                session.printer.show(&answer, session.out)
+                let response = session.send(AuthRoleListRequest {}).await?;
+                session.printer.show(&response, session.out)
             }
             Self::GrantPermission {
                 words,
@@ -322,8 +322,8 @@ impl Role {
                         range_end: range_end.into(),
                     }),
                 };
-                let answer = session.send(request).await?;
-                session.tell(&format!("Role {name} updated"), &answer)
+                let response = session.send(request).await?;
+                session.print_result(&format!("Role {name} updated"), &response)
             }
             Self::RevokePermission {
                 words,
@@ -353,8 +353,8 @@ impl Role {
                     key: key.into(),
                     range_end: range_end.into(),
                 };
-                let answer = session.send(request).await?;
-                session.tell(&line, &answer)
+                let response = session.send(request).await?;
+                session.print_result(&line, &response)
             }
         }
     }
@@ -362,16 +362,16 @@ impl Role {
 
 const GRANT: &str = "role grant command requires role name, permission type, and key [endkey] as its argument";
 
-async fn show_role(session: &mut Session<'_>, role: String) -> Done {
-    let answer = session.send(AuthRoleGetRequest { role: role.clone() }).await?;
+async fn show_role(session: &mut Session<'_>, role: String) -> CommandResult {
+    let response = session.send(AuthRoleGetRequest { role: role.clone() }).await?;
     if session.printer.format != Format::Simple {
-        return session.printer.show(&answer, session.out);
+        return session.printer.show(&response, session.out);
     }
     let mut text = Text::new(false);
     text.line(format!("Role {role}"));
     for (title, wanted) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         text.line(title);
-        for permission in &answer.perm {
+        for permission in &response.perm {
             if permission.perm_type() == wanted || permission.perm_type() == Type::Readwrite {
                 text.line(range(permission));
             }
@@ -483,10 +483,10 @@ impl Show for AuthStatusResponse {
     }
 }
 
-/// Answers that consist of a header.
+/// Responses that consist of a header.
 macro_rules! headers {
-    ($($answer:ty,)*) => { $(
-        impl Show for $answer {
+    ($($response:ty,)*) => { $(
+        impl Show for $response {
             fn simple(&self, _: &mut Text) {}
 
             fn fields(&self, text: &mut Text) -> bool {

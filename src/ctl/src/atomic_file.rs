@@ -1,4 +1,4 @@
-//! Replaces a file at once or not at all.
+//! Replaces a file atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -6,24 +6,24 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// A file that does not have its name yet. Dropping it removes it.
-pub struct Staged {
+pub struct StagedFile {
     temporary: PathBuf,
     target: PathBuf,
-    is_placed: bool,
+    is_committed: bool,
 }
 
-impl Staged {
-    /// Makes an empty file that only its owner can read, beside the one at `path`. The caller fills and syncs it.
+impl StagedFile {
+    /// Creates an empty file that only its owner can read, beside the one at `path`. The caller fills and syncs it.
     pub fn new(path: &Path) -> io::Result<(Self, File)> {
         // A link stays a link: the file that it points to is replaced.
         let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let name = target.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         // The name is always the same, so the next run removes what a killed one has left. Programs that read all files
-        // of a folder skip it.
+        // of a directory skip it.
         let staged = Self {
             temporary: target.with_file_name(format!(".{}.new", name.to_string_lossy())),
             target,
-            is_placed: false,
+            is_committed: false,
         };
         remove(&staged.temporary)?;
         let file = OpenOptions::new()
@@ -34,27 +34,27 @@ impl Staged {
         Ok((staged, file))
     }
 
-    /// Where the file is now.
+    /// The path before the commit.
     pub fn temporary(&self) -> &Path {
         &self.temporary
     }
 
-    /// Where it will be.
+    /// The path after the commit.
     pub fn target(&self) -> &Path {
         &self.target
     }
 
     /// Gives the file its name. A file that had the name is replaced in one step.
-    pub fn place(&mut self) -> io::Result<()> {
+    pub fn commit(&mut self) -> io::Result<()> {
         fs::rename(&self.temporary, &self.target)?;
-        self.is_placed = true;
+        self.is_committed = true;
         sync_dir(&self.target)
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFile {
     fn drop(&mut self) {
-        if !self.is_placed {
+        if !self.is_committed {
             // The next run removes it if this fails.
             let _ = fs::remove_file(&self.temporary);
         }

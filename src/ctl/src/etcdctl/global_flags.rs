@@ -21,7 +21,7 @@ const ENDPOINT: &str = "127.0.0.1:2379";
 /// All are text, because an error must name what etcdctl names.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Options of all commands")]
-pub struct Global {
+pub struct GlobalFlags {
     /// Where the members serve clients: host:port or a URL, separated by commas
     #[arg(long, global = true, hide = true, value_name = "LIST")]
     pub endpoints: Option<String>,
@@ -88,12 +88,12 @@ pub struct Global {
     /// First print the settings in use
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub debug: Option<String>,
-    /// What the user has typed, so that each command asks once.
+    /// The password from the prompt, so that each command prompts once.
     #[arg(skip)]
-    pub typed: OnceLock<String>,
+    pub prompted_password: OnceLock<String>,
 }
 
-/// Where the command stands among these words. Flags may come before it, also those of the command itself.
+/// The position of the command among these words. Flags may come before it, also those of the command itself.
 pub fn command_at(words: &[OsString]) -> Option<usize> {
     let mut at = 0;
     loop {
@@ -116,7 +116,7 @@ pub fn command_first(words: &[OsString]) -> Vec<OsString> {
 
 /// Whether the word after this flag is its value. As in etcdctl, that is so for all but the known ones without a value.
 fn takes_value(flag: &str) -> bool {
-    let known = Global::augment_args(clap::Command::new(""));
+    let known = GlobalFlags::augment_args(clap::Command::new(""));
     let is_switch = known.get_arguments().any(|argument| {
         let long = argument.get_long().map(|long| format!("--{long}"));
         argument.is_require_equals_set() && long.as_deref() == Some(flag)
@@ -125,7 +125,7 @@ fn takes_value(flag: &str) -> bool {
 }
 
 /// Joins the lists of endpoints, which may be given several times. Of other flags, the last one counts.
-pub fn one_list(words: &[OsString]) -> Vec<OsString> {
+pub fn merge_endpoint_flags(words: &[OsString]) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let (flags, rest) = words.split_at(end);
@@ -148,7 +148,7 @@ pub fn one_list(words: &[OsString]) -> Vec<OsString> {
 
 /// The flags with what they do.
 pub fn usage() -> String {
-    let shown = Global::augment_args(clap::Command::new("")).mut_args(|argument| argument.hide(false));
+    let shown = GlobalFlags::augment_args(clap::Command::new("")).mut_args(|argument| argument.hide(false));
     let mut text = "The following options can be passed to any command:\n\n".to_owned();
     for argument in shown.get_arguments() {
         let (Some(long), Some(help)) = (argument.get_long(), argument.get_help()) else {
@@ -162,7 +162,7 @@ pub fn usage() -> String {
     text
 }
 
-impl Global {
+impl GlobalFlags {
     /// Takes what the flags don't give from the environment. For etcdctl, both at once are an error.
     pub fn fill(&mut self, dialect: Dialect) -> Result<(), Failure> {
         let look_up = |flag: &str, is_given: bool| {
@@ -273,7 +273,7 @@ impl Global {
         }
     }
 
-    pub fn dial_time(&self) -> Result<Duration, Failure> {
+    pub fn dial_timeout(&self) -> Result<Duration, Failure> {
         duration("dial-timeout", &self.dial_timeout, DIAL_TIMEOUT)
     }
 
@@ -308,12 +308,12 @@ impl Global {
 
     /// A client of all endpoints.
     pub async fn client(&self) -> Result<Client, Failure> {
-        let client = self.client_of(self.endpoints().await?)?;
+        let client = self.client_for(self.endpoints().await?)?;
         if !self.all_members {
             return Ok(client);
         }
         let listed = client.send(MemberListRequest { linearizable: false }).await?;
-        self.client_of(
+        self.client_for(
             listed
                 .members
                 .into_iter()
@@ -322,13 +322,17 @@ impl Global {
         )
     }
 
-    pub fn client_of(&self, endpoints: Vec<String>) -> Result<Client, Failure> {
+    pub fn client_for(&self, endpoints: Vec<String>) -> Result<Client, Failure> {
         // Zero is no limit, and the one for the whole request still holds.
-        let dial_time = self.dial_time()?;
+        let dial_timeout = self.dial_timeout()?;
         let config = Config {
             tls: self.tls()?,
             credentials: self.credentials()?,
-            connect_timeout: if dial_time.is_zero() { Duration::MAX } else { dial_time },
+            connect_timeout: if dial_timeout.is_zero() {
+                Duration::MAX
+            } else {
+                dial_timeout
+            },
             request_timeout: duration("command-timeout", &self.command_timeout, COMMAND_TIMEOUT)?,
             ..Config::new(endpoints)
         };
@@ -353,9 +357,9 @@ impl Global {
             false => Trust::Verified,
         };
         let is_plain = self.insecure_transport.is_none() || is_on("insecure-transport", &self.insecure_transport)?;
-        let is_asked = identity.is_some() || trusted_ca_file.is_some() || trust == Trust::Anyone || !is_plain;
+        let is_requested = identity.is_some() || trusted_ca_file.is_some() || trust == Trust::Anyone || !is_plain;
         let discovery_domain = self.verified_domain()?;
-        Ok((is_asked || discovery_domain.is_some()).then(|| ClientTlsOptions {
+        Ok((is_requested || discovery_domain.is_some()).then(|| ClientTlsOptions {
             discovery_domain,
             identity,
             trusted_ca_file,
@@ -375,11 +379,11 @@ impl Global {
             (Some(password), _) => (user, password.clone()),
             (None, Some((user, password))) => (user.to_owned(), password.to_owned()),
             (None, None) => {
-                let password = match self.typed.get() {
-                    Some(typed) => typed.clone(),
-                    None => ask_password("Password: ")?,
+                let password = match self.prompted_password.get() {
+                    Some(prompted_password) => prompted_password.clone(),
+                    None => prompt_password("Password: ")?,
                 };
-                (user, self.typed.get_or_init(|| password).clone())
+                (user, self.prompted_password.get_or_init(|| password).clone())
             }
         };
         Ok(Credentials::Password { user, password })
@@ -409,7 +413,7 @@ fn duration(flag: &str, value: &Option<String>, default: Duration) -> Result<Dur
     Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or_default()))
 }
 
-/// Asks a person for a password, without showing what is typed.
-pub fn ask_password(prompt: &str) -> Result<String, Failure> {
+/// Prompts for a password without echo.
+pub fn prompt_password(prompt: &str) -> Result<String, Failure> {
     rpassword::prompt_password(prompt).map_err(|error| Failure::args(format!("failed to ask password: {error}")))
 }
