@@ -11,12 +11,13 @@ use quorate_kit::{Binary, Config, Node, ports, wait};
 use serde_json::Value;
 
 use crate::helm::{self, Object};
-use crate::{docs, import, manifests, operator, upgrade};
+use crate::{certificate_job, docs, import, manifests, operator, upgrade};
 
 /// One test, because the server takes some seconds to start.
 #[test]
 fn a_real_server_accepts_charts_and_samples() {
     let Some(server) = Server::start() else { return };
+    certificate_job::secrets_are_created_kept_and_renewed(&server);
     import::an_upgrade_takes_the_service_over(&server);
     upgrade::an_upgrade_keeps_what_the_cluster_has(&server);
     upgrade::earlier_releases_can_be_upgraded(&server);
@@ -84,6 +85,15 @@ impl Server {
             server.request("GET", "/readyz", None).ok()
         });
         Some(server)
+    }
+
+    pub fn port(&self) -> &str {
+        self.url.rsplit(':').next().unwrap()
+    }
+
+    /// The certificates that a client must trust, as PEM.
+    pub fn ca(&self) -> String {
+        std::fs::read_to_string(self.dir.path().join("certificates/apiserver.crt")).unwrap()
     }
 
     fn write_kubeconfig(&self) {

@@ -5,6 +5,7 @@
 //! - [`schema`]: whether Kubernetes knows every field that is set; [`third_party_crds`]: the same for the kinds of
 //!   others
 //! - [`upgrade`]: upgrades from earlier releases, and what they keep, on a real API server ([`apiserver`])
+//! - [`certificate_job`]: the Job that keeps certificates in Secrets, on the same server
 //! - [`monitoring`]: whether the metrics in alerts and dashboard exist
 //! - [`manifests`]: the manifests in `deploy/`; [`version`]: the copies of the version
 //! - [`docs`]: the first commands of the documentation
@@ -14,6 +15,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod apiserver;
+mod certificate_job;
 mod cluster;
 mod docs;
 mod helm;
