@@ -2,8 +2,7 @@
 //!
 //! * From the files of a stopped member it creates a data directory.
 //! * From a running cluster it copies the keys to another running one, follows their changes, and compares both at the
-//!   end:
-//!   [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
+//!   end: [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
 
 mod flags;
 mod live;

@@ -13,17 +13,17 @@ use crate::help::unhide_global_flags;
 pub struct Man {
     /// For example /usr/local/share/man/man1
     #[arg(value_name = "FOLDER")]
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Man {
     pub fn run(&self, command: clap::Command, output: &mut Output) -> Result<()> {
-        let folder: &Path = &self.folder;
-        let created = std::fs::create_dir_all(folder);
-        created.with_context(|| format!("create {}", folder.display()))?;
-        let written = clap_mangen::generate_to(unhide_global_flags(command), folder);
-        written.with_context(|| format!("write the manual pages to {}", folder.display()))?;
-        output.line(format_args!("wrote the manual pages to {}", folder.display()));
+        let dir: &Path = &self.dir;
+        let created = std::fs::create_dir_all(dir);
+        created.with_context(|| format!("create {}", dir.display()))?;
+        let written = clap_mangen::generate_to(unhide_global_flags(command), dir);
+        written.with_context(|| format!("write the manual pages to {}", dir.display()))?;
+        output.line(format_args!("wrote the manual pages to {}", dir.display()));
         Ok(())
     }
 }

@@ -73,10 +73,11 @@ impl Arguments {
         let Some(old) = leaf.read()? else {
             bail!("the file was removed while the command ran");
         };
-        let left = old.not_after.duration_since(utc::now());
-        let limit = self.within.map_or(old.lifetime() / 3, |within| within.0);
+        let now = utc::now();
+        let left = old.not_after.duration_since(now);
+        let is_due = self.within.map_or(old.is_due(now), |within| left <= within.0);
         let fault = issue::fault(leaf, &old, trusted)?;
-        if left > limit && fault.is_none() {
+        if !is_due && fault.is_none() {
             return Ok(Outcome::Kept(old.not_after));
         }
         // The key of the CA may be kept elsewhere as long as nothing has to be renewed.

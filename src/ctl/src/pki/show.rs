@@ -58,7 +58,11 @@ impl Arguments {
             let read = leaf.read().and_then(|read| {
                 let certificate = read.context("the file was removed while the command ran")?;
                 let fault = issue::fault(&leaf, &certificate, &trusted)?;
-                Ok(CertificateInfo::of(&leaf.cert(), &certificate, fault.map(|fault| fault.text())))
+                Ok(CertificateInfo::of(
+                    &leaf.cert(),
+                    &certificate,
+                    fault.map(|fault| fault.text()),
+                ))
             });
             match read {
                 Ok(one) => shown.push(one),

@@ -36,7 +36,7 @@ pub struct Client {
 
 #[derive(Debug)]
 pub enum Error {
-    /// No member has responded. Why, for each of them.
+    /// No member has responded. Holds the reason for each of them.
     Unavailable(Vec<String>),
     TimedOut,
     /// Etcd's error for a key.
