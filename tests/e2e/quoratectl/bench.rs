@@ -1,17 +1,9 @@
 //! `bench`: workloads, plots and comparisons.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use quorate_kit::tls::Material;
-use quorate_kit::tools::{self, require};
-use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
-
-use super::{call, fails, ok, program};
-use crate::support::{TestDir, binary, start};
+use super::{fails, ok};
+use crate::support::start;
 
 #[test]
 fn every_workload_is_measured() {

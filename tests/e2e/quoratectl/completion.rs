@@ -1,17 +1,11 @@
 //! Completion scripts in real shells.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
-use quorate_kit::tls::Material;
 use quorate_kit::tools::{self, require};
-use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
 
-use super::{call, fails, ok, program};
-use crate::support::{TestDir, binary, start};
+use crate::support::TestDir;
 
 /// The real shells complete a command and a flag.
 #[test]

@@ -6,10 +6,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
 
-use super::{call, ok, program};
-use crate::support::{TestDir, binary, start};
+use super::{call, program};
+use crate::support::start;
 
 /// Both programs take turns: in each step, a counter is read, and written a little later.
 #[test]

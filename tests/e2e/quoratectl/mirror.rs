@@ -1,14 +1,12 @@
 //! `make-mirror` between running clusters.
 
-use std::fs;
-use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
 use quorate_kit::{Config, Node};
 
-use super::{call, ok, program};
+use super::program;
 use crate::support::{TestDir, binary, start};
 
 #[test]

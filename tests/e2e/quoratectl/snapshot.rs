@@ -1,15 +1,10 @@
 //! `snapshot save` writes its file atomically.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::Stdio;
-use std::time::Duration;
+use std::io::BufRead;
 
-use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
-
-use super::{call, ok, program};
-use crate::support::{TestDir, binary, start};
+use super::{call, ok};
+use crate::support::start;
 
 #[test]
 fn a_snapshot_is_saved_atomically() {

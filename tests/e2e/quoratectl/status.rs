@@ -1,17 +1,10 @@
 //! `status` shows a cluster on one screen.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
-use std::time::Duration;
-
 use quorate_kit::tls::Material;
-use quorate_kit::tools::{self, require};
-use quorate_kit::wait::until;
 use quorate_kit::{Config, Node};
 
-use super::{call, fails, ok, program};
-use crate::support::{TestDir, binary, start};
+use super::{call, ok};
+use crate::support::{TestDir, binary};
 
 #[test]
 fn the_status_tells_what_needs_attention() {

@@ -44,7 +44,7 @@ impl Pki {
         words.push("--dir".into());
         words.push(self.path("").into());
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let status = crate::status(words.into_iter(), &mut out, &mut err);
+        let status = crate::run_own_command(words.into_iter(), &mut out, &mut err);
         let [out, err] = [out, err].map(|text| String::from_utf8(text).unwrap());
         assert!(!out.contains("PRIVATE") && !err.contains("PRIVATE"), "{out}{err}");
         Said { status, out, err }
