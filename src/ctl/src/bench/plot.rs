@@ -76,7 +76,7 @@ impl Chart {
         }
         chart
             .configure_series_labels()
-            .position(SeriesLabelPosition::UpperLeft)
+            .position(SeriesLabelPosition::LowerRight)
             .label_font((FONT, 17))
             .background_style(WHITE.mix(0.8))
             .border_style(GRID)
@@ -84,13 +84,13 @@ impl Chart {
         Ok(area.present()?)
     }
 
-    /// The latency axis spans whole powers of ten.
+    /// The latency axis spans slightly more than whole powers of ten, so that rounding drops no label at its ends.
     fn axis_ranges(&self) -> (Range<f64>, Range<f64>) {
         let points = || self.series.iter().flat_map(Series::clamped_points);
         let powers = span(points().flat_map(|(_, y)| [y.log10().floor(), y.log10().ceil()]));
         (
             span(points().map(|(x, _)| x)),
-            10f64.powf(powers.start)..10f64.powf(powers.end),
+            10f64.powf(powers.start - 0.01)..10f64.powf(powers.end + 0.01),
         )
     }
 }
