@@ -12,7 +12,7 @@ use crate::helm::{QUORATE, kinds, only};
 #[test]
 fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
     let dir = tempfile::tempdir().unwrap();
-    let old = Node::start(Config::new(Binary::oracle(), dir.path()));
+    let old = Node::start(Config::new(Binary::etcd34(), dir.path()));
     let ctl = old.etcdctl();
     for number in 0..20 {
         ctl.ok(&["put", &format!("/service/{number}"), "1"]);

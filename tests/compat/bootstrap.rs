@@ -144,7 +144,7 @@ fn etcds_refusal(config: &Config, dir: &Path) -> String {
     fatal["error"].as_str().unwrap().to_owned()
 }
 
-/// Compares two errors, but ignores the order of their words, because 3.4 prints members in any order.
+/// Compares two errors, but ignores the order of their words, because etcd prints members in any order.
 fn assert_same_words(ours: &str, etcds: &str) {
     let words = |text: &str| {
         let mut words: Vec<_> = text.split([' ', '[', ']']).map(str::to_owned).collect();
@@ -299,12 +299,11 @@ async fn a_list_that_does_not_match_the_cluster_is_refused_in_etcds_words() {
     let has_it = |told: PeerMembers| told.members.iter().any(|member| member["peerURLs"][0] == url.as_str());
     let all = || nodes.iter().all(|node| members(&node.config).is_some_and(has_it));
     until("all members to know the new URL", LIMIT, || all().then_some(()));
-    // In 3.4 an update turns a learner into a voter.
-    assert_place(&joining, &nodes, id, !Binary::oracle().is_34()).await;
+    assert_place(&joining, &nodes, id, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_who_answers_is_told_as_etcd_tells_it() {
+async fn unreachable_peers_are_reported_in_etcds_words() {
     let dir = tempfile::tempdir().unwrap();
     let mut joining = founders(dir.path(), 2).remove(0);
     joining.initial_cluster_state = "existing".to_owned();

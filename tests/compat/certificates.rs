@@ -170,7 +170,7 @@ async fn dialled_by_us(dir: &Path, cases: &[Case]) -> Vec<Result<(), String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_believed_as_by_etcd() {
-    let contest = crate::contest();
+    let Some(contest) = crate::contest() else { return };
     let cases = table::cases();
     let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let (ours, etcd, dials, dialled) = tokio::join!(
@@ -188,11 +188,7 @@ async fn certificates_are_believed_as_by_etcd() {
         };
         let ours = acceptance(ours[n], dials[n].is_ok());
         let etcd = acceptance(etcd[n], dialled[n]);
-        let before = case
-            .before
-            .filter(|_| contest.oracle.is_34())
-            .unwrap_or(case.acceptance);
-        if ours != case.acceptance || etcd != before {
+        if ours != case.acceptance || etcd != case.acceptance {
             wrong.insert(case.name, format!("ours {ours:?}, {:?}; etcd {etcd:?}", dials[n]));
         }
     }

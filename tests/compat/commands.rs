@@ -9,8 +9,6 @@ use std::process::{Command, Stdio};
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Config, Node};
 
-use super::contest;
-
 /// What a command says: exit code, output, and errors without log lines.
 type Said = (Option<i32>, String, String);
 
@@ -81,6 +79,13 @@ fn without_chance(text: &str) -> String {
         if let Some(after) = rest.strip_prefix("\"expiration\":\"") {
             plain += "EXPIRATION";
             rest = after.split_once('"').unwrap().1;
+            continue;
+        }
+        if let Some(after) = rest.strip_prefix("remaining(") {
+            // The two programs run at different times after the grant, so the seconds are rounded up to tens.
+            let (seconds, after) = after.split_once('s').unwrap();
+            plain += &format!("remaining({}s", seconds.parse::<u64>().unwrap().next_multiple_of(10));
+            rest = after;
             continue;
         }
         if let Some(after) = rest.strip_prefix("took").or(rest.strip_prefix("Took")) {
@@ -158,7 +163,7 @@ fn quoratectl_prints_what_etcdctl_prints() {
     let keys: Vec<_> = keys
         .filter(|line| ["put", "get", "del"].contains(&&line[..3]))
         .collect();
-    let contest = contest();
+    let Some(contest) = crate::v2::contest() else { return };
     let round = |server, flags, lines| Round {
         api: "3",
         server,
@@ -181,7 +186,7 @@ fn quoratectl_prints_what_the_newest_etcdctl_prints() {
         lines(include_str!("commands/v3.txt")),
         lines(include_str!("commands/v3-new.txt")),
     );
-    let (ours, etcd) = (contest().ours, newest.etcd);
+    let (ours, etcd) = (crate::ours(), newest.etcd);
     let round = |server, lines| Round {
         api: "3",
         server,
@@ -200,14 +205,14 @@ fn quoratectl_prints_what_the_newest_etcdctl_prints() {
 #[test]
 fn quoratectl_has_the_commands_of_the_v2_api() {
     let lines = lines(include_str!("commands/v2.txt"));
-    let contest = contest();
+    let Some(contest) = crate::v2::contest() else { return };
     let rounds = [&contest.ours, &contest.oracle].map(|server| Round {
         api: "2",
         server,
         flags: &[],
         lines: &lines,
     });
-    compare(Path::new("/usr/bin/etcdctl"), &rounds);
+    compare(&contest.oracle.path.with_file_name("etcdctl"), &rounds);
 }
 
 #[test]

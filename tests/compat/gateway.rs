@@ -1,5 +1,4 @@
-//! Compares the JSON gateway: both servers get the same HTTP requests, and their answers must be the same JSON. The answers
-//! that etcd changed after 3.4 are in [`NEWER`].
+//! Compares the JSON gateway: both servers get the same HTTP requests, and their answers must be the same JSON.
 
 use quorate_kit::http::{self, Exchange};
 use quorate_kit::{Binary, Config, Node};
@@ -8,7 +7,7 @@ use serde_json::{Value, json};
 /// Path below `/v3/`, and body.
 type Ask = (&'static str, &'static str);
 
-/// Requests that both versions answer alike, in this order. Numbers are given as strings and plain, names in both forms,
+/// Requests for both servers, in this order. Numbers are given as strings and plain, names in both forms,
 /// and base64 with and without padding.
 const SAME: &[Ask] = &[
     ("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#),
@@ -81,8 +80,8 @@ const SAME: &[Ask] = &[
     ("kv/put", "nonsense"),
 ];
 
-/// Requests that 3.4 answers otherwise, with the status and the body of 3.7.
-const NEWER: &[(&str, Ask, u16, &str)] = &[
+/// Requests with their method, and the expected status and body.
+const EXPECTED: &[(&str, Ask, u16, &str)] = &[
     (
         "POST",
         ("maintenance/alarm", r#"{"action":"GET"}"#),
@@ -131,7 +130,6 @@ const NEWER: &[(&str, Ask, u16, &str)] = &[
 
 struct Side {
     node: Node,
-    is_34: bool,
     /// Whether an error has its message as the member `error`, too.
     repeats_message: bool,
     _dir: tempfile::TempDir,
@@ -142,13 +140,12 @@ impl Side {
         let dir = tempfile::tempdir().unwrap();
         Self {
             node: Node::start(Config::new(binary.clone(), dir.path())),
-            is_34: binary.is_34(),
             repeats_message,
             _dir: dir,
         }
     }
 
-    /// Status and body, in the form of 3.7.
+    /// Status and body.
     fn ask(&self, method: &str, (path, body): Ask) -> (u16, Value) {
         let path = format!("/v3/{path}");
         let answer = http::request(self.node.address(), method, &path, &[], body.as_bytes()).unwrap();
@@ -158,23 +155,17 @@ impl Side {
             return (answer.status, text.into());
         };
         assert_eq!(kind, Some("application/json"), "{path} {text}");
-        let mut status = answer.status;
         if self.repeats_message && body.get("code").is_some() {
             let repeated = body.as_object_mut().unwrap().remove("error");
             assert_eq!(repeated.as_ref(), Some(&body["message"]), "{path} {text}");
         }
-        if self.is_34 {
-            // 3.4 has another status for a failed precondition.
-            status = if status == 412 { 400 } else { status };
-        }
-        (status, without_ids(body))
+        (answer.status, without_ids(body))
     }
 
     /// The lines of a stream that gets this request, until `count` have come or it ends.
     fn lines(&self, (path, body): Ask, count: usize) -> Vec<Value> {
         let mut exchange = Exchange::post(self.node.address(), &format!("/v3/{path}"));
         exchange.send(body);
-        // etcd 3.4 answers only then.
         exchange.finish();
         assert_eq!(exchange.head().0, 200, "{path} {body}");
         let lines = std::iter::from_fn(|| exchange.line()).take(count);
@@ -203,22 +194,17 @@ fn without_ids(mut body: Value) -> Value {
 
 #[test]
 fn the_gateway_answers_as_etcds() {
-    let contest = crate::contest();
-    let (ours, oracle) = (
-        Side::start(&contest.ours, true),
-        Side::start(&contest.oracle, contest.oracle.is_34()),
-    );
+    let Some(contest) = crate::contest() else { return };
+    let (ours, oracle) = (Side::start(&contest.ours, true), Side::start(&contest.oracle, false));
     for ask in SAME {
         assert_eq!(ours.ask("POST", *ask), oracle.ask("POST", *ask), "{ask:?}");
     }
-    for (method, ask, status, body) in NEWER {
+    for (method, ask, status, body) in EXPECTED {
         let expected = (*status, serde_json::from_str::<Value>(body).unwrap());
         assert_eq!(ours.ask(method, *ask), expected, "{method} {ask:?}");
-        if !oracle.is_34 {
-            // Go's library writes some of its spaces as another character.
-            let theirs = oracle.ask(method, *ask).1.to_string().replace('\u{a0}', " ");
-            assert_eq!(theirs, expected.1.to_string(), "{method} {ask:?}");
-        }
+        // Go's library writes some of its spaces as another character.
+        let theirs = oracle.ask(method, *ask).1.to_string().replace('\u{a0}', " ");
+        assert_eq!(theirs, expected.1.to_string(), "{method} {ask:?}");
     }
     for side in [&ours, &oracle] {
         let put = side.ask("POST", ("kv/put", r#"{"key":"dw==","value":"MQ=="}"#));

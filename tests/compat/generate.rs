@@ -170,8 +170,7 @@ impl Generator {
     fn range_anywhere(&mut self) -> RangeRequest {
         let mut range = self.range();
         if self.chance(2) && !range.key.is_empty() {
-            // Numbers that the enums do not have. Only this function and `txn_with_unknown_sort` may use them, because
-            // 3.4 crashes on them and `differences.rs` recognises only these two forms.
+            // Numbers that the enums do not have.
             match self.chance(50) {
                 true => range.sort_order = self.pick(&[3, -1, i32::MAX]),
                 false => range.sort_target = self.pick(&[5, -1, i32::MAX]),
@@ -446,11 +445,6 @@ impl Generator {
         }
         if self.chance(15) {
             create.watch_id = self.pick(&[1, 2, 5, 77, -5]);
-        }
-        if create.start_revision < 0 {
-            // 3.7 refuses this watch, but 3.4 creates it, cancels it, and keeps its id reserved. With an explicit id,
-            // the servers still assign the same ids to later watchers.
-            create.watch_id = 90_000 + self.serial;
         }
         Op::Watch(self.stream(), create)
     }

@@ -58,24 +58,11 @@ const LAST: i64 = 17;
 pub async fn agree(contest: &Binaries) {
     let (ours, oracle) = (Side::start(&contest.ours), Side::start(&contest.oracle));
     let (ours, oracle) = (ours.node.rpc(), oracle.node.rpc());
-    let mut compacted = -1;
     for (number, step) in HISTORY.iter().enumerate() {
         run(&ours, step).await;
         run(&oracle, step).await;
-        if let Compact(revision) = step {
-            compacted = *revision;
-        }
         for revision in 0..=LAST + 1 {
-            let (mut our, mut their) = (hash(&ours, revision).await, hash(&oracle, revision).await);
-            if contest.oracle.is_34() {
-                // 3.4 stores no hashes of compactions, and its answer has no `hash_revision`.
-                if revision > 0 && revision <= compacted {
-                    continue;
-                }
-                for reply in [&mut our, &mut their].into_iter().flatten() {
-                    reply.hash_revision = 0;
-                }
-            }
+            let (our, their) = (hash(&ours, revision).await, hash(&oracle, revision).await);
             assert_eq!(our, their, "revision {revision} after step {number}");
         }
     }

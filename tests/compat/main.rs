@@ -1,4 +1,4 @@
-//! Runs the same operations on Debian's etcd (the *oracle*) and on the node under test, and compares every field of
+//! Runs the same operations on etcd 3.7 (the *oracle*) and on the node under test, and compares every field of
 //! every answer.
 //!
 //! - [`op`]: an operation and its literal form
@@ -8,25 +8,23 @@
 //! - [`side`]: one of the two servers, with its watch streams and the events that must come on them ([`watchers`])
 //! - [`pair`]: runs a sequence on both servers, one operation at a time
 //! - [`reply`]: converts answers to a form that is the same on both servers
-//! - [`differences`]: the known differences between etcd 3.4 and 3.7
 //! - [`shrink`]: shortens a failing sequence
 //! - [`hashes`]: compares `HashKV`
 //! - [`membership`]: compares membership changes on clusters of one server
 //! - [`bootstrap`]: compares how members create or join a cluster, with real etcd members
 //! - [`users`]: compares users, roles and what they may do
-//! - [`v2`]: compares the v2 API
+//! - [`v2`]: compares the v2 API with that of etcd 3.4
 //! - [`gateway`]: compares the JSON gateway
 //! - [`certificates`]: compares which certificates are accepted
 //! - [`commands`]: compares `quoratectl` with etcdctl
 //!
 //! Environment variables: `QUORATE_SEED` and `QUORATE_COMPAT_SEQUENCES` set the seed and the number of generated
-//! sequences. `QUORATE_ORACLE` sets the path of another reference etcd, `QUORATE_UNDER_TEST` that of another node.
+//! sequences. `QUORATE_UNDER_TEST` sets the path of another node.
 #![allow(clippy::unwrap_used)]
 
 mod bootstrap;
 mod certificates;
 mod commands;
-mod differences;
 mod gateway;
 mod generate;
 mod hashes;
@@ -44,11 +42,11 @@ mod watchers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
 use op::Op;
 use pair::Binaries;
 use quorate_kit::Binary;
+use quorate_kit::tools::{self, require};
 
 const SEED: u64 = 0x1c1e_5eed;
 const SEQUENCES: usize = 200;
@@ -56,11 +54,14 @@ const OPERATIONS: usize = 200;
 /// The number of pairs of servers that run at the same time, so that the processor has work while one pair waits.
 const PAIRS: usize = 4;
 
-fn contest() -> Binaries {
-    Binaries {
-        ours: Binary::under_test(env!("CARGO_BIN_EXE_quorate")),
-        oracle: Binary::oracle(),
-    }
+fn ours() -> Binary {
+    Binary::under_test(env!("CARGO_BIN_EXE_quorate"))
+}
+
+/// The node and etcd 3.7, or `None` if the test is skipped.
+fn contest() -> Option<Binaries> {
+    let oracle = require(tools::Etcd37)?.etcd;
+    Some(Binaries { ours: ours(), oracle })
 }
 
 fn from_env<T: std::str::FromStr>(name: &str, default: T) -> T {
@@ -70,49 +71,21 @@ fn from_env<T: std::str::FromStr>(name: &str, default: T) -> T {
     }
 }
 
-/// Runs the kept, the scripted and the generated sequences. They are one test, because together they must meet every
-/// known difference.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quorate_answers_as_etcd_does() {
-    let contest = contest();
-    let (seed, sequences) = (
-        from_env("QUORATE_SEED", SEED),
-        from_env("QUORATE_COMPAT_SEQUENCES", SEQUENCES),
-    );
-    println!(
-        "{} ({:?}) against {} ({:?}), seed {seed}, {sequences} sequences of {OPERATIONS}",
-        contest.ours.path.display(),
-        contest.ours.version,
-        contest.oracle.path.display(),
-        contest.oracle.version
-    );
-    let began = Instant::now();
+async fn hashes_agree() {
+    let Some(contest) = contest() else { return };
     hashes::agree(&contest).await;
-    kept_sequences_agree(&contest).await;
-    scripted_edges_agree(&contest).await;
-    println!("kept and scripted sequences agree after {:?}", began.elapsed());
-    generated_sequences_agree(&contest, seed, sequences).await;
-    println!(
-        "{sequences} sequences agree after {:?}; differences met:\n{}",
-        began.elapsed(),
-        differences::tally()
-    );
-    if contest.oracle.is_34() && !contest.ours.is_34() {
-        let unmet = differences::unmet();
-        assert!(
-            unmet.is_empty(),
-            "no operation met these rows of differences.rs: {unmet:#?}"
-        );
-    }
 }
 
-/// A separate test with its own servers, because the oracle has no quorum at the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_changed_and_refused_as_by_etcd() {
-    membership::agree(&contest()).await;
+    let Some(contest) = contest() else { return };
+    membership::agree(&contest).await;
 }
 
-async fn kept_sequences_agree(contest: &Binaries) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn regression_sequences_agree() {
+    let Some(contest) = contest() else { return };
     let mut pair = contest.pair();
     for (name, kept) in regressions::KEPT {
         let ops: Vec<Op> = kept
@@ -125,7 +98,9 @@ async fn kept_sequences_agree(contest: &Binaries) {
     }
 }
 
-async fn scripted_edges_agree(contest: &Binaries) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripted_edges_agree() {
+    let Some(contest) = contest() else { return };
     let mut pair = contest.pair();
     for (index, (name, ops)) in scripted::edges().into_iter().enumerate() {
         let outcome = if index == 0 {
@@ -142,7 +117,11 @@ async fn scripted_edges_agree(contest: &Binaries) {
     }
 }
 
-async fn generated_sequences_agree(contest: &Binaries, seed: u64, sequences: usize) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_sequences_agree() {
+    let Some(contest) = contest() else { return };
+    let seed = from_env("QUORATE_SEED", SEED);
+    let sequences = from_env("QUORATE_COMPAT_SEQUENCES", SEQUENCES);
     let next = Arc::new(AtomicUsize::new(0));
     let workers = (0..PAIRS.min(sequences)).map(|_| {
         let (contest, next) = (contest.clone(), next.clone());
@@ -171,7 +150,7 @@ async fn generated_sequences_agree(contest: &Binaries, seed: u64, sequences: usi
             "the servers disagree on sequence {number} of seed {seed} (run it first with QUORATE_SEED={})",
             seed.wrapping_add(number as u64)
         );
-        reports.push(pair::report(contest, &whence, &ops, found).await);
+        reports.push(pair::report(&contest, &whence, &ops, found).await);
     }
     assert!(reports.is_empty(), "{}", reports.join("\n\n"));
 }

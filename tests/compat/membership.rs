@@ -85,7 +85,7 @@ impl One {
         one
     }
 
-    /// The member list, which works without a quorum: in 3.7 because the request is not linearizable, in 3.4 always.
+    /// The member list, which works without a quorum because the request is not linearizable.
     async fn list(&self) -> Vec<Member> {
         let request = MemberListRequest { linearizable: false };
         let answer: MemberListResponse = self.call("MemberList", &request).await.unwrap();
@@ -173,10 +173,6 @@ pub async fn agree(contest: &Binaries) {
     let sides = (Side::start(&contest.ours), Side::start(&contest.oracle));
     let (mut ours, mut oracle) = (One::new(&sides.0).await, One::new(&sides.1).await);
     for (at, step) in STEPS.iter().enumerate() {
-        // In 3.4 an update turns a learner into a voter in the member list, although not in raft.
-        if matches!(step, Update("learner" | "itself", [MOVED])) && contest.oracle.is_34() {
-            continue;
-        }
         let (got, want) = (ours.take(step).await, oracle.take(step).await);
         println!("membership, step {at}: {want}");
         assert_eq!(got, want, "step {at} of membership.rs");

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_kit::Binary;
 
-use crate::differences::{self, Facts};
 use crate::op::{Op, literal};
 use crate::reply::{Reply, Step};
 use crate::shrink::shrink;
@@ -23,11 +22,6 @@ pub struct Binaries {
 pub struct Pair {
     ours: Side,
     oracle: Side,
-    /// The oracle is etcd 3.4, which does not survive some requests or does not have them. These are not sent to it.
-    spare: bool,
-    /// The oracle is etcd 3.4 and the node under test is not. So the answers of 3.4 are changed to those of 3.7 before
-    /// the comparison.
-    translate: bool,
 }
 
 /// The first operation on which the two servers disagree.
@@ -42,8 +36,6 @@ impl Binaries {
         Pair {
             ours: Side::start(&self.ours),
             oracle: Side::start(&self.oracle),
-            spare: self.oracle.is_34(),
-            translate: self.oracle.is_34() && !self.ours.is_34(),
         }
     }
 }
@@ -75,34 +67,7 @@ impl Pair {
 
     async fn go(&mut self, ops: &[Op]) -> Result<(), Mismatch> {
         for (index, op) in ops.iter().enumerate() {
-            let expected_reply = if self.spare {
-                differences::expected_reply(op)
-            } else {
-                None
-            };
-            if expected_reply.is_some() && !self.translate {
-                continue; // both servers are 3.4
-            }
-            let (ours, mut oracle) = match expected_reply {
-                Some(reply) => (self.ours.step(op).await, Step::only(reply)),
-                None => tokio::join!(self.ours.step(op), self.oracle.step(op)),
-            };
-            if self.translate && oracle.broken.is_empty() {
-                let first_refusal = match (op, &oracle.reply) {
-                    (Op::Txn(txn), reply) if differences::is_precheck(txn, reply) => self
-                        .oracle
-                        .first_refusal(op)
-                        .await
-                        .unwrap_or_else(|status| Some(Reply::from_status(&status))),
-                    _ => None,
-                };
-                let facts = Facts {
-                    progress_was_due: self.oracle.progress_was_due(),
-                    first_refusal,
-                    forgotten: self.oracle.take_forgotten(),
-                };
-                differences::translate(op, facts, &mut oracle);
-            }
+            let (ours, oracle) = tokio::join!(self.ours.step(op), self.oracle.step(op));
             if ours != oracle || !ours.broken.is_empty() {
                 return Err(self.mismatch(index, op, &ours, &oracle));
             }

@@ -71,17 +71,6 @@ pub struct Step {
     pub broken: Vec<String>,
 }
 
-impl Step {
-    pub fn only(reply: Reply) -> Self {
-        Self {
-            reply,
-            seen: Vec::new(),
-            recorded: Vec::new(),
-            broken: Vec::new(),
-        }
-    }
-}
-
 impl Reply {
     pub fn error(code: tonic::Code, message: &str) -> Self {
         Self::Error {

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use quorate_kit::rpc::Bidi;
 use quorate_kit::{Binary, Config, Node, Rpc};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseKeepAliveRequest,
     LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-    PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, ResponseHeader,
-    StatusRequest, StatusResponse, TxnRequest, TxnResponse, WatchCancelRequest, WatchCreateRequest, WatchRequest,
-    WatchResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader, StatusRequest,
+    StatusResponse, TxnResponse, WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate_types::proto::mvccpb::Event;
 use tonic::Status;
@@ -54,8 +52,6 @@ pub struct Side {
     /// A watcher with a start revision was created since the last fence. It may still be catching up, even if it has
     /// got all its events.
     unsettled: bool,
-    progress_was_due: bool,
-    is_34: bool,
     _dir: tempfile::TempDir,
 }
 
@@ -94,8 +90,6 @@ impl Side {
             streams: Default::default(),
             fences: 0,
             unsettled: false,
-            progress_was_due: false,
-            is_34: binary.is_34(),
             _dir: dir,
         }
     }
@@ -176,88 +170,6 @@ impl Side {
         Ok(())
     }
 
-    /// Whether 3.7 would have answered the last progress request.
-    pub fn progress_was_due(&self) -> bool {
-        self.progress_was_due
-    }
-
-    /// Finds the error that 3.7 gives for a transaction with several possible errors. That is the first in the order of
-    /// its operations, and for a put the error about its lease before that about its key. Must be called directly after
-    /// the refusal, because it tries the operations one by one, in transactions that change nothing.
-    pub async fn first_refusal(&self, op: &Op) -> Result<Option<Reply>, Status> {
-        match op.resolve(self.normal.base) {
-            Op::Txn(txn) => Ok(self.refusal_of(&txn).await?.map(|status| Reply::from_status(&status))),
-            _ => Ok(None),
-        }
-    }
-
-    async fn refusal_of(&self, txn: &TxnRequest) -> Result<Option<Status>, Status> {
-        let compares = TxnRequest {
-            compare: txn.compare.clone(),
-            ..TxnRequest::default()
-        };
-        let compared: TxnResponse = self.rpc.unary("/etcdserverpb.KV/Txn", &compares).await?;
-        for op in if compared.succeeded { &txn.success } else { &txn.failure } {
-            let probes = match &op.request {
-                Some(Request::RequestRange(_)) => vec![vec![op.clone()]],
-                Some(Request::RequestPut(put)) => {
-                    let lease = PutRequest {
-                        ignore_value: false,
-                        ignore_lease: false,
-                        ..put.clone()
-                    };
-                    let key = PutRequest {
-                        lease: 0,
-                        ..put.clone()
-                    };
-                    [lease, key]
-                        .map(|put| vec![Request::RequestPut(put).into_op(), the_future()])
-                        .to_vec()
-                }
-                Some(Request::RequestTxn(inner)) => match Box::pin(self.refusal_of(inner)).await? {
-                    None => Vec::new(),
-                    refused => return Ok(refused),
-                },
-                Some(Request::RequestDeleteRange(_)) | None => Vec::new(),
-            };
-            for success in probes {
-                let guarded = success.len() > 1;
-                let probe = TxnRequest {
-                    success,
-                    ..TxnRequest::default()
-                };
-                let probed: Result<TxnResponse, Status> = self.rpc.unary("/etcdserverpb.KV/Txn", &probe).await;
-                match probed {
-                    Err(status) if guarded && status.message() == THE_FUTURE => {}
-                    Err(status) => return Ok(Some(status)),
-                    Ok(_) => {}
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// The deletions that this server did not send since the last call, each with its index among the events of its
-    /// watcher.
-    pub fn take_forgotten(&mut self) -> Vec<(usize, Seen)> {
-        let mut all = Vec::new();
-        for (stream, open) in self.streams.iter_mut().enumerate() {
-            for (&watch_id, watcher) in &mut open.watchers {
-                for (place, event) in watcher.forgotten.drain(..) {
-                    let mut seen = Seen {
-                        stream,
-                        watch_id,
-                        header: self.revision,
-                        event,
-                    };
-                    self.normal.seen(&mut seen);
-                    all.push((place, seen));
-                }
-            }
-        }
-        all
-    }
-
     /// Runs `op` and waits for all events that watchers must get from it.
     pub async fn step(&mut self, op: &Op) -> Step {
         let op = op.resolve(self.normal.base);
@@ -316,8 +228,6 @@ impl Side {
         let rpc = self.rpc.clone();
         Ok(match op {
             Op::Range(request) => Reply::Range(rpc.unary("/etcdserverpb.KV/Range", request).await?),
-            // 3.4 has no RangeStream. The answer of its Range must equal the parts together.
-            Op::RangeStream(request) if self.is_34 => Reply::Range(rpc.unary("/etcdserverpb.KV/Range", request).await?),
             Op::RangeStream(request) => Reply::Range(range_stream(&rpc, request).await?),
             Op::Put(request) => {
                 let answer: PutResponse = rpc.unary("/etcdserverpb.KV/Put", request).await?;
@@ -453,28 +363,6 @@ async fn keep_alive(rpc: &Rpc, ids: &[i64]) -> Result<Reply, Status> {
             Err(status) if quorate_kit::rpc::is_timeout(&status) => return Err(status),
             Err(status) => return Ok(Reply::KeepAlive(answers, Box::new(Reply::from_status(&status)))),
         }
-    }
-}
-
-const THE_FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
-
-/// An operation that makes any transaction fail. 3.4 checks all puts first, so their errors still show.
-fn the_future() -> RequestOp {
-    Request::RequestRange(RangeRequest {
-        key: FENCE.into(),
-        revision: i64::MAX,
-        ..RangeRequest::default()
-    })
-    .into_op()
-}
-
-trait IntoOp {
-    fn into_op(self) -> RequestOp;
-}
-
-impl IntoOp for Request {
-    fn into_op(self) -> RequestOp {
-        RequestOp { request: Some(self) }
     }
 }
 

@@ -197,9 +197,13 @@ impl Two {
     }
 }
 
-/// `None` if the oracle is not etcd 3.4, the last version that serves this API on request.
-fn contest() -> Option<Binaries> {
-    require(tools::OracleWithV2).map(|_| crate::contest())
+/// The node and etcd 3.4, or `None` if the test is skipped.
+pub fn contest() -> Option<Binaries> {
+    let oracle = require(tools::Etcd34)?;
+    Some(Binaries {
+        ours: crate::ours(),
+        oracle,
+    })
 }
 
 #[test]

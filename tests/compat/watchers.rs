@@ -26,15 +26,9 @@ pub struct Watcher {
     compacted_at: i64,
     /// It starts at a compacted revision, so the server cancels it. Its id stays reserved.
     pub doomed: bool,
-    /// The server is etcd 3.4, which does not send a deletion at exactly the compacted revision (etcd#19179).
-    forgets_deletion: bool,
     /// The number of recorded events that were considered, and those among them that this watcher must still get.
     looked: usize,
     due: Vec<Due>,
-    /// The number of past events that it must get, including those that 3.4 does not send.
-    replayed: usize,
-    /// The deletions that 3.4 does not send, each with its index among the past events.
-    pub forgotten: Vec<(usize, Event)>,
 }
 
 /// An event that must come, and the revision that the header of its response must have.
@@ -47,13 +41,7 @@ struct Due {
 impl Watcher {
     /// `recorded` is the number of events recorded so far, `revision` and `compacted` are the current ones of the
     /// store.
-    pub fn new(
-        create: &WatchCreateRequest,
-        recorded: usize,
-        revision: i64,
-        compacted: i64,
-        forgets_deletion: bool,
-    ) -> Self {
+    pub fn new(create: &WatchCreateRequest, recorded: usize, revision: i64, compacted: i64) -> Self {
         let start = create.start_revision;
         let historical = start != 0 && start <= revision;
         let key = if create.key.is_empty() {
@@ -70,11 +58,8 @@ impl Watcher {
             created_at: revision,
             compacted_at: compacted,
             doomed: historical && start < compacted,
-            forgets_deletion,
             looked: if historical { 0 } else { recorded },
             due: Vec::new(),
-            replayed: 0,
-            forgotten: Vec::new(),
         }
     }
 
@@ -96,14 +81,6 @@ impl Watcher {
             return;
         }
         let replayed = revision <= self.created_at;
-        if replayed && deletion && revision == self.compacted_at && self.forgets_deletion {
-            let mut forgotten = event.clone();
-            forgotten.prev_kv = None; // the previous value is compacted
-            self.forgotten.push((self.replayed, forgotten));
-            self.replayed += 1;
-            return;
-        }
-        self.replayed += usize::from(replayed);
         let mut event = event.clone();
         if !self.prev_kv || (replayed && revision - 1 < self.compacted_at) {
             event.prev_kv = None;

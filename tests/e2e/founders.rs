@@ -252,7 +252,7 @@ fn members_with_certificates_find_each_other_with_a_discovery_token() {
 
 #[test]
 fn members_find_each_other_through_etcd() {
-    let Some(oracle) = require(tools::OracleWithV2) else {
+    let Some(oracle) = require(tools::Etcd34) else {
         return;
     };
     let dir = TestDir::new();
@@ -298,8 +298,7 @@ fn members_find_each_other_at_our_discovery_service() {
         assert_eq!(refused.status, 400, "{refused:?}");
         assert_eq!(ask("GET", "/v2/keys/").status == 200, keys_are_served);
         // Real members of etcd form a cluster, too.
-        let oracle = Binary::oracle();
-        if oracle.is_34() {
+        if let Some(oracle) = require(tools::Etcd34) {
             let url = ask("POST", "/new?size=2").text();
             let flag = format!("--discovery={url}");
             let member = |name: &str| {

@@ -91,7 +91,7 @@ fn v2_keys(node: &Node) -> (String, Value) {
 fn a_stopped_etcd_member_is_taken_over_whole() {
     for (snapshot_count, killed) in [(100_000, false), (25, true), (100_000, true)] {
         let dir = TestDir::new();
-        let config = Config::new(Binary::oracle(), dir.path())
+        let config = Config::new(Binary::etcd34(), dir.path())
             .flag("--enable-v2")
             .flag(&format!("--snapshot-count={snapshot_count}"));
         let mut old = Node::start(config);
@@ -139,7 +139,7 @@ fn a_stopped_etcd_member_is_taken_over_whole() {
 #[test]
 fn users_of_a_stopped_etcd_member_are_taken_over() {
     let dir = TestDir::new();
-    let mut old = Node::start(Config::new(Binary::oracle(), dir.path()).flag("--enable-v2"));
+    let mut old = Node::start(Config::new(Binary::etcd34(), dir.path()).flag("--enable-v2"));
     let ctl = old.etcdctl();
     ctl.ok(&["put", "a", "1"]);
     ctl.ok(&["user", "add", "root:v3"]);

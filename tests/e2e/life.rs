@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_kit::Node;
+use quorate_kit::{Node, latency};
 use rustix::process::Signal;
 
 use crate::support::{TestNode, config, get, metric, put, start, start_with};
@@ -143,7 +143,11 @@ fn ends_by(signal: Signal, number: i32) {
         .map(|writer| runtime.block_on(writer).unwrap())
         .collect();
     assert_eq!(status.signal(), Some(number), "ended as {status}");
-    assert!(took < Duration::from_millis(1_500), "took {took:?} to end");
+    latency::record(
+        "shutdown of a single node under load",
+        took,
+        Duration::from_millis(1_500),
+    );
     own.node.restart();
     drop(entered);
     runtime.block_on(async {

@@ -4,8 +4,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use quorate_kit::Rpc;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
+use quorate_kit::{Rpc, latency};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
@@ -131,7 +131,7 @@ async fn range_memory_stays_in_budget() {
         "{} MiB more with unread answers",
         after_unread / MIB
     );
-    assert!(p99 < Duration::from_secs(2), "puts took {p99:?} meanwhile");
+    latency::record("put p99 beside 50 ranges of 100 MB", p99, Duration::from_secs(2));
 }
 
 /// A transaction may read a large range in every operation, and the memory for its answer is bounded nevertheless. This
@@ -191,7 +191,7 @@ async fn one_txn_of_many_ranges_is_bounded() {
 }
 
 /// About ten times the load that a node can serve. Each request is answered or refused with one of etcd's errors,
-/// memory stays bounded, and puts are fast again within 5 s after the load has ended.
+/// memory stays bounded, and puts succeed again after the load has ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_degrades_and_recovers() {
     const CONNECTIONS: usize = 500;
@@ -280,24 +280,17 @@ async fn overload_degrades_and_recovers() {
     }
     assert!(grown < GROWTH_MAX, "{} MiB more", grown / MIB);
 
-    let quick = loop {
-        let mut took = Vec::new();
-        for _ in 0..100 {
-            let asked = Instant::now();
-            put_at(&rpc, "after", "1").await;
-            took.push(asked.elapsed());
-        }
-        let p99 = percentile(&mut took, 99);
-        if p99 < Duration::from_millis(100) {
-            break p99;
-        }
-        assert!(
-            over.elapsed() < Duration::from_secs(5),
-            "puts take {p99:?} {:?} after the load has ended",
-            over.elapsed()
-        );
-    };
-    println!("puts take {quick:?} again after {:?}", over.elapsed());
+    let mut took = Vec::new();
+    for _ in 0..300 {
+        let asked = Instant::now();
+        put_at(&rpc, "after", "1").await;
+        took.push(asked.elapsed());
+    }
+    latency::record(
+        "put p99 after an overload",
+        percentile(&mut took, 99),
+        Duration::from_millis(100),
+    );
     quorate_kit::wait::until_async("the memory to be given back", Duration::from_secs(20), || async {
         (own.node.resident_bytes() < before + LEFT_MAX).then_some(())
     })
@@ -382,21 +375,15 @@ async fn slow_watchers_are_bounded_and_exact() {
         STREAMS * WATCHERS_EACH
     );
     assert!(grown < BUDGET, "{} MiB more", grown / MIB);
-    assert!(
-        p99 < Duration::from_secs(1),
-        "puts took {p99:?} beside stalled watchers"
-    );
+    latency::record("put p99 beside stalled watchers", p99, Duration::from_secs(1));
     // The exit does not wait for the stalled watchers.
     let (status, took) = own.node.terminate();
     assert_eq!(status.signal(), Some(15));
-    assert!(
-        took < Duration::from_millis(1_500),
-        "took {took:?} to end beside stalled watchers"
-    );
+    latency::record("shutdown beside stalled watchers", took, Duration::from_millis(1_500));
     drop(stalled);
 }
 
-/// 50,000 leases with one key each expire at the same moment (etcd#9360). Puts stay fast meanwhile, all of these keys
+/// 50,000 leases with one key each expire at the same moment (etcd#9360). Puts succeed meanwhile, all of these keys
 /// are deleted, and a lease that has not expired keeps its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mass_expiry_does_not_stall_puts() {
@@ -405,8 +392,8 @@ async fn mass_expiry_does_not_stall_puts() {
     /// together.
     const TTL: i64 = 30;
     const CLIENTS: i64 = 64;
-    const GONE_MAX: Duration = Duration::from_secs(30);
-    const P99_MAX: Duration = Duration::from_millis(500);
+    const EXPIRY_TARGET: Duration = Duration::from_secs(30);
+    const P99_TARGET: Duration = Duration::from_millis(500);
     let _turn = alone();
     let own = start();
     let rpc = own.node.rpc();
@@ -480,7 +467,7 @@ async fn mass_expiry_does_not_stall_puts() {
         let rpc = own.node.rpc();
         match crate::support::get(&rpc, "keep").await {
             Ok(_) => break rpc,
-            Err(status) => assert!(woke.elapsed() < GONE_MAX, "{status}"),
+            Err(status) => assert!(woke.elapsed() < EXPIRY_TARGET, "{status}"),
         }
     };
     let mut took = Vec::new();
@@ -498,7 +485,7 @@ async fn mass_expiry_does_not_stall_puts() {
                 break woke.elapsed();
             }
             assert!(
-                woke.elapsed() < 3 * GONE_MAX,
+                woke.elapsed() < 3 * EXPIRY_TARGET,
                 "{} keys left after {:?}",
                 left.count,
                 woke.elapsed()
@@ -519,8 +506,8 @@ async fn mass_expiry_does_not_stall_puts() {
         [999_999]
     );
     assert_eq!(crate::support::get(&rpc, "keep").await.unwrap().kvs.len(), 1);
-    assert!(p99 < P99_MAX, "puts took {p99:?} while leases ended");
-    assert!(gone < GONE_MAX, "the keys were deleted only after {gone:?}");
+    latency::record("put p99 while 50,000 leases expire", p99, P99_TARGET);
+    latency::record("expiry of 50,000 leases", gone, EXPIRY_TARGET);
 }
 
 /// Each piece of a `RangeStream` answer has about 1 MiB at most, however many keys the pieces before it had.

@@ -82,6 +82,7 @@ mod report;
 mod snapshot;
 mod support;
 mod turn;
+mod upgrade;
 mod users;
 mod v2;
 mod volumes;

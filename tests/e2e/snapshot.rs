@@ -1,6 +1,7 @@
 //! Snapshots for clients: etcdctl saves them, and etcd restores and serves them.
 
 use std::path::Path;
+use std::process::Command;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::{Binary, Client, Config, Etcdctl, Node};
@@ -49,11 +50,15 @@ fn fill(shape: &str, ctl: &Etcdctl) {
 }
 
 /// Restores a snapshot with etcd's own tool, and starts etcd on it.
-fn serve(oracle: Binary, dir: &Path, snapshot: &str, ctl: &Etcdctl) -> Node {
-    let mut config = Config::new(oracle, dir);
+fn serve(etcd: Binary, dir: &Path, snapshot: &str) -> Node {
+    let mut tool = Command::new(
+        etcd.path
+            .with_file_name(if etcd.is_34() { "etcdctl" } else { "etcdutl" }),
+    );
+    let mut config = Config::new(etcd, dir);
     config.name = "restored".to_owned();
     let url = config.peer_url();
-    ctl.ok(&[
+    tool.args([
         "snapshot",
         "restore",
         snapshot,
@@ -62,11 +67,22 @@ fn serve(oracle: Binary, dir: &Path, snapshot: &str, ctl: &Etcdctl) -> Node {
         &format!("--initial-cluster=restored={url}"),
         &format!("--initial-advertise-peer-urls={url}"),
     ]);
+    let output = tool.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     Node::start(config)
 }
 
 #[test]
-fn etcd_restores_and_serves_our_snapshots() {
+fn etcd_37_restores_and_serves_our_snapshots() {
+    restores_and_serves(&Binary::oracle());
+}
+
+#[test]
+fn etcd_34_restores_and_serves_our_snapshots() {
+    restores_and_serves(&Binary::etcd34());
+}
+
+fn restores_and_serves(etcd: &Binary) {
     for shape in [
         "empty",
         "one key",
@@ -91,7 +107,7 @@ fn etcd_restores_and_serves_our_snapshots() {
         // This also runs bbolt's check of all pages.
         let status = ctl.json(&["snapshot", "status", &file]);
         let all = ctl.json(&["get", "", "--prefix"]);
-        let restored = serve(Binary::oracle(), dir.path(), &file, &ctl);
+        let restored = serve(etcd.clone(), dir.path(), &file);
         let theirs = restored.etcdctl();
         let (ours, found) = (all, theirs.json(&["get", "", "--prefix"]));
         assert_eq!(found["kvs"], ours["kvs"], "{shape}");
@@ -124,7 +140,7 @@ fn etcd_restores_and_serves_our_snapshots() {
 /// Runs `quoratectl`, which must succeed.
 fn quoratectl(args: &[&str]) -> String {
     let program = binary().path.with_file_name("quoratectl");
-    let done = std::process::Command::new(program).args(args).output().unwrap();
+    let done = Command::new(program).args(args).output().unwrap();
     assert!(
         done.status.success(),
         "{args:?}: {}",
@@ -166,6 +182,7 @@ fn restore(dir: &Path, snapshot: &str, count: usize) -> Vec<Node> {
 fn snapshots_of_both_are_restored() {
     for (server, shape, count) in [
         (Binary::oracle(), "history", 3),
+        (Binary::etcd34(), "history", 1),
         (Binary::oracle(), "compacted tombstone", 1),
         (binary(), "many keys", 1),
         (binary(), "history", 3),
@@ -227,11 +244,7 @@ fn what_is_no_snapshot_is_refused_and_leaves_nothing() {
         let data_dir = format!("--data-dir={}", target.display());
         let args = ["snapshot", "restore", bad.to_str().unwrap(), &data_dir];
         let program = binary().path.with_file_name("quoratectl");
-        let done = std::process::Command::new(program)
-            .args(args)
-            .args(flags)
-            .output()
-            .unwrap();
+        let done = Command::new(program).args(args).args(flags).output().unwrap();
         let said = String::from_utf8_lossy(&done.stderr);
         assert!(!done.status.success() && said.contains(text), "{text}: {said}");
     };
@@ -345,7 +358,7 @@ fn users_come_and_go_with_snapshots() {
     between
         .etcdctl()
         .ok(&["snapshot", "save", &again, "--user=root:secret"]);
-    let restored = serve(Binary::oracle(), dir.path(), &again, &ctl);
+    let restored = serve(Binary::oracle(), dir.path(), &again);
     let theirs = restored.etcdctl();
     assert!(theirs.fails(&["get", "a"]).contains("user name is empty"));
     let role = theirs.ok(&["role", "get", "reader", "--user=root:secret"]);
@@ -363,7 +376,7 @@ fn the_program_under_the_name_etcdutl_is_one() {
     let link = dir.path().join("etcdutl");
     std::os::unix::fs::symlink(binary().path.with_file_name("quoratectl"), &link).unwrap();
     let call = |args: &[&str]| {
-        let done = std::process::Command::new(&link).args(args).output().unwrap();
+        let done = Command::new(&link).args(args).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         (done.status.code(), text(done.stdout), text(done.stderr))
     };

@@ -12,8 +12,6 @@ use super::made::{Made, authority, child, version_1};
 pub struct Case {
     pub name: &'static str,
     pub acceptance: Acceptance,
-    /// The result of etcd 3.4, if it differs from 3.7 because it was built with an older Go. Quorate follows 3.7.
-    pub before: Option<Acceptance>,
     pub trusted: Vec<Made>,
     /// The chain that is presented, with the leaf first.
     pub shown: Vec<Made>,
@@ -49,7 +47,6 @@ fn case(name: &'static str, acceptance: Acceptance, trusted: Vec<Made>, shown: V
     Case {
         name,
         acceptance,
-        before: None,
         trusted,
         shown,
     }
@@ -213,10 +210,7 @@ pub fn cases() -> Vec<Case> {
         between("intermediate: CA:FALSE", NONE, unchanged, no_authority),
         between("intermediate: no keyCertSign", NONE, unchanged, no_signing),
         between("intermediate: for servers", DIALLED, unchanged, for_servers),
-        Case {
-            before: Some(ALL),
-            ..between("intermediate: requires a policy", NONE, unchanged, policy_needed)
-        },
+        between("intermediate: requires a policy", NONE, unchanged, policy_needed),
         single("trusted leaf", ALL, unchanged),
         single("trusted leaf: CA:FALSE", ALL, |params| {
             no_authority(params);

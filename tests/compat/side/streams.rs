@@ -23,7 +23,7 @@ impl Side {
         if created.canceled {
             return Ok(Reply::Watch(Vec::new()));
         }
-        let watcher = Watcher::new(request, self.recorded.len(), self.revision, self.compacted, self.is_34);
+        let watcher = Watcher::new(request, self.recorded.len(), self.revision, self.compacted);
         let (doomed, historical) = (watcher.doomed, request.start_revision > 0);
         self.streams[stream].watchers.insert(created.watch_id, watcher);
         self.unsettled |= historical;
@@ -66,16 +66,6 @@ impl Side {
             self.fence(stream, true, gathered).await?;
             self.unsettled = false;
         }
-        // 3.7 answers if the stream has a watcher, and all its watchers have caught up and reached their start
-        // revisions.
-        let watchers = || {
-            self.streams[stream]
-                .watchers
-                .values()
-                .filter(|watcher| watcher.start >= 0)
-        };
-        self.progress_was_due =
-            watchers().count() > 0 && watchers().all(|watcher| !watcher.doomed && watcher.start <= self.revision);
         let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
         self.send(
             stream,
@@ -108,7 +98,7 @@ impl Side {
         self.send(stream, create(request.clone())).await?;
         self.read_until(stream, gathered, |answer| answer.created && answer.watch_id == watch_id)
             .await?;
-        let watcher = Watcher::new(&request, self.recorded.len(), self.revision, self.compacted, self.is_34);
+        let watcher = Watcher::new(&request, self.recorded.len(), self.revision, self.compacted);
         self.streams[stream].watchers.insert(watch_id, watcher);
         if !catch_up {
             let put: PutResponse = self.rpc.unary("/etcdserverpb.KV/Put", &fence_put()).await?;

@@ -3,6 +3,7 @@
 
 use std::process::{Command, Output, Stdio};
 
+use quorate_kit::tools::{Tool, require};
 use quorate_kit::{Config, Node};
 
 use super::{Ask, Side, Two, contest};
@@ -49,16 +50,30 @@ fn new_members_of_an_etcd_cluster_find_each_other() {
     }
 }
 
+struct PythonModule<'a> {
+    module: &'a str,
+    package: &'a str,
+}
+
+impl Tool for PythonModule<'_> {
+    type Found = ();
+
+    fn find(self) -> Result<(), String> {
+        match python().args(["-c", &format!("import {}", self.module)]).output() {
+            Ok(output) if output.status.success() => Ok(()),
+            _ => Err(format!("Debian's package {} is not installed", self.package)),
+        }
+    }
+}
+
 /// Runs a script on both servers and compares the output. It needs `module`, which is in Debian's `package`.
 fn agree(script: &str, module: &str, package: &str) {
     let Some(contest) = contest() else {
         return;
     };
-    let found = python().args(["-c", &format!("import {module}")]).output();
-    assert!(
-        found.as_ref().is_ok_and(|found| found.status.success()),
-        "{PYTHON} cannot import {module}: run tests/run, or install Debian's package {package}\n{found:?}"
-    );
+    let Some(()) = require(PythonModule { module, package }) else {
+        return;
+    };
     let two = Two::start(&contest);
     let running = [&two.ours, &two.etcd].map(|side| start(script, side));
     let [ours, etcd] = running.map(|running| running.join().unwrap());

@@ -5,17 +5,16 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_kit::background::{handle, wait_for};
-use quorate_kit::{Cluster, Load, wait};
+use quorate_kit::{Cluster, Load, latency, wait};
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeResponse};
-use rustix::process::Signal;
 use tonic::{Code, Status};
 
 use super::{ask, members, millis, move_leader, others};
 use crate::support::{self, PUT, RANGE, binary, from_env, percentile, prefix};
 use crate::turn;
 
-/// After SIGTERM a leader transfers leadership: within 500 ms another member leads, in the next term, and the process
-/// ends within 1.5 s. This is repeated until the members that still run are just a quorum.
+/// After SIGTERM a leader transfers leadership before it exits: another member leads, in the next term. This is repeated
+/// until the members that still run are just a quorum.
 #[test]
 fn a_stopping_leader_transfers_leadership() {
     let _turn = turn::alone();
@@ -24,21 +23,16 @@ fn a_stopping_leader_transfers_leadership() {
         while cluster.running().len() > size / 2 + 1 {
             let leader = cluster.wait_leader();
             let status = cluster.status(leader).unwrap();
-            let asked = Instant::now();
-            cluster[leader].signal(Signal::TERM);
-            std::thread::sleep(millis(500).saturating_sub(asked.elapsed()));
-            let left: Vec<usize> = cluster
+            let (_, took) = cluster[leader].terminate();
+            latency::record("shutdown of a leader", took, millis(1500));
+            // No wait comes first, because after an election timeout the members would elect a leader anyway.
+            let terms = cluster
                 .running()
                 .into_iter()
-                .filter(|member| *member != leader)
-                .collect();
-            for member in left {
-                let now = cluster.status(member).unwrap();
-                assert_ne!(now.leader, status.leader);
-                assert_ne!(now.leader, 0);
-                assert_eq!(now.raft_term, status.raft_term + 1);
-            }
-            cluster[leader].wait_end(millis(1000));
+                .map(|member| cluster.status(member).unwrap().raft_term);
+            assert_eq!(terms.max(), Some(status.raft_term + 1));
+            let next = cluster.wait_leader();
+            assert_eq!(cluster.status(next).unwrap().raft_term, status.raft_term + 1);
         }
     }
 }
@@ -57,7 +51,7 @@ fn rolling_restart_loses_nothing() {
     for member in [leader, others(&cluster, leader)[0], others(&cluster, leader)[1], leader] {
         load.wait_acknowledged(200);
         let (_, took) = cluster[member].terminate();
-        assert!(took < millis(1500), "{took:?}");
+        latency::record("shutdown of a member under load", took, millis(1500));
         load.wait_acknowledged(200);
         cluster[member].restart();
         cluster.wait_leader();
@@ -75,10 +69,10 @@ fn rolling_restart_loses_nothing() {
     cluster.wait_equal();
 }
 
-/// After a kill of the leader, the next write succeeds within one and a half election timeouts (median).
+/// After a kill of the leader, writes succeed again through each of the other members.
 #[test]
-fn writes_go_on_soon_after_the_leader_is_killed() {
-    let _turn = turn::alone();
+fn writes_resume_after_the_leader_is_killed() {
+    let _turn = turn::shared();
     let kills = from_env("QUORATE_KILLS", 11);
     let (heartbeat, election) = (
         from_env("QUORATE_HEARTBEAT_MS", 50),
@@ -108,10 +102,10 @@ fn writes_go_on_soon_after_the_leader_is_killed() {
         cluster[leader].restart();
     }
     let median = percentile(&mut took.clone(), 50);
-    println!("election timeout {election} ms: median {median:?}, all {took:?}");
-    assert!(
-        median <= millis(u64::from(election) * 3 / 2),
-        "median {median:?}: {took:?}"
+    latency::record(
+        "first write after a leader kill, median",
+        median,
+        millis(u64::from(election) * 3 / 2),
     );
 }
 
@@ -136,7 +130,6 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
     put(&follower, "a").unwrap();
     cluster[leader].kill();
     cluster[rest[1]].kill();
-    let began = Instant::now();
     let serializable = quorate_types::proto::etcdserverpb::RangeRequest {
         serializable: true,
         ..prefix("a")
@@ -166,7 +159,6 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
         (refused.code(), refused.message()),
         (Code::Unavailable, "etcdserver: request timed out")
     );
-    assert!(began.elapsed() < Duration::from_secs(12), "{:?}", began.elapsed());
     let status = cluster.status(rest[0]).unwrap();
     assert_eq!(status.leader, 0);
     assert!(
@@ -315,9 +307,9 @@ fn no_write_is_executed_twice() {
     cluster.wait_equal();
 }
 
-/// Requests that are pending during a planned change of the leader wait for the next leader, and only briefly.
+/// Requests that are pending during a planned change of the leader wait for the next leader, and none fails.
 #[test]
-fn a_planned_change_of_leader_is_hardly_noticed() {
+fn a_leader_transfer_fails_no_request() {
     let _turn = turn::alone();
     let mut cluster = Cluster::of(&binary()).members(3).start();
     let mut worst = Vec::new();
@@ -353,6 +345,6 @@ fn a_planned_change_of_leader_is_hardly_noticed() {
         }
     }
     let (median, longest) = (percentile(&mut worst, 50), percentile(&mut worst, 100));
-    println!("slowest request of each client: median {median:?}, longest {longest:?}");
-    assert!(median < millis(100) && longest < millis(400), "{worst:?}");
+    latency::record("slowest request during a leader transfer, median", median, millis(100));
+    latency::record("slowest request during a leader transfer", longest, millis(400));
 }

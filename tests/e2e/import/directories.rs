@@ -13,7 +13,7 @@ use crate::quoratectl::{fails, ok};
 use crate::support::{TestDir, binary};
 
 fn etcd(dir: &TestDir) -> Config {
-    Config::new(Binary::oracle(), dir.path())
+    Config::new(Binary::etcd34(), dir.path())
         .flag("--enable-v2")
         .flag("--bcrypt-cost=4")
 }
@@ -152,7 +152,7 @@ fn entries_that_may_be_uncommitted_are_imported_and_named() {
 
 #[test]
 fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
-    for program in [Binary::oracle(), binary()] {
+    for program in [Binary::etcd34(), binary()] {
         let dir = TestDir::new();
         let mut old = Node::start(Config::new(program, dir.path()));
         old.etcdctl().ok(&["put", "a", "1"]);

@@ -21,7 +21,7 @@ const COPIES: usize = 3;
 
 #[test]
 fn histories_of_etcd_34_are_imported_as_it_replays_them() {
-    let Some(etcd) = require(tools::OracleWithV2) else {
+    let Some(etcd) = require(tools::Etcd34) else {
         return;
     };
     check_histories(&etcd);

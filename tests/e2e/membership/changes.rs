@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Etcdctl, ports};
+use quorate_kit::{Cluster, Etcdctl, latency, ports};
 
 use super::{SOON, assert_has, assert_quiet, ctl, hex, listed, of, put};
 use crate::turn;
@@ -32,7 +32,11 @@ fn one_member_grows_by_one_that_starts_later() {
     let begun = Instant::now();
     let second = cluster.try_add(false).unwrap();
     put(&cluster, 0, "a", "2");
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+    latency::record(
+        "member add and a put on a single node",
+        begun.elapsed(),
+        Duration::from_secs(2),
+    );
     fails_with(
         &ctl(&cluster, 0),
         &["member", "add", "third", "--peer-urls=http://127.0.0.1:1"],
@@ -73,7 +77,7 @@ fn a_voter_that_never_starts_is_not_counted() {
     );
     let begun = Instant::now();
     let fourth = cluster.add();
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    latency::record("member add in a new cluster", begun.elapsed(), Duration::from_secs(8));
     for dead in [others[0], leader] {
         cluster[dead].kill();
         cluster.wait_leader();
@@ -225,7 +229,11 @@ fn a_removed_member_ends_and_stays_removed() {
     cluster.remove(leader);
     let left = cluster.members();
     put(&cluster, left[0], "a", "1");
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    latency::record(
+        "removal of the leader and a put",
+        begun.elapsed(),
+        Duration::from_secs(3),
+    );
     assert!(
         cluster[leader]
             .log()

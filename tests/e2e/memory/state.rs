@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_kit::http::{Answer, Exchange, request};
+use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Cluster, Node, Rpc};
+use quorate_kit::{Cluster, Node, Rpc};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::{self as pb, request_op::Request};
 
@@ -31,11 +32,6 @@ fn kill_and_restart(limited: &Limited, node: &mut Node) {
     node.kill();
     node.restart();
     limited.check(node);
-}
-
-/// The last release if the run has one. Its files are the same as those of this release without a memory limit.
-fn last_release() -> Binary {
-    std::env::var("QUORATE_LAST_RELEASE").map_or_else(|_| support::binary(), Binary::at)
 }
 
 fn ask(at: SocketAddr, method: &str, target: &str) -> Answer {
@@ -110,9 +106,12 @@ fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
 
 #[test]
 fn v2_keys_above_the_quota_open_whole() {
+    let Some(last_release) = require(tools::LastRelease) else {
+        return;
+    };
     let limited = Limited::to_mib(64);
     let mut own = support::start_with(|mut config| {
-        config.binary = last_release();
+        config.binary = last_release;
         config
     });
     let at = own.node.address();
@@ -130,6 +129,9 @@ fn v2_keys_above_the_quota_open_whole() {
 
 #[test]
 fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
+    let Some(last_release) = require(tools::LastRelease) else {
+        return;
+    };
     let _turn = turn::shared();
     let limited = Limited::to_mib(64);
     let mut cluster = Cluster::of(&support::binary())
@@ -139,7 +141,7 @@ fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
         .flag("--feature-gates=InitialCorruptCheck=true")
         .prepare();
     limited.hold(&mut cluster[0].config);
-    cluster[1].config.binary = last_release();
+    cluster[1].config.binary = last_release;
     cluster.start_all();
     let (small, large) = (cluster[0].address(), cluster[1].address());
     until("the v2 API", SOON, || {

@@ -13,7 +13,7 @@ use crate::support::{TestDir, binary};
 pub fn pair(dir: &TestDir) -> (Node, Node) {
     let mut new = Config::new(binary(), dir.path());
     new.name = "new".to_owned();
-    let old = Config::new(Binary::oracle(), dir.path()).flag("--enable-v2");
+    let old = Config::new(Binary::etcd34(), dir.path()).flag("--enable-v2");
     new.advertised_peer_port = Some(old.peer_port);
     (Node::start(old), Node::start(new))
 }

@@ -1,21 +1,13 @@
 //! Members of the last release know no lineage. They work beside present ones, and can't end those after a recovery.
 
-use quorate_kit::{Binary, tools};
+use quorate_kit::tools::{self, require};
 
 use super::site::{OTHER_LINEAGE, Site};
 use crate::support::binary;
 
-fn last_release() -> Option<Binary> {
-    let found = std::env::var("QUORATE_LAST_RELEASE").ok().map(Binary::at);
-    if found.is_none() {
-        tools::skip("it needs a binary of the last release, which `tests/run --long` builds");
-    }
-    found
-}
-
 #[test]
 fn members_go_back_and_forth_between_the_releases() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = require(tools::LastRelease) else { return };
     for (first, second) in [(&old, &binary()), (&binary(), &old)] {
         let mut site = Site::of(first, 3, "auto");
         for (member, release) in [(0, second), (1, second), (2, second), (0, first)] {
@@ -32,7 +24,7 @@ fn members_go_back_and_forth_between_the_releases() {
 
 #[test]
 fn a_member_of_the_last_release_neither_ends_nor_is_ended_after_a_recovery() {
-    let Some(old) = last_release() else { return };
+    let Some(old) = require(tools::LastRelease) else { return };
     let mut site = Site::of(&old, 3, "new");
     let snapshot = site.snapshot(0);
     site.stop(&[0, 1, 2]);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_kit::{Binary, Node, tools};
+use quorate_kit::{Node, tools};
 
 use super::tokens::key_files;
 use super::*;
@@ -73,8 +73,8 @@ fn a_web_token_with_a_future_revision_is_refused() {
 
 #[test]
 fn tokens_work_between_releases_during_an_upgrade_and_back() {
-    let Ok(old) = std::env::var("QUORATE_LAST_RELEASE").map(Binary::at) else {
-        return tools::skip("it needs a binary of the last release, which `tests/run --long` builds");
+    let Some(old) = tools::require(tools::LastRelease) else {
+        return;
     };
     let mut cluster = Cluster::of(&old).members(3).flag(QUICK).start();
     set_up(&cluster[0].rpc());

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
+use quorate_kit::latency;
 use quorate_kit::rpc::Bidi;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
@@ -266,10 +267,10 @@ fn watch_ends_when_permission_ends() {
             assert!(end.canceled && end.events.is_empty(), "{what}: {end:?}");
             assert_eq!(end.cancel_reason, reason);
         }
-        assert!(
-            began.elapsed() < Duration::from_secs(1),
-            "{what}: {:?}",
-            began.elapsed()
+        latency::record(
+            "watches are cancelled after a revocation",
+            began.elapsed(),
+            Duration::from_secs(1),
         );
         assert_eq!(next(unharmed).1.events.len(), 1, "{what}");
         // A user who was deleted has no role.

@@ -3,15 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::tools::{self, Etcd34, Etcd37};
+
 /// The environment variable with the path of the server under test. With a real etcd there, a suite checks its own
 /// expectations. By default it tests the node that was just built.
 const UNDER_TEST: &str = "QUORATE_UNDER_TEST";
-/// The environment variable with the path of the reference etcd. The default is Debian's.
-const ORACLE: &str = "QUORATE_ORACLE";
 /// The environment variable with the folder of the programs that have the features of a release.
 const BINARIES: &str = "QUORATE_BINARIES";
-const DEBIAN_ETCD: &str = "/usr/bin/etcd";
-const DEBIAN_ETCDCTL: &str = "/usr/bin/etcdctl";
 
 /// A server program and the etcd version that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +28,14 @@ impl Binary {
         Self::at(std::env::var_os(UNDER_TEST).map_or_else(|| program(built), PathBuf::from))
     }
 
-    /// The reference etcd. That is Debian's, unless the environment names another one.
+    /// The reference for the v3 API. The test must have required [`Etcd37`].
     pub fn oracle() -> Self {
-        Self::at(std::env::var(ORACLE).unwrap_or_else(|_| DEBIAN_ETCD.to_owned()))
+        tools::required(Etcd37).etcd
+    }
+
+    /// The reference for the v2 API. The test must have required [`Etcd34`].
+    pub fn etcd34() -> Self {
+        tools::required(Etcd34)
     }
 
     pub fn at(path: impl AsRef<Path>) -> Self {
@@ -51,7 +54,7 @@ impl Binary {
         Self { path, version }
     }
 
-    /// Whether this server reports version 3.4, whose known differences from Quorate the tests list.
+    /// Whether this server reports version 3.4, which has the v2 API and spells some flags differently.
     pub fn is_34(&self) -> bool {
         (self.version.0, self.version.1) == (3, 4)
     }
@@ -79,9 +82,9 @@ pub fn program(built: &str) -> PathBuf {
     }
 }
 
-/// The `etcdctl` that tests use as an unmodified client.
+/// The `etcdctl` that tests use as an unmodified client of both APIs. The test must have required [`Etcd34`].
 pub fn etcdctl() -> PathBuf {
-    PathBuf::from(std::env::var("QUORATE_ETCDCTL").unwrap_or_else(|_| DEBIAN_ETCDCTL.to_owned()))
+    std::env::var_os("QUORATE_ETCDCTL").map_or_else(|| Etcd34::directory().join("etcdctl"), PathBuf::from)
 }
 
 #[cfg(test)]

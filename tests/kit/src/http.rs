@@ -53,8 +53,8 @@ pub fn request(
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
-    stream.write_all(head.as_bytes())?;
-    stream.write_all(body)?;
+    // In one write, because etcd resets the connection if the body arrives after it has refused the request.
+    stream.write_all(&[head.as_bytes(), body].concat())?;
     let mut raw = Vec::new();
     stream.read_to_end(&mut raw)?;
     parse(&raw).ok_or_else(|| {

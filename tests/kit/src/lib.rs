@@ -14,6 +14,7 @@
 //! - [`rpc`]: a gRPC client that shows every byte, status and trailer
 //! - [`raw`]: an HTTP/2 client that lets the test choose every frame
 //! - [`http`]: an HTTP/1.1 client that shows every byte
+//! - [`latency`]: measurements for the benchmark, in place of assertions about speed
 //! - [`wait`]: waits for a condition, with a deadline
 //! - [`background`]: the runtime of the kit's own tasks
 //!
@@ -58,6 +59,7 @@ pub mod client;
 pub mod cluster;
 pub mod etcdctl;
 pub mod http;
+pub mod latency;
 pub mod links;
 pub mod load;
 pub mod memory_group;

@@ -1,12 +1,12 @@
 //! Programs and privileges that a test needs, and what happens if one is missing.
 //!
-//! A missing tool fails the test in CI (the variable `CI` is set). Elsewhere the test is skipped: it says so on standard
-//! error, and `tests/run` lists all skipped tests at its end.
+//! A missing tool fails the test if the variable `CI` is set, as `tests/run --all` does. Otherwise the test is skipped:
+//! it says so on standard error, and `tests/run` lists all skipped tests at its end.
 //!
 //! ```no_run
 //! use quorate_kit::tools::{self, require};
 //! let Some(helm) = require(tools::HELM) else { return };
-//! let Some(etcd) = require(tools::Etcd37) else { return };
+//! quorate_kit::requires!(Etcd37, Root, program("curl"));
 //! ```
 
 use std::fs::{self, File};
@@ -19,7 +19,8 @@ use crate::{Binary, MemoryGroup};
 
 /// The environment variable with the file in which `tests/run` collects the skipped tests.
 const SKIPPED: &str = "QUORATE_SKIPPED";
-const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// `tests/setup` installs programs here.
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools");
 
 /// Something that a machine may lack.
 pub trait Tool {
@@ -42,6 +43,22 @@ pub fn require<T: Tool>(tool: T) -> Option<T::Found> {
             None
         }
     }
+}
+
+/// Returns from the test unless [`require`] finds all of these tools.
+#[macro_export]
+macro_rules! requires {
+    ($($tool:ident $(($argument:expr))?),+ $(,)?) => {
+        $(if $crate::tools::require($crate::tools::$tool $(($argument))?).is_none() {
+            return;
+        })+
+    };
+}
+
+/// Finds a tool for a helper function, after the test has called [`require`].
+pub(crate) fn required<T: Tool>(tool: T) -> T::Found {
+    tool.find()
+        .unwrap_or_else(|reason| panic!("{reason}: the test must begin with `requires!`"))
 }
 
 /// Reports the test as skipped, also in CI. This is only for reasons that no installation removes: the test belongs to
@@ -135,20 +152,51 @@ impl Tool for MemoryLimit {
     }
 }
 
-/// The reference etcd, if it serves the v2 API.
-pub struct OracleWithV2;
+/// Linux's `/proc`, in which tests read the memory and the sockets of a server.
+pub struct Procfs;
 
-impl Tool for OracleWithV2 {
-    type Found = Binary;
+impl Tool for Procfs {
+    type Found = ();
 
-    fn find(self) -> Result<Binary, String> {
-        let oracle = Some(Binary::oracle()).filter(Binary::is_34);
-        oracle.ok_or_else(|| "the reference etcd does not serve the v2 API".to_owned())
+    fn find(self) -> Result<(), String> {
+        fs::metadata("/proc/self/status")
+            .map(drop)
+            .map_err(|_| "the test needs Linux's /proc".to_owned())
     }
 }
 
-/// The programs of etcd 3.7. `QUORATE_ETCD37` names a folder that has them. Otherwise Go builds them once from the
-/// modules that `tests/etcd` names.
+/// The path in the environment `variable`, or `default` among the installed tools.
+fn tool_path(variable: &str, default: &str) -> PathBuf {
+    std::env::var_os(variable).map_or_else(|| Path::new(TOOLS).join(default), PathBuf::from)
+}
+
+/// The server in `directory`, if it has version 3.`minor` and its client is there too.
+fn find_etcd(directory: &Path, minor: u32) -> Result<Binary, String> {
+    let is_installed = ["etcd", "etcdctl"].iter().all(|name| directory.join(name).exists());
+    is_installed
+        .then(|| Binary::at(directory.join("etcd")))
+        .filter(|etcd| (etcd.version.0, etcd.version.1) == (3, minor))
+        .ok_or_else(|| format!("etcd 3.{minor} is not installed"))
+}
+
+/// etcd and etcdctl 3.4, the reference for the v2 API. Debian 12 and Ubuntu 24.04 package this version.
+pub struct Etcd34;
+
+impl Etcd34 {
+    pub(crate) fn directory() -> PathBuf {
+        std::env::var_os("QUORATE_ETCD34").map_or_else(|| "/usr/bin".into(), PathBuf::from)
+    }
+}
+
+impl Tool for Etcd34 {
+    type Found = Binary;
+
+    fn find(self) -> Result<Binary, String> {
+        find_etcd(&Self::directory(), 4)
+    }
+}
+
+/// The programs of etcd 3.7, the reference for the v3 API.
 pub struct Etcd37;
 
 #[derive(Clone, Debug)]
@@ -162,48 +210,27 @@ impl Tool for Etcd37 {
     type Found = EtcdPrograms;
 
     fn find(self) -> Result<EtcdPrograms, String> {
-        let folder = match std::env::var_os("QUORATE_ETCD37") {
-            Some(folder) => PathBuf::from(folder),
-            None => build_etcd()?,
-        };
-        let etcd = Binary::at(folder.join("etcd"));
-        assert_eq!((etcd.version.0, etcd.version.1), (3, 7), "{}", etcd.path.display());
+        let directory = tool_path("QUORATE_ETCD37", "etcd");
         Ok(EtcdPrograms {
-            etcd,
-            etcdctl: folder.join("etcdctl"),
-            etcdutl: folder.join("etcdutl"),
+            etcd: find_etcd(&directory, 7)?,
+            etcdctl: directory.join("etcdctl"),
+            etcdutl: directory.join("etcdutl"),
         })
     }
 }
 
-/// Only a missing Go is an error. A failed build fails the test.
-fn build_etcd() -> Result<PathBuf, String> {
-    const PROGRAMS: [&str; 3] = ["./etcd", "./etcdctl", "./etcdutl"];
-    let folder = Path::new(REPOSITORY).join("target/etcd-suites/bin");
-    fs::create_dir_all(&folder).unwrap();
-    // Parallel tests wait for one build.
-    let lock = File::create(folder.with_file_name("build.lock")).unwrap();
-    lock.lock().unwrap();
-    if PROGRAMS.iter().all(|name| folder.join(name).exists()) {
-        return Ok(folder);
+/// The node of the last release.
+pub struct LastRelease;
+
+impl Tool for LastRelease {
+    type Found = Binary;
+
+    fn find(self) -> Result<Binary, String> {
+        let path = tool_path("QUORATE_LAST_RELEASE", "last-release/quorate");
+        path.exists()
+            .then(|| Binary::at(&path))
+            .ok_or_else(|| "the last release is not built".to_owned())
     }
-    // In another folder, so that an interrupted build leaves no partial program.
-    let staging = tempfile::tempdir_in(&folder).unwrap();
-    let mut go = Command::new(program("go").find()?);
-    go.args(["build", "-o"]).arg(staging.path()).args(PROGRAMS);
-    let built = go
-        .current_dir(Path::new(REPOSITORY).join("tests/etcd"))
-        .output()
-        .unwrap();
-    assert!(
-        built.status.success(),
-        "build etcd: {}",
-        String::from_utf8_lossy(&built.stderr)
-    );
-    for name in PROGRAMS {
-        fs::rename(staging.path().join(name), folder.join(name)).unwrap();
-    }
-    Ok(folder)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use quorate_kit::{Binary, Cluster, Load};
 
 /// Three members that elect a new leader in about a second.
 fn three() -> Options {
-    Cluster::of(&Binary::oracle())
+    Cluster::of(&Binary::etcd34())
         .members(3)
         .heartbeat_ms(50)
         .election_ms(500)
@@ -87,7 +87,7 @@ fn links_cut_one_way_and_delay_under_mutual_tls() {
 
 #[test]
 fn one_member_becomes_three_and_one_of_them_leaves() {
-    let mut cluster = Cluster::of(&Binary::oracle()).with_links().start();
+    let mut cluster = Cluster::of(&Binary::etcd34()).with_links().start();
     put(&mut cluster, "a", "1");
     let second = cluster.grow();
     let third = cluster.grow();

@@ -7,7 +7,7 @@ use quorate_kit::tls::Material;
 use quorate_kit::{Binary, Config, Node};
 
 fn debian() -> Binary {
-    Binary::at("/usr/bin/etcd")
+    Binary::etcd34()
 }
 
 #[test]
