@@ -47,9 +47,10 @@ use crate::config::{self, ClusterState, Config, Exit, Loaded};
 use crate::integrity::quarantine;
 use anyhow::Context;
 use events::{Events, StopReason};
-use failure::{Failure, describe};
+use failure::Failure;
 use opening::Opening;
 use quorate_datadir::{DataDir, OpenError};
+use quorate_runtime::error_chain::with_causes;
 use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};
 use reexec::StopSignal;
 use shutdown::CLOSE_TIMEOUT;
@@ -100,10 +101,10 @@ pub fn main() -> ExitCode {
         }
         Ok(StopReason::Restart) => return reexec::as_before(&telemetry, &stop_signal),
         Err(Failure::DataDir(OpenError::Corrupt(cause))) if is_auto => {
-            return reexec::with_corrupt_data(&telemetry, &stop_signal, &describe(cause));
+            return reexec::with_corrupt_data(&telemetry, &stop_signal, &with_causes(cause));
         }
-        Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &describe(error)),
-        Err(failure) => fatal(&telemetry, "discovery failed", &describe(failure)),
+        Err(Failure::DataDir(error)) => fatal(&telemetry, "failed to open the data directory", &with_causes(error)),
+        Err(failure) => fatal(&telemetry, "discovery failed", &with_causes(failure)),
     }
     telemetry.flush(LOG_FLUSH_TIMEOUT);
     match ended {
@@ -194,7 +195,7 @@ fn start(
 fn with_cause(failure: Failure, reported: Option<StopReason>, config: &Config) -> Result<StopReason, Failure> {
     match (failure, reported) {
         (failure, Some(StopReason::Fatal(why))) if DataDir::is_unverified(&config.data_dir) => {
-            Ok(StopReason::Fatal(format!("{}: {why}", describe(&failure))))
+            Ok(StopReason::Fatal(format!("{}: {why}", with_causes(&failure))))
         }
         (Failure::Other(error), Some(StopReason::Fatal(why))) => Err(error.context(why).into()),
         (failure, Some(StopReason::Fatal(_)) | None) => Err(failure),

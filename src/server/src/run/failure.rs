@@ -26,24 +26,10 @@ impl From<quorate_datadir::Error> for Failure {
     }
 }
 
-/// The failure with its causes, each once, because some texts contain that of their cause.
-pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut words = String::new();
-    for cause in anyhow::Chain::new(error).map(ToString::to_string) {
-        if !words.contains(&cause) {
-            words = if words.is_empty() {
-                cause
-            } else {
-                format!("{words}: {cause}")
-            };
-        }
-    }
-    words
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_runtime::error_chain::with_causes;
     use quorate_store::backend;
 
     #[test]
@@ -51,7 +37,7 @@ mod tests {
         let error = backend::Error::Corrupt { what: "page 7".into() };
         let error = anyhow::Error::new(quorate_store::Error::Backend(error)).context("open the store");
         assert_eq!(
-            describe(&Failure::Other(error)),
+            with_causes(&Failure::Other(error)),
             "open the store: the storage backend failed: backend is damaged: page 7; restore this member from its peers or \
              from a snapshot"
         );
