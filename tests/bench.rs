@@ -20,14 +20,12 @@ fn quorate() -> PathBuf {
 }
 
 fn etcd() -> Option<PathBuf> {
-    require(tools::program("etcd"))
+    require(tools::Etcd37).map(|programs| programs.etcd.path)
 }
 
 /// Runs the workloads on `ours`, and on `other` if there is one. Each server must produce all figures of each workload.
 fn compare(ours: &Path, other: Option<&Path>, workloads: &[&str], flags: &str) {
-    if !cfg!(target_os = "linux") {
-        return tools::skip("the benchmark reads /proc");
-    }
+    quorate_kit::requires!(Procfs);
     let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");

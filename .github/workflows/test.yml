@@ -28,7 +28,7 @@ jobs:
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
       - name: Run the tests as a contributor does
-        run: env -u CI tests/run
+        run: tests/run
 
   all:
     name: Everything
