@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 
 use crate::apiserver::Server;
 use crate::helm::{QUORATE, kinds, only};
@@ -11,6 +11,7 @@ use crate::helm::{QUORATE, kinds, only};
 /// The old cluster is laid out as Bitnami's chart does it: root has a password, and clients need no certificate.
 #[test]
 fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
+    requires!(Etcd34);
     let dir = tempfile::tempdir().unwrap();
     let old = Node::start(Config::new(Binary::etcd34(), dir.path()));
     let ctl = old.etcdctl();

@@ -1,12 +1,12 @@
 //! Compares how a member creates or joins a cluster with real etcd members. The same flags must give the same ids, the
-//! node must understand the answers of etcd's peer port, and it must refuse what etcd refuses, with the same error.
+//! node must understand the responses of etcd's peer port, and it must refuse what etcd refuses, with the same error.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Node, http, ports};
+use quorate_kit::{Binary, Config, Node, http, ports, requires};
 use quorate_server::internals::{
     self as server, Dialer, Error, HttpPeers, InitialMembers, Membership, Prepared, Sources, Start, existing,
     initial_cluster, system_resolve,
@@ -64,12 +64,12 @@ struct PeerMembers {
 
 fn members(config: &Config) -> Option<PeerMembers> {
     let address = SocketAddr::from(([127, 0, 0, 1], config.peer_port));
-    let answer = http::get(address, "/members")
+    let response = http::get(address, "/members")
         .ok()
-        .filter(|answer| answer.status == 200)?;
+        .filter(|response| response.status == 200)?;
     Some(PeerMembers {
-        cluster: answer.header("x-etcd-cluster-id")?.to_owned(),
-        members: serde_json::from_slice(&answer.body).ok()?,
+        cluster: response.header("x-etcd-cluster-id")?.to_owned(),
+        members: serde_json::from_slice(&response.body).ok()?,
     })
 }
 
@@ -134,7 +134,7 @@ fn etcds_refusal(config: &Config, dir: &Path) -> String {
         .push(format!("--data-dir={}", dir.join("refused").display()));
     config.dir = dir.join("refusals");
     let mut node = Node::launch(config);
-    node.wait_end(LIMIT);
+    node.wait_exit(LIMIT);
     let log = node.log();
     let fatal = log
         .lines()
@@ -177,6 +177,7 @@ fn assert_same(ours: &Membership, etcds: &PeerMembers) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founding_members_have_etcds_ids() {
+    requires!(Etcd37);
     for size in [1, 3] {
         let dir = tempfile::tempdir().unwrap();
         let nodes = running(dir.path(), size);
@@ -201,6 +202,7 @@ async fn founding_members_have_etcds_ids() {
 /// The first of three members runs and waits for the others. Its peer port already lists all three.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_start_later_found_the_same_cluster() {
+    requires!(Etcd37);
     let dir = tempfile::tempdir().unwrap();
     let configs = founders(dir.path(), 3);
     let first = Node::launch(configs[0].clone());
@@ -225,6 +227,7 @@ async fn members_that_start_later_found_the_same_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_served_and_lost_its_disk_does_not_found_again() {
+    requires!(Etcd37);
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = running(dir.path(), 3);
     nodes[0].kill();
@@ -265,6 +268,7 @@ async fn assert_place(joining: &Config, nodes: &[Node], id: u64, is_learner: boo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_member_takes_its_ids_from_the_cluster() {
+    requires!(Etcd34, Etcd37);
     let dir = tempfile::tempdir().unwrap();
     let nodes = running(dir.path(), 1);
     let joining = joining(&nodes, dir.path());
@@ -274,6 +278,7 @@ async fn a_joining_member_takes_its_ids_from_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_that_does_not_match_the_cluster_is_refused_in_etcds_words() {
+    requires!(Etcd34, Etcd37);
     let dir = tempfile::tempdir().unwrap();
     let nodes = running(dir.path(), 3);
     let joining = joining(&nodes, dir.path());
@@ -304,6 +309,7 @@ async fn a_list_that_does_not_match_the_cluster_is_refused_in_etcds_words() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreachable_peers_are_reported_in_etcds_words() {
+    requires!(Etcd37);
     let dir = tempfile::tempdir().unwrap();
     let mut joining = founders(dir.path(), 2).remove(0);
     joining.initial_cluster_state = "existing".to_owned();
@@ -318,8 +324,8 @@ fn add(nodes: &[Node], url: &str, more: &[&str]) -> u64 {
     let arguments = [&["member", "add", "new", &peer_urls, "-w", "json"], more].concat();
     let ctl = nodes[0].etcdctl();
     let added = until("the cluster to accept a member", LIMIT, || {
-        let said = ctl.call(&arguments);
-        said.ok.then_some(said.out)
+        let printed = ctl.call(&arguments);
+        printed.ok.then_some(printed.out)
     });
     let added: Value = serde_json::from_str(&added).unwrap_or_else(|error| panic!("{error}: {added}"));
     let knows = |told: PeerMembers| told.members.len() == nodes.len() + 1;

@@ -10,7 +10,7 @@
 //! For the third role, the initial cluster of the real etcd has one member for each certificate. A cluster of Quorate
 //! has at most seven members, so its TLS client is tested without a process.
 
-mod made;
+mod generate;
 mod table;
 
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ fn material(dir: &Path, cases: &[Case]) -> Material {
     Material { ca: all, ..material }
 }
 
-/// Whether the server answers a request on a connection with this client certificate.
+/// Whether the server responds to a request on a connection with this client certificate.
 async fn is_accepted(case: &Case, server: &RootCertStore, port: u16, path: &str) -> bool {
     let asked = async {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -87,9 +87,9 @@ async fn is_accepted(case: &Case, server: &RootCertStore, port: u16, path: &str)
         let mut stream = case.client(server).connect(name, stream).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = [0; 12];
-        stream.read_exact(&mut answer).await?;
-        io::Result::Ok(answer == *b"HTTP/1.1 200")
+        let mut response = [0; 12];
+        stream.read_exact(&mut response).await?;
+        io::Result::Ok(response == *b"HTTP/1.1 200")
     };
     tokio::time::timeout(LIMIT, asked).await.unwrap().unwrap_or(false)
 }
@@ -108,14 +108,14 @@ async fn served(binary: &Binary, dir: &Path, cases: &[Case]) -> Vec<[bool; 2]> {
     config.tls = Some(material.clone());
     config.peer_tls = Some(material);
     let node = tokio::task::spawn_blocking(|| Node::start(config)).await.unwrap();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for case in cases {
-        answers.push([
+        responses.push([
             is_accepted(case, &server, node.config.client_port, "/version").await,
             is_accepted(case, &server, node.config.peer_port, "/version").await,
         ]);
     }
-    answers
+    responses
 }
 
 /// Waits for a connection that completes the handshake or rejects the certificate. Returns whether it was accepted.
@@ -145,8 +145,8 @@ async fn dialled_by_etcd(binary: &Binary, dir: &Path, cases: &[Case]) -> Vec<boo
     config.initial_cluster = members.join(",");
     let _node = Node::launch(config);
     let asked = cases.iter().zip(&listeners).map(|(case, listener)| async move {
-        let answer = tokio::time::timeout(LIMIT, accepts_member(case, listener)).await;
-        answer.unwrap_or_else(|_| panic!("etcd did not connect to the member with certificate `{}`", case.name))
+        let response = tokio::time::timeout(LIMIT, accepts_member(case, listener)).await;
+        response.unwrap_or_else(|_| panic!("etcd did not connect to the member with certificate `{}`", case.name))
     });
     futures_util::future::join_all(asked).await
 }
@@ -158,26 +158,26 @@ async fn dialled_by_us(dir: &Path, cases: &[Case]) -> Vec<Result<(), String>> {
         ..ClientTlsOptions::default()
     };
     let tls = Arc::new(ClientTls::load(options).unwrap());
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for case in cases {
         let (ours, theirs) = tokio::io::duplex(64 * 1024);
         let name = ServerName::try_from("127.0.0.1").unwrap();
-        let (answer, _) = tokio::join!(tls.connect(name, Alpn::None, ours), case.server().accept(theirs));
-        answers.push(answer.map(drop).map_err(|error| explain(&error)));
+        let (response, _) = tokio::join!(tls.connect(name, Alpn::None, ours), case.server().accept(theirs));
+        responses.push(response.map(drop).map_err(|error| explain(&error)));
     }
-    answers
+    responses
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_believed_as_by_etcd() {
-    let Some(contest) = crate::contest() else { return };
+    let Some(servers) = crate::servers() else { return };
     let cases = table::cases();
     let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let (ours, etcd, dials, dialled) = tokio::join!(
-        served(&contest.ours, dirs[0].path(), &cases),
-        served(&contest.oracle, dirs[1].path(), &cases),
+        served(&servers.ours, dirs[0].path(), &cases),
+        served(&servers.oracle, dirs[1].path(), &cases),
         dialled_by_us(dirs[2].path(), &cases),
-        dialled_by_etcd(&contest.oracle, dirs[3].path(), &cases),
+        dialled_by_etcd(&servers.oracle, dirs[3].path(), &cases),
     );
     let mut wrong = BTreeMap::new();
     for (n, case) in cases.iter().enumerate() {

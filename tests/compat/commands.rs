@@ -1,5 +1,5 @@
-//! Compares the commands of `quoratectl` with etcdctl: outputs, exit codes and errors, each on a node of its own, and on an
-//! etcd of its own. `QUORATE_ETCDCTL` names another etcdctl than Debian's for the v3 API.
+//! Compares the commands of `quoratectl` with etcdctl: outputs, exit codes and errors, each on a node of its own, and
+//! on an etcd of its own. `QUORATE_ETCDCTL` names another etcdctl than Debian's for the v3 API.
 
 use std::io::Write;
 use std::os::unix::fs::symlink;
@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Binary, Config, Node};
 
-/// What a command says: exit code, output, and errors without log lines.
-type Said = (Option<i32>, String, String);
+/// The result of a command: exit code, output, and errors without log lines.
+type Printed = (Option<i32>, String, String);
 
 /// Splits a line at blanks. A word in single quotes stands as it is.
 fn words(line: &str) -> Vec<&str> {
@@ -36,7 +36,7 @@ struct Round<'a> {
 }
 
 /// Also returns the output as it is.
-fn say(program: &Path, endpoint: &str, round: &Round<'_>, line: &str) -> (Said, String) {
+fn run_command(program: &Path, endpoint: &str, round: &Round<'_>, line: &str) -> (Printed, String) {
     let (command, input) = line.split_once(" | ").unwrap_or((line, ""));
     // Neither program may wait for ever.
     let mut child = Command::new("timeout")
@@ -63,16 +63,16 @@ fn say(program: &Path, endpoint: &str, round: &Round<'_>, line: &str) -> (Said, 
     let errors = errors.take_while(|line| !line.starts_with("Usage:"));
     let out = String::from_utf8_lossy(&ended.stdout).into_owned();
     let errors = errors.collect::<Vec<_>>().join("\n");
-    let said = (
+    let printed = (
         ended.status.code(),
-        without_chance(&out),
-        without_chance(errors.trim_end()),
+        without_random_parts(&out),
+        without_random_parts(errors.trim_end()),
     );
-    (said, out)
+    (printed, out)
 }
 
 /// Replaces what is different each time: ids that the server draws, and times.
-fn without_chance(text: &str) -> String {
+fn without_random_parts(text: &str) -> String {
     let mut plain = String::new();
     let mut rest = text;
     while !rest.is_empty() {
@@ -106,7 +106,7 @@ fn without_chance(text: &str) -> String {
 }
 
 /// Both nodes have the same ports, and so the same ids.
-fn say_all(program: &Path, ports: &mut Option<(u16, u16)>, round: &Round<'_>) -> Vec<Said> {
+fn run_commands(program: &Path, ports: &mut Option<(u16, u16)>, round: &Round<'_>) -> Vec<Printed> {
     let dir = tempfile::tempdir().unwrap();
     // Etcd has no v2 API since 3.6, and no flag for it.
     let flag = if round.api == "2" {
@@ -122,11 +122,11 @@ fn say_all(program: &Path, ports: &mut Option<(u16, u16)>, round: &Round<'_>) ->
     let mut lease = String::new();
     let mut all = Vec::new();
     for line in round.lines {
-        let (said, out) = say(program, &endpoint, round, &line.replace("LEASE", &lease));
+        let (printed, out) = run_command(program, &endpoint, round, &line.replace("LEASE", &lease));
         if let Some(id) = out.strip_prefix("lease ").and_then(|rest| rest.split(' ').next()) {
             lease = id.to_owned();
         }
-        all.push(said);
+        all.push(printed);
     }
     all
 }
@@ -143,7 +143,7 @@ fn compare(theirs: &Path, rounds: &[Round<'_>]) {
     let mut differ = Vec::new();
     for round in rounds {
         let mut ports = None;
-        let [ours, theirs] = [ours.as_path(), theirs].map(|program| say_all(program, &mut ports, round));
+        let [ours, theirs] = [ours.as_path(), theirs].map(|program| run_commands(program, &mut ports, round));
         for ((line, ours), theirs) in round.lines.iter().zip(ours).zip(theirs) {
             if ours != theirs {
                 let (server, flags) = (round.server.path.display(), round.flags);
@@ -163,7 +163,7 @@ fn quoratectl_prints_what_etcdctl_prints() {
     let keys: Vec<_> = keys
         .filter(|line| ["put", "get", "del"].contains(&&line[..3]))
         .collect();
-    let Some(contest) = crate::v2::contest() else { return };
+    let Some(servers) = crate::v2::servers() else { return };
     let round = |server, flags, lines| Round {
         api: "3",
         server,
@@ -171,10 +171,10 @@ fn quoratectl_prints_what_etcdctl_prints() {
         lines,
     };
     let rounds = [
-        round(&contest.ours, &[], &lines),
-        round(&contest.ours, &["-w", "json"], &keys),
-        round(&contest.ours, &["-w", "fields"], &keys),
-        round(&contest.oracle, &[], &lines),
+        round(&servers.ours, &[], &lines),
+        round(&servers.ours, &["-w", "json"], &keys),
+        round(&servers.ours, &["-w", "fields"], &keys),
+        round(&servers.oracle, &[], &lines),
     ];
     compare(&quorate_kit::binary::etcdctl(), &rounds);
 }
@@ -205,14 +205,14 @@ fn quoratectl_prints_what_the_newest_etcdctl_prints() {
 #[test]
 fn quoratectl_has_the_commands_of_the_v2_api() {
     let lines = lines(include_str!("commands/v2.txt"));
-    let Some(contest) = crate::v2::contest() else { return };
-    let rounds = [&contest.ours, &contest.oracle].map(|server| Round {
+    let Some(servers) = crate::v2::servers() else { return };
+    let rounds = [&servers.ours, &servers.oracle].map(|server| Round {
         api: "2",
         server,
         flags: &[],
         lines: &lines,
     });
-    compare(&contest.oracle.path.with_file_name("etcdctl"), &rounds);
+    compare(&servers.oracle.path.with_file_name("etcdctl"), &rounds);
 }
 
 #[test]

@@ -1,15 +1,15 @@
-//! Compares the JSON gateway: both servers get the same HTTP requests, and their answers must be the same JSON.
+//! Compares the JSON gateway: both servers get the same HTTP requests, and their responses must be the same JSON.
 
 use quorate_kit::http::{self, Exchange};
 use quorate_kit::{Binary, Config, Node};
 use serde_json::{Value, json};
 
 /// Path below `/v3/`, and body.
-type Ask = (&'static str, &'static str);
+type Call = (&'static str, &'static str);
 
 /// Requests for both servers, in this order. Numbers are given as strings and plain, names in both forms,
 /// and base64 with and without padding.
-const SAME: &[Ask] = &[
+const SAME: &[Call] = &[
     ("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#),
     ("kv/put", r#"{"key":"YQ==","value":"w6k=","prev_kv":true}"#),
     (
@@ -81,7 +81,7 @@ const SAME: &[Ask] = &[
 ];
 
 /// Requests with their method, and the expected status and body.
-const EXPECTED: &[(&str, Ask, u16, &str)] = &[
+const EXPECTED: &[(&str, Call, u16, &str)] = &[
     (
         "POST",
         ("maintenance/alarm", r#"{"action":"GET"}"#),
@@ -146,24 +146,24 @@ impl Side {
     }
 
     /// Status and body.
-    fn ask(&self, method: &str, (path, body): Ask) -> (u16, Value) {
+    fn query(&self, method: &str, (path, body): Call) -> (u16, Value) {
         let path = format!("/v3/{path}");
-        let answer = http::request(self.node.address(), method, &path, &[], body.as_bytes()).unwrap();
-        let kind = answer.header("content-type");
-        let text = answer.text();
+        let response = http::request(self.node.address(), method, &path, &[], body.as_bytes()).unwrap();
+        let kind = response.header("content-type");
+        let text = response.text();
         let Ok(mut body) = serde_json::from_str::<Value>(&text) else {
-            return (answer.status, text.into());
+            return (response.status, text.into());
         };
         assert_eq!(kind, Some("application/json"), "{path} {text}");
         if self.repeats_message && body.get("code").is_some() {
             let repeated = body.as_object_mut().unwrap().remove("error");
             assert_eq!(repeated.as_ref(), Some(&body["message"]), "{path} {text}");
         }
-        (answer.status, without_ids(body))
+        (response.status, without_ids(body))
     }
 
     /// The lines of a stream that gets this request, until `count` have come or it ends.
-    fn lines(&self, (path, body): Ask, count: usize) -> Vec<Value> {
+    fn lines(&self, (path, body): Call, count: usize) -> Vec<Value> {
         let mut exchange = Exchange::post(self.node.address(), &format!("/v3/{path}"));
         exchange.send(body);
         exchange.finish();
@@ -193,24 +193,24 @@ fn without_ids(mut body: Value) -> Value {
 }
 
 #[test]
-fn the_gateway_answers_as_etcds() {
-    let Some(contest) = crate::contest() else { return };
-    let (ours, oracle) = (Side::start(&contest.ours, true), Side::start(&contest.oracle, false));
-    for ask in SAME {
-        assert_eq!(ours.ask("POST", *ask), oracle.ask("POST", *ask), "{ask:?}");
+fn the_gateway_responds_as_etcds() {
+    let Some(servers) = crate::servers() else { return };
+    let (ours, oracle) = (Side::start(&servers.ours, true), Side::start(&servers.oracle, false));
+    for query in SAME {
+        assert_eq!(ours.query("POST", *query), oracle.query("POST", *query), "{query:?}");
     }
-    for (method, ask, status, body) in EXPECTED {
+    for (method, query, status, body) in EXPECTED {
         let expected = (*status, serde_json::from_str::<Value>(body).unwrap());
-        assert_eq!(ours.ask(method, *ask), expected, "{method} {ask:?}");
+        assert_eq!(ours.query(method, *query), expected, "{method} {query:?}");
         // Go's library writes some of its spaces as another character.
-        let theirs = oracle.ask(method, *ask).1.to_string().replace('\u{a0}', " ");
-        assert_eq!(theirs, expected.1.to_string(), "{method} {ask:?}");
+        let theirs = oracle.query(method, *query).1.to_string().replace('\u{a0}', " ");
+        assert_eq!(theirs, expected.1.to_string(), "{method} {query:?}");
     }
     for side in [&ours, &oracle] {
-        let put = side.ask("POST", ("kv/put", r#"{"key":"dw==","value":"MQ=="}"#));
+        let put = side.query("POST", ("kv/put", r#"{"key":"dw==","value":"MQ=="}"#));
         assert_eq!(put.0, 200);
     }
-    let streams: &[(Ask, usize)] = &[
+    let streams: &[(Call, usize)] = &[
         (
             ("watch", r#"{"create_request":{"key":"dw==","start_revision":"4"}}"#),
             2,
@@ -229,7 +229,7 @@ fn the_gateway_answers_as_etcds() {
         ),
         (("lease/keepalive", r#"{"ID":"5"}{"ID":6}"#), 2),
     ];
-    for (ask, count) in streams {
-        assert_eq!(ours.lines(*ask, *count), oracle.lines(*ask, *count), "{ask:?}");
+    for (query, count) in streams {
+        assert_eq!(ours.lines(*query, *count), oracle.lines(*query, *count), "{query:?}");
     }
 }

@@ -55,8 +55,8 @@ const HISTORY: &[Step] = &[
 ];
 const LAST: i64 = 17;
 
-pub async fn agree(contest: &Binaries) {
-    let (ours, oracle) = (Side::start(&contest.ours), Side::start(&contest.oracle));
+pub async fn agree(servers: &Binaries) {
+    let (ours, oracle) = (Side::start(&servers.ours), Side::start(&servers.oracle));
     let (ours, oracle) = (ours.node.rpc(), oracle.node.rpc());
     for (number, step) in HISTORY.iter().enumerate() {
         run(&ours, step).await;
@@ -92,7 +92,7 @@ async fn run(rpc: &Rpc, step: &Step) {
             let _: LeaseGrantResponse = rpc.unary("/etcdserverpb.Lease/LeaseGrant", &request).await.unwrap();
         }
         Compact(revision) => {
-            // A physical compaction is answered only after it has removed the rows.
+            // A physical compaction is served only after it has removed the rows.
             let request = CompactionRequest {
                 revision,
                 physical: true,
@@ -102,14 +102,14 @@ async fn run(rpc: &Rpc, step: &Step) {
     }
 }
 
-/// The answer to a hash request, without the ids and raft term, which differ between any two servers.
+/// The response to a hash request, without the ids and raft term, which differ between any two servers.
 async fn hash(rpc: &Rpc, revision: i64) -> Result<HashKvResponse, Reply> {
-    let answer: Result<HashKvResponse, _> = rpc
+    let response: Result<HashKvResponse, _> = rpc
         .unary("/etcdserverpb.Maintenance/HashKV", &HashKvRequest { revision })
         .await;
-    let mut answer = answer.map_err(|status| Reply::from_status(&status))?;
-    if let Some(header) = &mut answer.header {
+    let mut response = response.map_err(|status| Reply::from_status(&status))?;
+    if let Some(header) = &mut response.header {
         (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
     }
-    Ok(answer)
+    Ok(response)
 }

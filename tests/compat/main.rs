@@ -1,5 +1,5 @@
 //! Runs the same operations on etcd 3.7 (the *oracle*) and on the node under test, and compares every field of
-//! every answer.
+//! every response.
 //!
 //! - [`op`]: an operation and its literal form
 //! - [`generate`]: creates random sequences of operations from a seed
@@ -7,7 +7,7 @@
 //! - [`regressions`]: sequences on which the servers once disagreed
 //! - [`side`]: one of the two servers, with its watch streams and the events that must come on them ([`watchers`])
 //! - [`pair`]: runs a sequence on both servers, one operation at a time
-//! - [`reply`]: converts answers to a form that is the same on both servers
+//! - [`reply`]: converts responses to a form that is the same on both servers
 //! - [`shrink`]: shortens a failing sequence
 //! - [`hashes`]: compares `HashKV`
 //! - [`membership`]: compares membership changes on clusters of one server
@@ -59,7 +59,7 @@ fn ours() -> Binary {
 }
 
 /// The node and etcd 3.7, or `None` if the test is skipped.
-fn contest() -> Option<Binaries> {
+fn servers() -> Option<Binaries> {
     let oracle = require(tools::Etcd37)?.etcd;
     Some(Binaries { ours: ours(), oracle })
 }
@@ -73,20 +73,20 @@ fn from_env<T: std::str::FromStr>(name: &str, default: T) -> T {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hashes_agree() {
-    let Some(contest) = contest() else { return };
-    hashes::agree(&contest).await;
+    let Some(servers) = servers() else { return };
+    hashes::agree(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_changed_and_refused_as_by_etcd() {
-    let Some(contest) = contest() else { return };
-    membership::agree(&contest).await;
+    let Some(servers) = servers() else { return };
+    membership::agree(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn regression_sequences_agree() {
-    let Some(contest) = contest() else { return };
-    let mut pair = contest.pair();
+    let Some(servers) = servers() else { return };
+    let mut pair = servers.pair();
     for (name, kept) in regressions::KEPT {
         let ops: Vec<Op> = kept
             .iter()
@@ -100,8 +100,8 @@ async fn regression_sequences_agree() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripted_edges_agree() {
-    let Some(contest) = contest() else { return };
-    let mut pair = contest.pair();
+    let Some(servers) = servers() else { return };
+    let mut pair = servers.pair();
     for (index, (name, ops)) in scripted::edges().into_iter().enumerate() {
         let outcome = if index == 0 {
             pair.run_fresh(&ops).await
@@ -119,14 +119,14 @@ async fn scripted_edges_agree() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_sequences_agree() {
-    let Some(contest) = contest() else { return };
+    let Some(servers) = servers() else { return };
     let seed = from_env("QUORATE_SEED", SEED);
     let sequences = from_env("QUORATE_COMPAT_SEQUENCES", SEQUENCES);
     let next = Arc::new(AtomicUsize::new(0));
     let workers = (0..PAIRS.min(sequences)).map(|_| {
-        let (contest, next) = (contest.clone(), next.clone());
+        let (servers, next) = (servers.clone(), next.clone());
         tokio::spawn(async move {
-            let mut pair = contest.pair();
+            let mut pair = servers.pair();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= sequences {
@@ -150,7 +150,7 @@ async fn generated_sequences_agree() {
             "the servers disagree on sequence {number} of seed {seed} (run it first with QUORATE_SEED={})",
             seed.wrapping_add(number as u64)
         );
-        reports.push(pair::report(&contest, &whence, &ops, found).await);
+        reports.push(pair::report(&servers, &whence, &ops, found).await);
     }
     assert!(reports.is_empty(), "{}", reports.join("\n\n"));
 }

@@ -1,4 +1,4 @@
-//! Compares membership changes on clusters of one server: which are refused, with which error, and what the answers
+//! Compares membership changes on clusters of one server: which are refused, with which error, and what the responses
 //! contain. The servers are not used for other tests, because etcd has no quorum at the end: it counts an added voter
 //! that never started.
 
@@ -88,8 +88,8 @@ impl One {
     /// The member list, which works without a quorum because the request is not linearizable.
     async fn list(&self) -> Vec<Member> {
         let request = MemberListRequest { linearizable: false };
-        let answer: MemberListResponse = self.call("MemberList", &request).await.unwrap();
-        answer.members
+        let response: MemberListResponse = self.call("MemberList", &request).await.unwrap();
+        response.members
     }
 
     async fn call<A: Message + Default>(&self, method: &str, request: &impl Message) -> Result<A, tonic::Status> {
@@ -108,43 +108,43 @@ impl One {
         urls.iter().map(url).collect()
     }
 
-    /// Sends a request and returns the answer as text, with names in place of the ids and URLs that differ between
+    /// Sends a request and returns the response as text, with names in place of the ids and URLs that differ between
     /// servers.
     async fn take(&mut self, step: &Step) -> String {
-        let answered = match step {
+        let responded = match step {
             Voter(name, urls) | Learner(name, urls) => {
                 let is_learner = matches!(step, Learner(..));
                 let request = MemberAddRequest {
                     peer_ur_ls: self.urls(urls),
                     is_learner,
                 };
-                let answer: Result<MemberAddResponse, _> = self.call("MemberAdd", &request).await;
-                answer.map(|answer| {
-                    let member = answer.member.unwrap();
+                let response: Result<MemberAddResponse, _> = self.call("MemberAdd", &request).await;
+                response.map(|response| {
+                    let member = response.member.unwrap();
                     self.ids.insert(name, member.id);
-                    (answer.header, Some(member), answer.members)
+                    (response.header, Some(member), response.members)
                 })
             }
             Remove(name) => {
                 let request = MemberRemoveRequest { id: self.ids[name] };
-                let answer: Result<MemberRemoveResponse, _> = self.call("MemberRemove", &request).await;
-                answer.map(|answer| (answer.header, None, answer.members))
+                let response: Result<MemberRemoveResponse, _> = self.call("MemberRemove", &request).await;
+                response.map(|response| (response.header, None, response.members))
             }
             Promote(name) => {
                 let request = MemberPromoteRequest { id: self.ids[name] };
-                let answer: Result<MemberPromoteResponse, _> = self.call("MemberPromote", &request).await;
-                answer.map(|answer| (answer.header, None, answer.members))
+                let response: Result<MemberPromoteResponse, _> = self.call("MemberPromote", &request).await;
+                response.map(|response| (response.header, None, response.members))
             }
             Update(name, urls) => {
                 let request = MemberUpdateRequest {
                     id: self.ids[name],
                     peer_ur_ls: self.urls(urls),
                 };
-                let answer: Result<MemberUpdateResponse, _> = self.call("MemberUpdate", &request).await;
-                answer.map(|answer| (answer.header, None, answer.members))
+                let response: Result<MemberUpdateResponse, _> = self.call("MemberUpdate", &request).await;
+                response.map(|response| (response.header, None, response.members))
             }
         };
-        match answered {
+        match responded {
             Ok((header, member, members)) => self.show(header, member, members),
             Err(status) => format!("{:?}: {}", status.code(), status.message()),
         }
@@ -169,8 +169,8 @@ impl One {
     }
 }
 
-pub async fn agree(contest: &Binaries) {
-    let sides = (Side::start(&contest.ours), Side::start(&contest.oracle));
+pub async fn agree(servers: &Binaries) {
+    let sides = (Side::start(&servers.ours), Side::start(&servers.oracle));
     let (mut ours, mut oracle) = (One::new(&sides.0).await, One::new(&sides.1).await);
     for (at, step) in STEPS.iter().enumerate() {
         let (got, want) = (ours.take(step).await, oracle.take(step).await);
@@ -183,6 +183,6 @@ pub async fn agree(contest: &Binaries) {
         value: "here".into(),
         ..Default::default()
     };
-    let answer: Result<PutResponse, _> = ours.rpc.unary("/etcdserverpb.KV/Put", &put).await;
-    assert!(answer.is_ok() || contest.ours == contest.oracle, "{answer:?}");
+    let response: Result<PutResponse, _> = ours.rpc.unary("/etcdserverpb.KV/Put", &put).await;
+    assert!(response.is_ok() || servers.ours == servers.oracle, "{response:?}");
 }

@@ -138,13 +138,13 @@ fn show(reply: &Reply) -> String {
 
 /// Shortens the failing sequence for at most [`SHRINKING`], with new servers after each run that fails. Returns the
 /// report: the name of the sequence, the first mismatch, and the shortest sequence to keep in `regressions.rs`.
-pub async fn report(contest: &Binaries, whence: &str, ops: &[Op], found: Mismatch) -> String {
+pub async fn report(servers: &Binaries, whence: &str, ops: &[Op], found: Mismatch) -> String {
     let first = found.text.clone();
-    let mut pair = contest.pair();
+    let mut pair = servers.pair();
     let run = async |ops: &[Op]| {
         let outcome = pair.run(ops).await;
         if outcome.is_err() {
-            pair = contest.pair();
+            pair = servers.pair();
         }
         outcome
     };

@@ -1,4 +1,4 @@
-//! The answers of a server, in a form that must be equal on both servers.
+//! The responses of a server, in a form that must be equal on both servers.
 //!
 //! [`Normal`] replaces only what may differ: the cluster id, member id and raft term, the revision at which the
 //! sequence began, lease ids that the server chose, the remaining seconds of a lease, and the order of unordered lists.
@@ -29,7 +29,7 @@ pub enum Reply {
     Put(PutResponse),
     Delete(DeleteRangeResponse),
     Txn(TxnResponse),
-    /// The answer, and the answer to a second, physical compaction at the same revision.
+    /// The response, and the response to a second, physical compaction at the same revision.
     Compact(CompactionResponse, Box<Reply>),
     Grant(LeaseGrantResponse),
     GrantAndRevoke(LeaseGrantResponse, Box<Reply>),
@@ -43,7 +43,7 @@ pub enum Reply {
         code: i32,
         message: String,
     },
-    /// There is no answer, for example because the operation had nothing to send.
+    /// There is no response, for example because the operation had nothing to send.
     Nothing,
     /// A stream ended with OK.
     End,
@@ -131,104 +131,106 @@ impl Normal {
         self.event(&mut seen.event);
     }
 
-    /// Takes `op` as it was sent, because the answers of a transaction can only be read together with its operations.
+    /// Takes `op` as it was sent, because the responses of a transaction can only be read together with its operations.
     pub fn reply(&self, op: &Op, reply: &mut Reply) {
         match (op, reply) {
-            (Op::Range(request) | Op::RangeStream(request), Reply::Range(answer)) => self.range(request, answer),
-            (Op::Txn(request), Reply::Txn(answer)) => self.txn(request, answer),
-            (_, Reply::Put(answer)) => {
-                self.header(&mut answer.header);
-                answer.prev_kv.iter_mut().for_each(|kv| self.key_value(kv));
+            (Op::Range(request) | Op::RangeStream(request), Reply::Range(response)) => self.range(request, response),
+            (Op::Txn(request), Reply::Txn(response)) => self.txn(request, response),
+            (_, Reply::Put(response)) => {
+                self.header(&mut response.header);
+                response.prev_kv.iter_mut().for_each(|kv| self.key_value(kv));
             }
-            (_, Reply::Delete(answer)) => {
-                self.header(&mut answer.header);
-                answer.prev_kvs.iter_mut().for_each(|kv| self.key_value(kv));
+            (_, Reply::Delete(response)) => {
+                self.header(&mut response.header);
+                response.prev_kvs.iter_mut().for_each(|kv| self.key_value(kv));
             }
-            (_, Reply::Compact(answer, again)) => {
-                self.header(&mut answer.header);
+            (_, Reply::Compact(response, again)) => {
+                self.header(&mut response.header);
                 self.reply(op, again);
             }
-            (_, Reply::Grant(answer)) => self.header(&mut answer.header),
-            (Op::GrantAndRevoke(request), Reply::GrantAndRevoke(answer, revoked)) => {
-                self.header(&mut answer.header);
-                if request.id == 0 && answer.id > 0 {
-                    answer.id = PICKED_LEASE;
+            (_, Reply::Grant(response)) => self.header(&mut response.header),
+            (Op::GrantAndRevoke(request), Reply::GrantAndRevoke(response, revoked)) => {
+                self.header(&mut response.header);
+                if request.id == 0 && response.id > 0 {
+                    response.id = PICKED_LEASE;
                 }
                 self.reply(op, revoked);
             }
-            (_, Reply::Revoke(answer)) => self.header(&mut answer.header),
-            (_, Reply::TimeToLive(answer)) => {
-                self.header(&mut answer.header);
-                if answer.granted_ttl > 0
-                    && (answer.granted_ttl - ELAPSED_MAX..=answer.granted_ttl).contains(&answer.ttl)
+            (_, Reply::Revoke(response)) => self.header(&mut response.header),
+            (_, Reply::TimeToLive(response)) => {
+                self.header(&mut response.header);
+                if response.granted_ttl > 0
+                    && (response.granted_ttl - ELAPSED_MAX..=response.granted_ttl).contains(&response.ttl)
                 {
-                    answer.ttl = answer.granted_ttl;
+                    response.ttl = response.granted_ttl;
                 }
-                answer.keys.sort();
+                response.keys.sort();
             }
-            (_, Reply::Leases(answer)) => {
-                self.header(&mut answer.header);
-                answer.leases.sort_by_key(|lease| lease.id);
+            (_, Reply::Leases(response)) => {
+                self.header(&mut response.header);
+                response.leases.sort_by_key(|lease| lease.id);
             }
-            (_, Reply::KeepAlive(answers, end)) => {
-                answers.iter_mut().for_each(|answer| self.header(&mut answer.header));
+            (_, Reply::KeepAlive(responses, end)) => {
+                responses
+                    .iter_mut()
+                    .for_each(|response| self.header(&mut response.header));
                 self.reply(op, end);
             }
-            (_, Reply::Watch(answers)) => answers.iter_mut().for_each(|answer| {
-                self.header(&mut answer.header);
-                self.revision(&mut answer.compact_revision);
+            (_, Reply::Watch(responses)) => responses.iter_mut().for_each(|response| {
+                self.header(&mut response.header);
+                self.revision(&mut response.compact_revision);
             }),
-            // An answer of the wrong kind stays as it is, so that the comparison fails.
+            // A response of the wrong kind stays as it is, so that the comparison fails.
             (_, Reply::Range(_) | Reply::Txn(_) | Reply::GrantAndRevoke(..)) => {}
             (_, Reply::Error { .. } | Reply::Nothing | Reply::End) => {}
         }
     }
 
-    fn range(&self, request: &RangeRequest, answer: &mut RangeResponse) {
-        self.header(&mut answer.header);
-        answer.kvs.iter_mut().for_each(|kv| self.key_value(kv));
-        order_ties(request, &mut answer.kvs);
+    fn range(&self, request: &RangeRequest, response: &mut RangeResponse) {
+        self.header(&mut response.header);
+        response.kvs.iter_mut().for_each(|kv| self.key_value(kv));
+        order_ties(request, &mut response.kvs);
     }
 
-    fn txn(&self, request: &TxnRequest, answer: &mut TxnResponse) {
-        self.header(&mut answer.header);
-        for_each_pair(request, answer, &mut |question, response| match (question, response) {
-            (Some(Request::RequestRange(request)), Some(Response::ResponseRange(answer))) => {
-                self.range(request, answer);
+    fn txn(&self, request: &TxnRequest, result: &mut TxnResponse) {
+        self.header(&mut result.header);
+        for_each_pair(request, result, &mut |question, response| match (question, response) {
+            (Some(Request::RequestRange(request)), Some(Response::ResponseRange(result))) => {
+                self.range(request, result);
             }
-            (Some(Request::RequestTxn(request)), Some(Response::ResponseTxn(answer))) => self.txn(request, answer),
-            (_, Some(Response::ResponsePut(answer))) => {
-                self.header(&mut answer.header);
-                answer.prev_kv.iter_mut().for_each(|kv| self.key_value(kv));
+            (Some(Request::RequestTxn(request)), Some(Response::ResponseTxn(result))) => self.txn(request, result),
+            (_, Some(Response::ResponsePut(result))) => {
+                self.header(&mut result.header);
+                result.prev_kv.iter_mut().for_each(|kv| self.key_value(kv));
             }
-            (_, Some(Response::ResponseDeleteRange(answer))) => {
-                self.header(&mut answer.header);
-                answer.prev_kvs.iter_mut().for_each(|kv| self.key_value(kv));
+            (_, Some(Response::ResponseDeleteRange(result))) => {
+                self.header(&mut result.header);
+                result.prev_kvs.iter_mut().for_each(|kv| self.key_value(kv));
             }
             _ => {}
         });
     }
 }
 
-/// Calls `visit` for each operation of the branch that ran, with its answer. The caller must handle nested
+/// Calls `visit` for each operation of the branch that ran, with its response. The caller must handle nested
 /// transactions.
 pub fn for_each_pair(
     request: &TxnRequest,
-    answer: &mut TxnResponse,
+    txn: &mut TxnResponse,
     visit: &mut impl FnMut(&Option<Request>, &mut Option<Response>),
 ) {
-    let branch = if answer.succeeded {
+    let branch = if txn.succeeded {
         &request.success
     } else {
         &request.failure
     };
-    for (op, response) in branch.iter().zip(&mut answer.responses) {
+    for (op, response) in branch.iter().zip(&mut txn.responses) {
         visit(&op.request, &mut response.response);
     }
 }
 
 /// Sorts pairs by key where they are equal in the requested order, because the servers may return those in any order.
-/// Changes nothing if the answer does not follow the requested order.
+/// Changes nothing if the response does not follow the requested order.
 fn order_ties(request: &RangeRequest, kvs: &mut [KeyValue]) {
     let descending = request.sort_order == 2;
     let attribute = |kv: &KeyValue| match request.sort_target {

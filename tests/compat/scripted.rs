@@ -1,5 +1,5 @@
-//! Edge cases that short random sequences would hardly reach: a store that was never compacted, requests and answers at
-//! their size limits, and histories longer than one response.
+//! Edge cases that short random sequences would hardly reach: a store that was never compacted, requests and responses
+//! at their size limits, and histories longer than one response.
 
 use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::compare::TargetUnion;
@@ -18,7 +18,7 @@ pub fn edges() -> Vec<(&'static str, Vec<Op>)> {
         ("compaction keeps what it must", compaction()),
         ("a deletion among puts at the compacted revision", deletion_among_puts()),
         ("large requests", large_requests()),
-        ("large answers", large_answers()),
+        ("large answers", large_responses()),
         ("long history", long_history()),
         ("leases and their keys", leases()),
         ("nested transactions", nested()),
@@ -230,7 +230,7 @@ fn large_requests() -> Vec<Op> {
 }
 
 /// A watch response of more than 2 MiB, which is split only if the watcher asked for fragments.
-fn large_answers() -> Vec<Op> {
+fn large_responses() -> Vec<Op> {
     let of = |bytes: usize| vec![b'x'; bytes];
     vec![
         put("a", of(900_000)),
@@ -309,7 +309,7 @@ fn leases() -> Vec<Op> {
     ]
 }
 
-/// The compares of a nested transaction see the state from before the outer one. Its answer has an empty header.
+/// The compares of a nested transaction see the state from before the outer one. Its response has an empty header.
 fn nested() -> Vec<Op> {
     let op = |request| RequestOp { request: Some(request) };
     let put = |key: &'static str, value: &'static str| {

@@ -21,7 +21,7 @@ use crate::op::Op;
 use crate::reply::{Normal, Reply, Seen, Step};
 use crate::watchers::Watchers;
 
-/// How long to wait for an answer or event that must come.
+/// How long to wait for a response or event that must come.
 const LIMIT: Duration = Duration::from_secs(10);
 /// The key for the writes of the test itself. No sequence uses it.
 const FENCE: &[u8] = b"~fence";
@@ -42,7 +42,7 @@ pub struct Side {
     pub node: Node,
     rpc: Rpc,
     normal: Normal,
-    /// The store's revision and the compacted one, according to this server's answers.
+    /// The store's revision and the compacted one, according to this server's responses.
     revision: i64,
     compacted: i64,
     recorder: Option<Bidi>,
@@ -61,9 +61,9 @@ struct Stream {
     watchers: Watchers,
 }
 
-/// What came on the watch streams during one operation.
+/// The responses on the watch streams during one operation.
 #[derive(Default)]
-struct Gathered {
+struct WatchResponses {
     control: Vec<WatchResponse>,
     seen: BTreeMap<(usize, i64), Vec<Seen>>,
     broken: Vec<String>,
@@ -174,46 +174,46 @@ impl Side {
     pub async fn step(&mut self, op: &Op) -> Step {
         let op = op.resolve(self.normal.base);
         let before = self.recorded.len();
-        let mut gathered = Gathered::default();
-        let mut reply = match self.run(&op, &mut gathered).await {
+        let mut collected = WatchResponses::default();
+        let mut reply = match self.run(&op, &mut collected).await {
             Ok(reply) => reply,
             Err(status) if quorate_kit::rpc::is_timeout(&status) => {
-                gathered
+                collected
                     .broken
-                    .push(format!("{}, after {:?}", status.message(), gathered.control));
+                    .push(format!("{}, after {:?}", status.message(), collected.control));
                 Reply::Nothing
             }
             Err(status) => {
                 if std::error::Error::source(&status).is_some() || status.message().contains("transport error") {
-                    gathered.broken.push(self.connection_lost(&status).await);
+                    collected.broken.push(self.connection_lost(&status).await);
                 }
                 Reply::from_status(&status)
             }
         };
         if let Reply::Watch(_) = &reply {
-            reply = Reply::Watch(std::mem::take(&mut gathered.control));
-        } else if !gathered.control.is_empty() {
-            gathered
+            reply = Reply::Watch(std::mem::take(&mut collected.control));
+        } else if !collected.control.is_empty() {
+            collected
                 .broken
-                .push(format!("unexpected watch responses: {:?}", gathered.control));
+                .push(format!("unexpected watch responses: {:?}", collected.control));
         }
-        if gathered.broken.is_empty() {
-            self.settle(&mut gathered).await;
+        if collected.broken.is_empty() {
+            self.settle(&mut collected).await;
         }
         self.normal.reply(&op, &mut reply);
         let mut recorded = self.recorded[before..].to_vec();
         recorded.iter_mut().for_each(|event| self.normal.event(event));
-        let mut seen: Vec<Seen> = gathered.seen.into_values().flatten().collect();
+        let mut seen: Vec<Seen> = collected.seen.into_values().flatten().collect();
         seen.iter_mut().for_each(|seen| self.normal.seen(seen));
         Step {
             reply,
             seen,
             recorded,
-            broken: gathered.broken,
+            broken: collected.broken,
         }
     }
 
-    /// Finds out whether a lost connection means that the process has ended, which may take it a moment.
+    /// Finds out whether a lost connection means that the process has exited, which may take it a moment.
     async fn connection_lost(&mut self, status: &Status) -> String {
         for _ in 0..100 {
             if !self.node.is_running() {
@@ -224,51 +224,51 @@ impl Side {
         format!("the connection was lost, but the process still runs: {status}")
     }
 
-    async fn run(&mut self, op: &Op, gathered: &mut Gathered) -> Result<Reply, Status> {
+    async fn run(&mut self, op: &Op, collected: &mut WatchResponses) -> Result<Reply, Status> {
         let rpc = self.rpc.clone();
         Ok(match op {
             Op::Range(request) => Reply::Range(rpc.unary("/etcdserverpb.KV/Range", request).await?),
             Op::RangeStream(request) => Reply::Range(range_stream(&rpc, request).await?),
             Op::Put(request) => {
-                let answer: PutResponse = rpc.unary("/etcdserverpb.KV/Put", request).await?;
-                self.advance(answer.header.as_ref()).await?;
-                Reply::Put(answer)
+                let response: PutResponse = rpc.unary("/etcdserverpb.KV/Put", request).await?;
+                self.advance(response.header.as_ref()).await?;
+                Reply::Put(response)
             }
             Op::Delete(request) => {
-                let answer: DeleteRangeResponse = rpc.unary("/etcdserverpb.KV/DeleteRange", request).await?;
-                self.advance(answer.header.as_ref()).await?;
-                Reply::Delete(answer)
+                let response: DeleteRangeResponse = rpc.unary("/etcdserverpb.KV/DeleteRange", request).await?;
+                self.advance(response.header.as_ref()).await?;
+                Reply::Delete(response)
             }
             Op::Txn(request) => {
-                let answer: TxnResponse = rpc.unary("/etcdserverpb.KV/Txn", request).await?;
-                self.advance(answer.header.as_ref()).await?;
-                Reply::Txn(answer)
+                let response: TxnResponse = rpc.unary("/etcdserverpb.KV/Txn", request).await?;
+                self.advance(response.header.as_ref()).await?;
+                Reply::Txn(response)
             }
-            Op::Compact(request) => self.compact(request, gathered).await?,
+            Op::Compact(request) => self.compact(request, collected).await?,
             Op::Grant(request) => Reply::Grant(rpc.unary("/etcdserverpb.Lease/LeaseGrant", request).await?),
             Op::GrantAndRevoke(request) => {
                 let granted: quorate_types::proto::etcdserverpb::LeaseGrantResponse =
                     rpc.unary("/etcdserverpb.Lease/LeaseGrant", request).await?;
                 let revoke = LeaseRevokeRequest { id: granted.id };
                 let revoked = match rpc.unary("/etcdserverpb.Lease/LeaseRevoke", &revoke).await {
-                    Ok(answer) => Reply::Revoke(answer),
+                    Ok(response) => Reply::Revoke(response),
                     Err(status) => Reply::from_status(&status),
                 };
                 Reply::GrantAndRevoke(granted, Box::new(revoked))
             }
             Op::Revoke(request) => {
-                let answer: LeaseRevokeResponse = rpc.unary("/etcdserverpb.Lease/LeaseRevoke", request).await?;
-                self.advance(answer.header.as_ref()).await?;
-                Reply::Revoke(answer)
+                let response: LeaseRevokeResponse = rpc.unary("/etcdserverpb.Lease/LeaseRevoke", request).await?;
+                self.advance(response.header.as_ref()).await?;
+                Reply::Revoke(response)
             }
             Op::TimeToLive(request) => {
                 Reply::TimeToLive(rpc.unary("/etcdserverpb.Lease/LeaseTimeToLive", request).await?)
             }
             Op::Leases(request) => Reply::Leases(rpc.unary("/etcdserverpb.Lease/LeaseLeases", request).await?),
             Op::KeepAlive(ids) => keep_alive(&rpc, ids).await?,
-            Op::Watch(stream, request) => self.watch(*stream, request, gathered).await?,
-            Op::Cancel(stream, request) => self.cancel(*stream, *request, gathered).await?,
-            Op::Progress(stream) => self.progress(*stream, gathered).await?,
+            Op::Watch(stream, request) => self.watch(*stream, request, collected).await?,
+            Op::Cancel(stream, request) => self.cancel(*stream, *request, collected).await?,
+            Op::Progress(stream) => self.progress(*stream, collected).await?,
         })
     }
 
@@ -290,7 +290,7 @@ impl Side {
         };
         while !reached(&self.recorded) {
             match recorder.next::<WatchResponse>(LIMIT).await? {
-                Some(answer) => self.recorded.extend(answer.events),
+                Some(response) => self.recorded.extend(response.events),
                 None => return Err(Status::internal("the recorder's stream ended")),
             }
         }
@@ -299,23 +299,23 @@ impl Side {
 
     /// Compacts, and waits until the compacted rows are removed, so that later reads do not depend on how long that
     /// takes. A second, physical compaction at the same revision is refused, but only after the first one has finished.
-    async fn compact(&mut self, request: &CompactionRequest, gathered: &mut Gathered) -> Result<Reply, Status> {
+    async fn compact(&mut self, request: &CompactionRequest, collected: &mut WatchResponses) -> Result<Reply, Status> {
         if self.unsettled {
-            self.settle(gathered).await;
-            self.fence(0, true, gathered).await?;
+            self.settle(collected).await;
+            self.fence(0, true, collected).await?;
             self.unsettled = false;
         }
-        let answer: CompactionResponse = self.rpc.unary("/etcdserverpb.KV/Compact", request).await?;
+        let response: CompactionResponse = self.rpc.unary("/etcdserverpb.KV/Compact", request).await?;
         self.compacted = self.compacted.max(request.revision);
         let again = CompactionRequest {
             physical: true,
             ..*request
         };
         let again = match self.rpc.unary("/etcdserverpb.KV/Compact", &again).await {
-            Ok(answer) => Reply::Compact(answer, Box::new(Reply::Nothing)),
+            Ok(response) => Reply::Compact(response, Box::new(Reply::Nothing)),
             Err(status) => Reply::from_status(&status),
         };
-        Ok(Reply::Compact(answer, Box::new(again)))
+        Ok(Reply::Compact(response, Box::new(again)))
     }
 }
 
@@ -355,13 +355,13 @@ async fn keep_alive(rpc: &Rpc, ids: &[i64]) -> Result<Reply, Status> {
         call.send(&LeaseKeepAliveRequest { id: *id }).await;
     }
     call.finish();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
         match call.next::<LeaseKeepAliveResponse>(LIMIT).await {
-            Ok(Some(answer)) => answers.push(answer),
-            Ok(None) => return Ok(Reply::KeepAlive(answers, Box::new(Reply::End))),
+            Ok(Some(response)) => responses.push(response),
+            Ok(None) => return Ok(Reply::KeepAlive(responses, Box::new(Reply::End))),
             Err(status) if quorate_kit::rpc::is_timeout(&status) => return Err(status),
-            Err(status) => return Ok(Reply::KeepAlive(answers, Box::new(Reply::from_status(&status)))),
+            Err(status) => return Ok(Reply::KeepAlive(responses, Box::new(Reply::from_status(&status)))),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Compares users and roles of the v3 API, and what they may do, by what Debian's `etcdctl` prints on both servers.
 
-use quorate_kit::{Config, Etcdctl, Node};
+use quorate_kit::{Config, Etcdctl, Node, requires};
 
 /// `USER:PASSWORD words… [| input]`, in order; `-` is a caller without a user. A word can't contain a blank.
 const SCRIPT: &str = r#"
@@ -135,17 +135,18 @@ impl Side {
             words.push(&user);
         }
         let input = input.replace('|', "\n") + "\n";
-        let said = Etcdctl::new(&self.node.config.client_url()).call_with_input(&words, &input);
+        let printed = Etcdctl::new(&self.node.config.client_url()).call_with_input(&words, &input);
         // The client also logs what it retries.
-        let errors = said.err.lines().filter(|line| !line.starts_with("{\"level\""));
-        (said.ok, said.out, errors.collect::<Vec<_>>().join("\n"))
+        let errors = printed.err.lines().filter(|line| !line.starts_with("{\"level\""));
+        (printed.ok, printed.out, errors.collect::<Vec<_>>().join("\n"))
     }
 }
 
 #[test]
 fn etcdctl_prints_about_users_what_it_prints_on_etcd() {
-    let Some(contest) = crate::contest() else { return };
-    let (ours, etcd) = (Side::start(&contest.ours), Side::start(&contest.oracle));
+    requires!(Etcd34);
+    let Some(servers) = crate::servers() else { return };
+    let (ours, etcd) = (Side::start(&servers.ours), Side::start(&servers.oracle));
     let differ: Vec<_> = SCRIPT
         .lines()
         .filter(|line| !line.is_empty())

@@ -1,22 +1,23 @@
-//! Compares the v2 API with that of etcd 3.4: status, headers and body of every answer, and what clients hear that wait.
+//! Compares the v2 API with that of etcd 3.4: status, headers and body of every response, and what clients hear that
+//! wait.
 //!
 //! Both servers are brought to the same index first, so that indexes are compared as they are. Times, and raft's index
 //! and term, are left out.
 //!
 //! - [`generate`]: creates random sequences of requests from a seed
 //! - [`scripted`]: requests for edge cases, and the tours of well-known tutorials
-//! - [`talk`]: a connection that shows answers byte for byte
+//! - [`connection`]: a connection that shows responses byte for byte
 //! - [`users`]: users and roles
 //! - [`programs`]: Debian's `etcdctl` with `ETCDCTL_API=2`
 //! - [`clients`]: other programs of Debian that use this API
 //! - [`replayed`]: the requests of programs that Debian does not have
 
 mod clients;
+mod connection;
 mod generate;
 mod programs;
 mod replayed;
 mod scripted;
-mod talk;
 mod users;
 
 use std::sync::Arc;
@@ -26,8 +27,8 @@ use std::time::{Duration, Instant};
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Config, Node};
 
+use self::connection::{Connection, Response, Wait};
 use self::generate::Step;
-use self::talk::{Answer, Talk, Wait};
 use crate::pair::Binaries;
 
 const SEED: u64 = 0x0002_5eed;
@@ -40,7 +41,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// One request, as both servers get it.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct Call {
     pub method: &'static str,
     /// Path and query.
     pub target: String,
@@ -48,7 +49,7 @@ pub struct Ask {
     pub body: Vec<u8>,
 }
 
-impl Ask {
+impl Call {
     pub fn new(method: &'static str, target: impl Into<String>) -> Self {
         Self {
             method,
@@ -69,7 +70,7 @@ impl Ask {
 /// A server with the clients that wait there.
 pub struct Side {
     pub node: Node,
-    talk: Talk,
+    connection: Connection,
     waits: Vec<Wait>,
     _dir: tempfile::TempDir,
 }
@@ -83,57 +84,57 @@ impl Side {
         }
         let node = Node::start(config);
         Self {
-            talk: Talk::open(node.address()),
+            connection: Connection::open(node.address()),
             node,
             waits: Vec::new(),
             _dir: dir,
         }
     }
 
-    fn ask(&mut self, ask: &Ask) -> Answer {
-        self.talk.ask(ask)
+    fn query(&mut self, query: &Call) -> Response {
+        self.connection.query(query)
     }
 
     fn index(&mut self) -> u64 {
-        let answer = self.ask(&Ask::new("GET", "/v2/keys"));
-        answer.header("x-etcd-index").unwrap().parse().unwrap()
+        let response = self.query(&Call::new("GET", "/v2/keys"));
+        response.header("x-etcd-index").unwrap().parse().unwrap()
     }
 }
 
 /// Quorate and etcd, at the same index.
-pub struct Two {
+pub struct Sides {
     pub ours: Side,
     pub etcd: Side,
 }
 
-impl Two {
-    pub fn start(contest: &Binaries) -> Self {
+impl Sides {
+    pub fn start(servers: &Binaries) -> Self {
         let mut two = Self {
-            ours: Side::start(&contest.ours),
-            etcd: Side::start(&contest.oracle),
+            ours: Side::start(&servers.ours),
+            etcd: Side::start(&servers.oracle),
         };
         two.align();
         two
     }
 
     fn align(&mut self) {
-        let aligns = Ask::new("PUT", "/v2/keys/aligned").form("value=1");
+        let aligns = Call::new("PUT", "/v2/keys/aligned").form("value=1");
         let (ours, etcd) = (self.ours.index(), self.etcd.index());
-        (ours..etcd).for_each(|_| drop(self.ours.ask(&aligns)));
-        (etcd..ours).for_each(|_| drop(self.etcd.ask(&aligns)));
+        (ours..etcd).for_each(|_| drop(self.ours.query(&aligns)));
+        (etcd..ours).for_each(|_| drop(self.etcd.query(&aligns)));
         for side in [&mut self.ours, &mut self.etcd] {
-            side.ask(&aligns);
-            side.ask(&Ask::new("DELETE", "/v2/keys/aligned"));
+            side.query(&aligns);
+            side.query(&Call::new("DELETE", "/v2/keys/aligned"));
         }
         assert_eq!(self.ours.index(), self.etcd.index());
     }
 
-    /// Sends a request to both servers and compares the answers.
-    pub fn ask(&mut self, ask: &Ask) -> Result<Answer, String> {
-        let (ours, etcd) = (self.ours.ask(ask), self.etcd.ask(ask));
+    /// Sends a request to both servers and compares the responses.
+    pub fn query(&mut self, query: &Call) -> Result<Response, String> {
+        let (ours, etcd) = (self.ours.query(query), self.etcd.query(query));
         match ours.shown() == etcd.shown() {
             true => Ok(ours),
-            false => Err(format!("{ask:?}\n  ours {}\n  etcd {}", ours.shown(), etcd.shown())),
+            false => Err(format!("{query:?}\n  ours {}\n  etcd {}", ours.shown(), etcd.shown())),
         }
     }
 
@@ -156,13 +157,13 @@ impl Two {
     fn end_waits(&mut self) -> Result<(), String> {
         let began = Instant::now();
         loop {
-            let mut heard = [&mut self.ours, &mut self.etcd].map(|side| {
-                let heard = side.waits.iter_mut().map(Wait::heard);
-                heard.collect::<Vec<_>>()
+            let mut received = [&mut self.ours, &mut self.etcd].map(|side| {
+                let received = side.waits.iter_mut().map(Wait::received);
+                received.collect::<Vec<_>>()
             });
             // etcd tells a client twice that waits for every event at a directory that is removed.
-            heard[1].iter_mut().for_each(Vec::dedup);
-            let ended = heard[0] == heard[1];
+            received[1].iter_mut().for_each(Vec::dedup);
+            let ended = received[0] == received[1];
             if !ended && began.elapsed() < LIMIT {
                 std::thread::sleep(Duration::from_millis(2));
                 continue;
@@ -172,7 +173,7 @@ impl Two {
             if ended {
                 return Ok(());
             }
-            let both = heard[0].iter().zip(&heard[1]).zip(&asked);
+            let both = received[0].iter().zip(&received[1]).zip(&asked);
             let differ: Vec<_> = both
                 .filter(|((ours, etcd), _)| ours != etcd)
                 .map(|((ours, etcd), wait)| format!("{}\n  ours {ours:#?}\n  etcd {etcd:#?}", wait.target()))
@@ -185,11 +186,11 @@ impl Two {
         let setup = ["DELETE /v2/keys/t?recursive=true", "PUT /v2/keys/t?dir=true"];
         for setup in setup {
             let (method, target) = setup.split_once(' ').unwrap();
-            self.ask(&Ask::new(method, target))?;
+            self.query(&Call::new(method, target))?;
         }
         for step in steps {
             match step {
-                Step::Ask(ask) => drop(self.ask(&ask)?),
+                Step::Call(query) => drop(self.query(&query)?),
                 Step::Wait(target) => self.wait(&target)?,
             }
         }
@@ -198,7 +199,7 @@ impl Two {
 }
 
 /// The node and etcd 3.4, or `None` if the test is skipped.
-pub fn contest() -> Option<Binaries> {
+pub fn servers() -> Option<Binaries> {
     let oracle = require(tools::Etcd34)?;
     Some(Binaries {
         ours: crate::ours(),
@@ -207,21 +208,21 @@ pub fn contest() -> Option<Binaries> {
 }
 
 #[test]
-fn the_v2_api_answers_as_etcds() {
-    let Some(contest) = contest() else {
+fn the_v2_api_responds_as_etcds() {
+    let Some(servers) = servers() else {
         return;
     };
     let seed = crate::from_env("QUORATE_SEED", SEED);
     let sequences = crate::from_env("QUORATE_COMPAT_SEQUENCES", SEQUENCES).max(SEQUENCES);
     let began = Instant::now();
-    let mut two = Two::start(&contest);
+    let mut two = Sides::start(&servers);
     if let Err(differs) = scripted::agree(&mut two) {
         panic!("the servers disagree on a scripted request\n{differs}");
     }
     println!("scripted requests agree after {:?}", began.elapsed());
     let next = Arc::new(AtomicUsize::new(0));
     let work = || {
-        let mut two = Two::start(&contest);
+        let mut two = Sides::start(&servers);
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             if number >= sequences {
@@ -248,23 +249,23 @@ fn the_v2_api_answers_as_etcds() {
 
 #[test]
 fn etcdctl_prints_for_the_v2_api_what_it_prints_on_etcd() {
-    if let Some(contest) = contest() {
-        programs::agree(&mut Two::start(&contest));
+    if let Some(servers) = servers() {
+        programs::agree(&mut Sides::start(&servers));
     }
 }
 
 #[test]
-fn users_of_the_v2_api_have_the_rights_that_etcd_gives_them() {
-    if let Some(contest) = contest()
-        && let Err(differs) = users::agree(&mut Two::start(&contest))
+fn users_of_the_v2_api_have_the_permissions_that_etcd_gives_them() {
+    if let Some(servers) = servers()
+        && let Err(differs) = users::agree(&mut Sides::start(&servers))
     {
         panic!("the servers disagree about users\n{differs}");
     }
 }
 
 #[test]
-fn programs_that_use_the_v2_api_get_etcds_answers() {
-    if let Some(contest) = contest() {
-        replayed::agree(&mut Two::start(&contest));
+fn programs_that_use_the_v2_api_get_etcds_responses() {
+    if let Some(servers) = servers() {
+        replayed::agree(&mut Sides::start(&servers));
     }
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use quorate_kit::tls::Material;
 use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
+use crate::concurrency;
 use crate::support::{TestDir, binary};
-use crate::turn;
 
-pub const SOON: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What members log at the steps of a first start.
+/// The lines that members log at the steps of a first start.
 pub const STEPS: [&str; 3] = [
     "finds out whether it founds a cluster",
     "decided the ids of this member",
@@ -66,14 +66,16 @@ pub fn members(dir: &TestDir, count: usize, founders: usize, peers: Peers) -> Ve
 }
 
 pub fn wait_for_log(node: &Node, text: &str) {
-    until(&format!("{} to log {text:?}", node.config.name), SOON, || {
+    until(&format!("{} to log {text:?}", node.config.name), WAIT_TIMEOUT, || {
         node.log().contains(text).then_some(())
     });
 }
 
 /// Runs an etcdctl command until the cluster accepts it, because it refuses changes for some seconds after others.
 pub fn change(node: &Node, args: &[&str]) {
-    until(&args.join(" "), SOON, || node.etcdctl().call(args).ok.then_some(()));
+    until(&args.join(" "), WAIT_TIMEOUT, || {
+        node.etcdctl().call(args).ok.then_some(())
+    });
 }
 
 pub fn id_of(node: &Node, name: &str) -> String {
@@ -83,7 +85,7 @@ pub fn id_of(node: &Node, name: &str) -> String {
 }
 
 pub fn serve_together(nodes: &mut [Node], key: &str) {
-    nodes.iter_mut().for_each(|node| node.wait_healthy(SOON));
+    nodes.iter_mut().for_each(|node| node.wait_healthy(WAIT_TIMEOUT));
     let listed = nodes[0].etcdctl().ok(&["member", "list"]);
     assert_eq!(listed.lines().count(), nodes.len(), "{listed}");
     nodes[0].etcdctl().ok(&["put", key, "value"]);
@@ -94,7 +96,8 @@ pub fn serve_together(nodes: &mut [Node], key: &str) {
 
 #[test]
 fn members_that_are_killed_at_any_step_found_one_cluster() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     for peers in Peers::ALL {
         for count in [1, 3, 5] {
             let dir = TestDir::new();
@@ -120,10 +123,11 @@ fn members_that_are_killed_at_any_step_found_one_cluster() {
     }
 }
 
-/// The process goes on with the same id, because Kubernetes starts an ended one again ever more slowly.
+/// The process continues with the same id, because Kubernetes starts an ended one again ever more slowly.
 #[test]
 fn a_member_without_its_disk_or_removed_waits_until_it_is_added_again() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let dir = TestDir::new();
     let mut nodes = members(&dir, 3, 3, Peers::Plain);
     nodes.iter_mut().for_each(Node::relaunch);
@@ -139,7 +143,7 @@ fn a_member_without_its_disk_or_removed_waits_until_it_is_added_again() {
         change(&nodes[0], &["member", "remove", &id]);
         wait_for_log(&nodes[2], "does not list this member");
         change(&nodes[0], &["member", "add", "m2", &url]);
-        nodes[2].wait_healthy(SOON);
+        nodes[2].wait_healthy(WAIT_TIMEOUT);
         assert_eq!(nodes[2].pid(), pid, "{reason}");
         serve_together(&mut nodes, reason);
     }
@@ -151,7 +155,8 @@ fn a_member_without_its_disk_or_removed_waits_until_it_is_added_again() {
 /// Two of three members are a quorum, but the third one has all data.
 #[test]
 fn a_majority_without_disks_founds_nothing() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let dir = TestDir::new();
     let mut nodes = members(&dir, 3, 3, Peers::Plain);
     nodes.iter_mut().for_each(Node::relaunch);
@@ -174,7 +179,8 @@ fn a_majority_without_disks_founds_nothing() {
 
 #[test]
 fn a_cluster_of_one_grows_and_is_not_founded_again() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let dir = TestDir::new();
     let mut nodes = members(&dir, 3, 1, Peers::Plain);
     nodes[0].relaunch();

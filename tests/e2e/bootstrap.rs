@@ -4,7 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_kit::{Config, Node, http};
+use quorate_kit::{Config, Node, http, requires};
 
 use crate::support::{TestDir, binary, start};
 
@@ -17,7 +17,7 @@ fn refused(running: &Node, state: &str) -> String {
     config.initial_cluster = format!("second={},{}={}", config.peer_url(), other.name, other.peer_url());
     config.initial_cluster_state = state.to_owned();
     let mut node = Node::launch(config);
-    let status = node.wait_end(Duration::from_secs(20));
+    let status = node.wait_exit(Duration::from_secs(20));
     let log = node.log();
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(!node.config.data_dir().exists(), "a refusal leaves no trace");
@@ -29,21 +29,22 @@ fn refused(running: &Node, state: &str) -> String {
 
 #[test]
 fn a_start_that_does_not_fit_the_others_is_refused() {
+    requires!(Etcd34);
     let own = start();
     let header = &own.node.etcdctl().json(&["get", "a"])["header"];
     let cluster = format!("{:x}", header["cluster_id"].as_u64().unwrap());
-    let said = refused(&own.node, "new");
+    let printed = refused(&own.node, "new");
     let wanted = format!(
         "{} is a member of cluster {cluster}, but these settings create cluster ",
         own.node.config.peer_url()
     );
-    assert!(said.starts_with(&wanted), "{said}");
-    let said = refused(&own.node, "existing");
+    assert!(printed.starts_with(&wanted), "{printed}");
+    let printed = refused(&own.node, "existing");
     let wanted = format!("error validating peerURLs {{ClusterID:{cluster} Members:[");
-    assert!(said.starts_with(&wanted), "{said}");
+    assert!(printed.starts_with(&wanted), "{printed}");
     assert!(
-        said.ends_with("member count is unequal (the cluster has 1, --initial-cluster names 2)"),
-        "{said}"
+        printed.ends_with("member count is unequal (the cluster has 1, --initial-cluster names 2)"),
+        "{printed}"
     );
 }
 
@@ -59,17 +60,18 @@ fn joining_fails_without_a_running_member() {
 
 #[test]
 fn the_peer_port_tells_who_serves_where() {
+    requires!(Etcd34);
     let mut own = start();
     let config = own.node.config.clone();
     for _ in 0..2 {
-        let answer = http::get(SocketAddr::from(([127, 0, 0, 1], config.peer_port)), "/members").unwrap();
+        let response = http::get(SocketAddr::from(([127, 0, 0, 1], config.peer_port)), "/members").unwrap();
         let header = &own.node.etcdctl().json(&["get", "a"])["header"];
         let cluster = format!("{:x}", header["cluster_id"].as_u64().unwrap());
         assert_eq!(
-            (answer.status, answer.header("x-etcd-cluster-id")),
+            (response.status, response.header("x-etcd-cluster-id")),
             (200, Some(cluster.as_str()))
         );
-        let members: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+        let members: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
         let wanted = serde_json::json!([{
             "id": header["member_id"],
             "peerURLs": [config.peer_url()],

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, ClientTlsOptions, Config, Credentials};
 use quorate_kit::wait::until_async;
-use quorate_kit::{Binary, Cluster, Node, background};
+use quorate_kit::{Binary, Cluster, Node, background, requires};
 use quorate_types::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, WatchCreateRequest,
 };
@@ -66,8 +66,8 @@ fn a_watch_has_no_gap_when_members_are_killed() {
         client.send(put("w", "end")).await.unwrap();
         let mut seen = Vec::new();
         loop {
-            let answer = timeout(LIMIT, watch.next()).await.unwrap().unwrap().unwrap();
-            let values = answer.events.into_iter().map(|event| event.kv.unwrap().value);
+            let response = timeout(LIMIT, watch.next()).await.unwrap().unwrap().unwrap();
+            let values = response.events.into_iter().map(|event| event.kv.unwrap().value);
             seen.extend(values.map(|value| String::from_utf8(value.to_vec()).unwrap()));
             if seen.last().is_some_and(|last| last == "end") {
                 break;
@@ -79,7 +79,7 @@ fn a_watch_has_no_gap_when_members_are_killed() {
             seen.is_sorted_by(|one, next| one < next),
             "an event came twice or late: {seen:?}"
         );
-        // A put without an answer may have been applied, too.
+        // A put without a response may have been applied, too.
         let missing: Vec<_> = acknowledged
             .iter()
             .filter(|number| seen.binary_search(number).is_err())
@@ -120,8 +120,8 @@ fn a_lease_is_kept_while_members_are_killed_and_ends_when_it_is_dropped() {
     handle.block_on(async {
         tokio::time::sleep(Duration::from_secs(4)).await; // longer than the TTL
         assert!(exists(&client).await, "the lease has ended");
-        while let Ok(Some(answer)) = timeout(Duration::ZERO, kept.next()).await {
-            assert_eq!(answer.unwrap().ttl, 3);
+        while let Ok(Some(response)) = timeout(Duration::ZERO, kept.next()).await {
+            assert_eq!(response.unwrap().ttl, 3);
         }
         drop(kept);
         until_async("the lease ends", LIMIT, async || (!exists(&client).await).then_some(())).await;
@@ -174,9 +174,10 @@ async fn a_watch_from_a_compacted_revision_says_so() {
     assert_eq!(seen.events.len(), 1);
 }
 
-/// The server is etcd, whose tokens end after two seconds without use.
+/// The server is etcd, whose tokens expire after two seconds without use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_login_is_renewed() {
+    requires!(Etcd34, Etcd37);
     let (mut config, _dir) = config();
     config.binary = Binary::oracle();
     let node = Node::start(config.flag("--auth-token-ttl=2"));

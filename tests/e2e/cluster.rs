@@ -1,28 +1,28 @@
 //! Clusters of several members under faults, load and maintenance.
 //!
-//! - [`serves`]: every member serves every request, and all members have the same data;
-//! - [`carried`]: requests that are hard to deliver to a peer: its port is blocked, or they are very long;
+//! - [`requests`]: every member serves every request, and all members have the same data;
+//! - [`transport`]: requests that are hard to deliver to a peer: its port is blocked, or they are very long;
 //! - [`leaders`]: changes and loss of the leader, and their effect on pending requests;
-//! - [`leave`]: members that are asked to stop while the others need them;
+//! - [`stop_wait`]: members that are asked to stop while the others need them;
 //! - [`faults`]: kills, pauses and network faults under a load whose history is checked;
-//! - [`late`]: writes whose client gave up while the member was paused or cut off;
+//! - [`stale_writes`]: writes whose client gave up while the member was paused or cut off;
 //! - [`slow`]: long round trips and slow syncs;
 //! - [`snapshots`]: members that lack entries which the leader has purged from its log;
-//! - [`same_data`]: a member whose data differs from that of the others;
+//! - [`corruption_check`]: a member whose data differs from that of the others;
 //! - [`defrag`]: defragmentation under load;
 //! - [`certificate`]: one self-signed certificate for all members.
 
-mod carried;
 mod certificate;
+mod corruption_check;
 mod defrag;
 mod faults;
-mod late;
 mod leaders;
-mod leave;
-mod same_data;
-mod serves;
+mod requests;
 mod slow;
 mod snapshots;
+mod stale_writes;
+mod stop_wait;
+mod transport;
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn members(size: usize) -> Options {
 }
 
 /// Sends a request from a test that does not run in a tokio runtime.
-fn ask<A>(rpc: &Rpc, path: &'static str, request: &(impl Message + Clone + 'static)) -> Result<A, Status>
+fn query<A>(rpc: &Rpc, path: &'static str, request: &(impl Message + Clone + 'static)) -> Result<A, Status>
 where
     A: Message + Default + 'static,
 {
@@ -57,7 +57,7 @@ fn others(cluster: &Cluster, one: usize) -> Vec<usize> {
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
 
 fn move_leader(cluster: &Cluster, at: usize, target_id: u64) -> Result<MoveLeaderResponse, Status> {
-    ask(&cluster[at].rpc(), MOVE_LEADER, &MoveLeaderRequest { target_id })
+    query(&cluster[at].rpc(), MOVE_LEADER, &MoveLeaderRequest { target_id })
 }
 
 /// Transfers leadership from `leader` to `target`, and waits until `target` leads.

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Cluster, Config, Node};
+use quorate_kit::{Binary, Cluster, Config, Node, requires};
 use serde_json::Value;
 
+use crate::concurrency;
 use crate::support::{TestDir, binary};
-use crate::turn;
 
 /// Writes until automatic compaction has removed the first revision. Returns the field names of the log records about
 /// the compaction.
@@ -43,13 +43,15 @@ fn compacted_by(binary: Binary) -> Vec<BTreeSet<String>> {
 
 #[test]
 fn a_short_history_is_kept_as_by_etcd() {
+    requires!(Etcd34, Etcd37);
     assert_eq!(compacted_by(binary()), compacted_by(Binary::oracle()));
 }
 
 /// Only the leader compacts, and the next leader continues.
 #[test]
 fn only_the_leader_compacts() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary())
         .members(3)
         .flag("--auto-compaction-retention=1s")

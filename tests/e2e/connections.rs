@@ -1,5 +1,5 @@
 //! Connections that no normal client makes: silent ones, very slow ones, and ones that only reset streams. Also one
-//! that looks unusual but is allowed: many pings during a long answer.
+//! that looks unusual but is allowed: many pings during a long response.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,16 +9,17 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::tls::Material;
-use quorate_kit::{Node, Rpc, latency};
+use quorate_kit::{Node, Rpc, latency, requires};
 use quorate_types::proto::etcdserverpb::RangeRequest;
 
+use crate::concurrency::alone;
 use crate::support::{RANGE, assert_serves, config, percentile, put_at, start};
-use crate::turn::alone;
 
 /// The server closes connections that send nothing or only half a handshake (CVE-2026-73500), and those that send their
 /// headers byte by byte (etcd#22143). This holds for TLS and plaintext. Meanwhile other clients are served.
 #[test]
 fn silent_connections_are_closed_and_bounded() {
+    requires!(Etcd34);
     const MAX: Duration = Duration::from_secs(13); // the server's deadlines are 10 s
     let (mut with_tls, dir) = config();
     with_tls.tls = Some(Material::create(&dir.path().join("tls")));
@@ -95,7 +96,7 @@ fn closed_after(address: SocketAddr, first: &[u8], drip: Option<&[u8]>, limit: D
     None
 }
 
-/// Go's gRPC client measures the bandwidth while it receives, with one ping per round trip. So a long answer causes
+/// Go's gRPC client measures the bandwidth while it receives, with one ping per round trip. So a long response causes
 /// many pings, and the server must not close the connection for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pings_of_a_client_that_receives_are_welcome() {
@@ -113,14 +114,14 @@ async fn pings_of_a_client_that_receives_are_welcome() {
         .header("te", "trailers")
         .body(())
         .unwrap();
-    let (answer, mut body) = requests.send_request(request, false).unwrap();
+    let (response, mut body) = requests.send_request(request, false).unwrap();
     let range = RangeRequest {
         key: "a".into(),
         ..RangeRequest::default()
     };
     body.send_data(frame(&range.encode_to_vec()), true).unwrap();
-    let mut body = answer.await.unwrap().into_body();
-    let (mut received, mut unmeasured, mut answered) = (0, 0, 0);
+    let mut body = response.await.unwrap().into_body();
+    let (mut received, mut unmeasured, mut responded) = (0, 0, 0);
     while let Some(data) = body.data().await {
         let data = data.unwrap();
         received += data.len();
@@ -129,12 +130,12 @@ async fn pings_of_a_client_that_receives_are_welcome() {
         if unmeasured >= WINDOW as usize / 4 {
             unmeasured = 0;
             pings.ping(h2::Ping::opaque()).await.unwrap();
-            answered += 1;
+            responded += 1;
         }
         body.flow_control().release_capacity(data.len()).unwrap();
     }
     assert!(received > 1 << 20, "{received} bytes");
-    assert!(answered >= (1 << 20) / WINDOW, "{answered} pings");
+    assert!(responded >= (1 << 20) / WINDOW, "{responded} pings");
     connection.abort();
 }
 
@@ -142,7 +143,8 @@ async fn pings_of_a_client_that_receives_are_welcome() {
 /// clients are served, and memory stays bounded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http2_rapid_reset_is_bounded() {
-    let _turn = alone();
+    requires!(Procfs);
+    let _permit = alone();
     let mut own = start();
     put_at(&own.node.rpc(), "a", "1").await;
     let before = own.node.resident_bytes();

@@ -70,9 +70,9 @@ async fn round_trip(mut client: Client) {
         .when([Compare::version("k/1", CompareOp::Equal, 2)])
         .and_then([TxnOp::put("k/2", "two", None), TxnOp::get("k/1", None)])
         .or_else([TxnOp::delete("k/1", None)]);
-    let answered = client.txn(txn).await.unwrap();
-    assert!(answered.succeeded());
-    assert_eq!(answered.op_responses().len(), 2);
+    let responded = client.txn(txn).await.unwrap();
+    assert!(responded.succeeded());
+    assert_eq!(responded.op_responses().len(), 2);
 
     let (mut keeper, mut kept) = client.lease_keep_alive(lease).await.unwrap();
     keeper.keep_alive().await.unwrap();
@@ -92,8 +92,8 @@ async fn round_trip(mut client: Client) {
 
     let mut seen = Vec::new();
     while seen.len() < 5 {
-        let answer = watch.message().await.unwrap().unwrap();
-        for event in answer.events() {
+        let response = watch.message().await.unwrap().unwrap();
+        for event in response.events() {
             let kv = event.kv().unwrap();
             seen.push(format!("{:?} {}", event.event_type(), kv.key_str().unwrap()));
         }

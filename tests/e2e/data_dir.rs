@@ -5,9 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
 use crate::mounts::{Tmpfs, fill_up, read_only};
 use crate::support::{TestDir, TestNode, binary, start, start_with};
@@ -26,7 +25,7 @@ fn stopped() -> TestNode {
 
 /// Waits until the process exits with code 1, and returns its only fatal log record. A panic fails the test in the kit.
 fn refusal(node: &mut Node) -> String {
-    let status = node.wait_end(Duration::from_secs(10));
+    let status = node.wait_exit(Duration::from_secs(10));
     let log = node.log();
     assert_eq!(status.code(), Some(1), "{log}");
     let fatal: Vec<&str> = log.lines().filter(|line| line.contains(r#""level":"fatal""#)).collect();
@@ -39,9 +38,9 @@ fn refused(own: &mut TestNode) -> String {
     refusal(&mut own.node)
 }
 
-fn assert_names(said: &str, what: &[&str]) {
+fn assert_names(printed: &str, what: &[&str]) {
     for what in what {
-        assert!(said.contains(what), "{what:?} is missing in: {said}");
+        assert!(printed.contains(what), "{what:?} is missing in: {printed}");
     }
 }
 
@@ -51,27 +50,30 @@ fn text(path: &Path) -> &str {
 
 #[test]
 fn an_unusable_data_dir_is_named_of_a_newer_format() {
+    requires!(Etcd34);
     let mut own = stopped();
     let identity = own.node.config.data_dir().join("member/identity.json");
     let mut content: serde_json::Value = serde_json::from_slice(&fs::read(&identity).unwrap()).unwrap();
     content["format"] = 9.into();
     fs::write(&identity, content.to_string()).unwrap();
-    let said = refused(&mut own);
-    assert_names(&said, &[text(&identity), "format 9", "newer version"]);
+    let printed = refused(&mut own);
+    assert_names(&printed, &[text(&identity), "format 9", "newer version"]);
 }
 
 #[test]
 fn an_unusable_data_dir_is_named_of_two_clusters() {
+    requires!(Etcd34);
     let (mut own, other) = (stopped(), stopped());
     let store = own.node.config.data_dir().join("member/store.redb");
     fs::copy(other.node.config.data_dir().join("member/store.redb"), &store).unwrap();
-    let said = refused(&mut own);
-    assert_names(&said, &[text(&store), "data of cluster", "do not belong together"]);
+    let printed = refused(&mut own);
+    assert_names(&printed, &[text(&store), "data of cluster", "do not belong together"]);
 }
 
-/// A flipped byte that is followed by acknowledged batches is damage, not the incomplete end of a log.
+/// A flipped byte that is followed by acknowledged batches is corruption, not the incomplete end of a log.
 #[test]
-fn an_unusable_data_dir_is_named_with_damage_in_the_log() {
+fn an_unusable_data_dir_is_named_with_corruption_in_the_log() {
+    requires!(Etcd34);
     let mut own = stopped();
     let wal = own.node.config.data_dir().join("member/wal");
     let segment = wal.join("0000000000000001.wal");
@@ -83,15 +85,15 @@ fn an_unusable_data_dir_is_named_with_damage_in_the_log() {
         .expect("the log holds what was written");
     bytes[at] ^= 0x01;
     fs::write(&segment, &bytes).unwrap();
-    let said = refused(&mut own);
+    let printed = refused(&mut own);
     assert_names(
-        &said,
+        &printed,
         &[text(&wal), "log segment 0000000000000001 is damaged at offset "],
     );
-    let offset = said.split("at offset ").nth(1).unwrap();
+    let offset = printed.split("at offset ").nth(1).unwrap();
     let offset: String = offset.chars().take_while(char::is_ascii_digit).collect();
     let offset: usize = offset.parse().unwrap();
-    assert!(offset <= at && at - offset < 1024, "byte {at} was flipped: {said}");
+    assert!(offset <= at && at - offset < 1024, "byte {at} was flipped: {printed}");
     assert_eq!(fs::read(&segment).unwrap(), bytes, "the damaged segment is not changed");
 }
 
@@ -106,17 +108,19 @@ fn cut(store: &Path, left: u64) {
 
 #[test]
 fn an_unusable_data_dir_is_named_with_a_cut_store() {
+    requires!(Etcd34);
     let mut own = stopped();
     let store = own.node.config.data_dir().join("member/store.redb");
     cut(&store, fs::metadata(&store).unwrap().len() / 2);
-    let said = refused(&mut own);
-    assert_names(&said, &[text(&store)]);
+    let printed = refused(&mut own);
+    assert_names(&printed, &[text(&store)]);
 }
 
 /// A store file that is cut so short that it looks like a new, unfinished one. The complete log could rebuild it. But
 /// here the log has been purged, so the data is lost, and the member must not start with an empty store.
 #[test]
 fn an_unusable_data_dir_is_named_with_next_to_no_store() {
+    requires!(Etcd34);
     let mut own = start_with(|config| config.flag("--snapshot-count=10"));
     let data = own.node.config.data_dir();
     let (store, first) = (
@@ -132,35 +136,36 @@ fn an_unusable_data_dir_is_named_with_next_to_no_store() {
     own.node.terminate();
     for left in [4096, 100, 0] {
         cut(&store, left);
-        let said = refused(&mut own);
-        assert_names(&said, &[text(&data)]);
+        let printed = refused(&mut own);
+        assert_names(&printed, &[text(&data)]);
     }
 }
 
 #[test]
 fn an_unusable_data_dir_is_named_without_its_log() {
+    requires!(Etcd34);
     let mut own = stopped();
     let wal = own.node.config.data_dir().join("member/wal");
     for entry in fs::read_dir(&wal).unwrap() {
         fs::remove_file(entry.unwrap().path()).unwrap();
     }
-    let said = refused(&mut own);
-    assert_names(&said, &[text(&wal)]);
+    let printed = refused(&mut own);
+    assert_names(&printed, &[text(&wal)]);
 }
 
 #[test]
 fn an_unusable_data_dir_is_named_that_is_read_only() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     let mut own = stopped();
     let data = own.node.config.data_dir();
     own.node.config.wrapper = read_only(&data);
-    let said = refused(&mut own);
-    assert_names(&said, &[text(&data), "Read-only file system"]);
+    let printed = refused(&mut own);
+    assert_names(&printed, &[text(&data), "Read-only file system"]);
 }
 
 #[test]
 fn an_unusable_data_dir_is_named_on_a_full_disk() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let dir = TestDir::new();
     let log = TestDir::new();
     let small = Tmpfs::mount(dir.path(), 8);
@@ -169,14 +174,15 @@ fn an_unusable_data_dir_is_named_on_a_full_disk() {
     let data = dir.path().join("data");
     config.extra.push(format!("--data-dir={}", data.display()));
     let mut node = Node::launch(config);
-    let said = refusal(&mut node);
-    assert_names(&said, &[text(&data), "No space left on device"]);
+    let printed = refusal(&mut node);
+    assert_names(&printed, &[text(&data), "No space left on device"]);
     drop(node);
     drop(small);
 }
 
 #[test]
 fn an_etcd_that_was_started_by_mistake_does_not_lock_the_member_out() {
+    requires!(Etcd34, Etcd37);
     let mut own = stopped();
     let config = &own.node.config;
     let etcd = Command::new(quorate_kit::Binary::oracle().path)
@@ -190,6 +196,7 @@ fn an_etcd_that_was_started_by_mistake_does_not_lock_the_member_out() {
 /// The log of an imported member has no beginning, so it can't replace the store.
 #[test]
 fn import_refuses_a_directory_that_the_start_refuses() {
+    requires!(Etcd34);
     let mut own = stopped();
     let (data, other) = (own.node.config.data_dir(), own.node.config.dir.join("other"));
     let import = |from: &Path, to: &Path| {

@@ -1,18 +1,18 @@
-//! What callers without a login can store in the discovery service, and what they can learn from it.
+//! Limits on what anonymous callers can store in the discovery service, and read from it.
 
 use quorate_kit::Node;
-use quorate_kit::http::{Answer, request};
+use quorate_kit::http::{Response, request};
 
 use crate::support::{self, TestNode};
 
-fn ask(node: &Node, method: &str, target: &str) -> Answer {
+fn send(node: &Node, method: &str, target: &str) -> Response {
     request(node.address(), method, target, &[], b"").unwrap()
 }
 
 /// A service and the path of a token for three members.
 fn service() -> (TestNode, String) {
     let own = support::start_with(|config| config.flag("--serve-discovery"));
-    let token = ask(&own.node, "GET", "/new?size=3")
+    let token = send(&own.node, "GET", "/new?size=3")
         .text()
         .replace(&own.node.config.client_url(), "");
     (own, token)
@@ -48,12 +48,12 @@ fn entries_are_limited_in_size_and_number_by_any_route() {
 #[test]
 fn tokens_cannot_be_listed() {
     let (own, token) = service();
-    assert_eq!(ask(&own.node, "PUT", "/v2/keys/other?value=1").status, 201);
+    assert_eq!(send(&own.node, "PUT", "/v2/keys/other?value=1").status, 201);
     for directory in ["/", "/_etcd", "/_etcd/registry", "/%5Fetcd/registry/"] {
         for query in ["recursive=true", "recursive=true&wait=true&waitIndex=1"] {
-            let answer = ask(&own.node, "GET", &format!("/v2/keys{directory}?{query}"));
-            assert_eq!(answer.status, if directory == "/" { 200 } else { 401 });
-            assert!(!answer.text().contains(&token), "{directory}?{query}");
+            let response = send(&own.node, "GET", &format!("/v2/keys{directory}?{query}"));
+            assert_eq!(response.status, if directory == "/" { 200 } else { 401 });
+            assert!(!response.text().contains(&token), "{directory}?{query}");
         }
     }
 }
@@ -61,6 +61,6 @@ fn tokens_cannot_be_listed() {
 #[test]
 fn a_token_url_may_end_with_a_slash() {
     let (own, token) = service();
-    assert_eq!(ask(&own.node, "PUT", &format!("{token}/1?value=member")).status, 201);
-    assert!(ask(&own.node, "GET", &format!("{token}/")).text().contains("member"));
+    assert_eq!(send(&own.node, "PUT", &format!("{token}/1?value=member")).status, 201);
+    assert!(send(&own.node, "GET", &format!("{token}/")).text().contains("member"));
 }

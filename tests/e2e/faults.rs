@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_kit::tools::{self, require};
+use quorate_kit::tools;
 use quorate_kit::wait::until_async;
-use quorate_kit::{Config, Node, Stderr, latency};
+use quorate_kit::{Config, Node, Stderr, latency, requires};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
@@ -18,7 +18,7 @@ use crate::support::{COMPACT, DELETE, TestDir, binary, config, get, put, put_at}
 /// and still has all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_full_recovers_by_itself() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let dir = TestDir::new();
     let _small = Tmpfs::mount(dir.path(), 320);
     fills_up_and_recovers(dir.path(), &dir.path().join("ballast")).await;
@@ -32,7 +32,7 @@ async fn disk_full_recovers_by_itself_with_copy_on_write() {
     use crate::mounts::Btrfs;
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let (dir, image) = (TestDir::new(), TestDir::new());
     let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {
         return tools::skip("this kernel has no btrfs");
@@ -121,11 +121,11 @@ async fn fills_up_and_recovers(dir: &Path, ballast: &Path) {
     );
 }
 
-/// Many large writes at the same time fill the disk. Each is acknowledged or refused, the process does not end, and no
+/// Many large writes at the same time fill the disk. Each is acknowledged or refused, the process does not exit, and no
 /// acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     const WRITES: usize = 50;
     const ROUNDS: usize = 4;
     let dir = TestDir::new();
@@ -201,7 +201,7 @@ async fn blocked_log_sink_does_not_block_reads() {
     latency::record("shutdown with a closed log output", took, Duration::from_millis(1_500));
 }
 
-/// Sends requests that make the server log something, and asserts that each is answered within 3 s.
+/// Sends requests that make the server log something, and asserts that each is served within 3 s.
 async fn serve_for_a_while(node: &mut Node, when: &str) {
     let address = node.address();
     for round in 0..30 {
@@ -220,12 +220,12 @@ async fn serve_for_a_while(node: &mut Node, when: &str) {
                 .await
                 .unwrap();
         };
-        let answered = tokio::time::timeout(Duration::from_secs(3), asked).await;
-        assert!(answered.is_ok(), "no answer within 3 s {when}, round {round}");
+        let responded = tokio::time::timeout(Duration::from_secs(3), asked).await;
+        assert!(responded.is_ok(), "no answer within 3 s {when}, round {round}");
         // The server refuses this request, which it logs too.
         let _ = quorate_kit::http::request(address, "GARBAGE", "/", &[], b"");
     }
-    let health = quorate_kit::http::get(address, "/health").map(|answer| answer.status);
+    let health = quorate_kit::http::get(address, "/health").map(|response| response.status);
     assert_eq!(health.unwrap(), 200, "{when}");
     node.assert_alive();
 }
@@ -233,7 +233,7 @@ async fn serve_for_a_while(node: &mut Node, when: &str) {
 /// A node that is killed while the disk is full starts again on the full disk and serves reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_on_a_full_disk_serves() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let dir = TestDir::new();
     let small = Tmpfs::mount(dir.path(), 160);
     let log = TestDir::new();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_kit::tls::Material;
 use quorate_kit::wait::until;
-use quorate_kit::{Node, ports};
+use quorate_kit::{Node, ports, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
 use tonic::Code;
@@ -70,10 +70,10 @@ pub fn run(env: &[(&str, &str)], flags: &[&str]) -> Ended {
 
 #[test]
 fn version_has_etcds_four_lines_and_ours() {
-    let said = run(&[], &["--version"]);
-    let text = &said.stdout;
+    let printed = run(&[], &["--version"]);
+    let text = &printed.stdout;
     let lines: Vec<&str> = text.lines().collect();
-    assert_eq!(said.status.code(), Some(0));
+    assert_eq!(printed.status.code(), Some(0));
     assert_eq!(lines.len(), 5, "etcd's four lines, then our own version: {text}");
     assert!(lines[4].starts_with("Quorate Version: "), "{text}");
     assert_eq!(lines[0], "etcd Version: 3.7.1");
@@ -108,13 +108,13 @@ fn bad_flags_are_refused_as_etcd_refuses_them() {
             r#"invalid value "not-yet" for flag -v2-deprecation: invalid value "not-yet""#,
         ),
     ] {
-        let said = run(&[], &[flag]);
+        let printed = run(&[], &[flag]);
         assert_eq!(
-            (said.status.code(), said.stderr.lines().next().unwrap_or("")),
+            (printed.status.code(), printed.stderr.lines().next().unwrap_or("")),
             (Some(2), expected),
             "{flag}"
         );
-        assert!(said.left.is_empty(), "{flag} left {:?}", said.left);
+        assert!(printed.left.is_empty(), "{flag} left {:?}", printed.left);
     }
     for (flags, expected) in [
         (vec!["foo"], r#""foo\" is not a valid flag"#),
@@ -138,10 +138,10 @@ fn bad_flags_are_refused_as_etcd_refuses_them() {
         // An audit of etcd 3.4.3 found that a negative retention makes it crash or loop.
         (vec!["--auto-compaction-retention=-1"], "ompaction"),
     ] {
-        let said = run(&[], &flags);
-        assert_eq!(said.status.code(), Some(1), "{flags:?}: {}", said.all());
-        assert!(said.all().contains(expected), "{flags:?}: {}", said.all());
-        assert!(said.left.is_empty(), "{flags:?} left {:?}", said.left);
+        let printed = run(&[], &flags);
+        assert_eq!(printed.status.code(), Some(1), "{flags:?}: {}", printed.all());
+        assert!(printed.all().contains(expected), "{flags:?}: {}", printed.all());
+        assert!(printed.left.is_empty(), "{flags:?} left {:?}", printed.left);
     }
     let both = run(&[("ETCD_NAME", "x")], &["--name=x"]);
     assert_eq!(both.status.code(), Some(1), "{}", both.stderr);
@@ -159,7 +159,7 @@ fn a_refused_initial_cluster_leaves_no_data_directory() {
     let ports = [quorate_kit::ports::free(), quorate_kit::ports::free()];
     let client = format!("http://127.0.0.1:{}", ports[0]);
     let peer = format!("http://127.0.0.1:{}", ports[1]);
-    let said = run(
+    let printed = run(
         &[],
         &[
             "--name=zz",
@@ -169,14 +169,15 @@ fn a_refused_initial_cluster_leaves_no_data_directory() {
             &format!("--listen-peer-urls={peer}"),
         ],
     );
-    assert_eq!(said.status.code(), Some(1), "{}", said.all());
+    assert_eq!(printed.status.code(), Some(1), "{}", printed.all());
     let expected = r#"couldn't find local name \"zz\" in the initial cluster configuration"#;
-    assert!(said.all().contains(expected), "{}", said.all());
-    assert!(said.left.is_empty(), "left {:?}", said.left);
+    assert!(printed.all().contains(expected), "{}", printed.all());
+    assert!(printed.left.is_empty(), "left {:?}", printed.left);
 }
 
 #[test]
 fn flags_take_effect_wal_dir() {
+    requires!(Etcd34);
     let mut own = start_with(|config| {
         let wal = config.dir.join("elsewhere");
         config.flag(&format!("--wal-dir={}", wal.display()))
@@ -193,6 +194,7 @@ fn flags_take_effect_wal_dir() {
 /// With `--config-file`, all other flags are ignored, as in etcd.
 #[test]
 fn flags_take_effect_config_file() {
+    requires!(Etcd34);
     let (mut config, dir) = config();
     let file = dir.path().join("quorate.yaml");
     let (client, peer) = (config.client_url(), config.peer_url());
@@ -219,15 +221,15 @@ fn flags_take_effect_config_file() {
         !own.node.config.data_dir().exists(),
         "the flag's data directory was made"
     );
-    let said = own
+    let printed = own
         .node
         .etcdctl()
         .call_with_input(&["txn"], "\nput a 1\nput b 1\nput c 1\n\n\n");
     assert!(
-        said.err.contains("etcdserver: too many operations in txn request"),
+        printed.err.contains("etcdserver: too many operations in txn request"),
         "{} {}",
-        said.out,
-        said.err
+        printed.out,
+        printed.err
     );
 }
 
@@ -307,7 +309,7 @@ fn flags_take_effect_socket_reuse_port() {
     start_with(|config| on_its_port(config).flag(share));
     let (config, _dir) = config();
     let mut refused = Node::launch(on_its_port(config));
-    assert_eq!(refused.wait_end(Duration::from_secs(10)).code(), Some(1));
+    assert_eq!(refused.wait_exit(Duration::from_secs(10)).code(), Some(1));
     assert!(
         refused.log().contains("bind: address already in use"),
         "{}",
@@ -345,6 +347,7 @@ fn flags_take_effect_log_rotation() {
 
 #[test]
 fn the_soft_limit_of_open_files_is_raised_to_the_hard_one() {
+    requires!(program("prlimit"));
     let own = start_with(|mut config| {
         config.wrapper = ["prlimit", "--nofile=200:1000"].map(Into::into).into();
         config
@@ -368,6 +371,7 @@ fn a_warning_is_a_level_of_its_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flags_take_effect_bootstrap_defrag() {
+    requires!(Etcd34);
     let threshold = |megabytes: u32| format!("--bootstrap-defrag-threshold-megabytes={megabytes}");
     let mut own = start_with(|config| config.flag(&threshold(1000)));
     let rpc = own.node.rpc();
@@ -388,6 +392,7 @@ async fn flags_take_effect_bootstrap_defrag() {
 /// A kubelet's probe has no certificate.
 #[test]
 fn flags_take_effect_metrics_client_cert_auth() {
+    requires!(program("curl"));
     let port = ports::free();
     let (mut config, dir) = config();
     let tls = Material::create(&dir.path().join("tls"));
@@ -397,8 +402,8 @@ fn flags_take_effect_metrics_client_cert_auth() {
     let health = |port: u16| {
         let mut curl = Command::new("curl");
         curl.args(["-s", "--max-time", "10", "--cacert"]).arg(&ca);
-        let answer = curl.arg(format!("https://127.0.0.1:{port}/health")).output().unwrap();
-        String::from_utf8(answer.stdout).unwrap()
+        let response = curl.arg(format!("https://127.0.0.1:{port}/health")).output().unwrap();
+        String::from_utf8(response.stdout).unwrap()
     };
     let mut node = Node::start(config.flag(&metrics).flag("--metrics-client-cert-auth=false"));
     assert!(health(port).contains(r#""health":"true""#));

@@ -1,32 +1,32 @@
-//! The JSON gateway on a real node: streams, WebSockets, and requests that no normal client makes. `tests/compat` compares
-//! its answers with etcd's.
+//! The JSON gateway on a real node: streams, WebSockets, and requests that no normal client makes. `tests/compat`
+//! compares its responses with etcd's.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use quorate_kit::http::{self, Answer, Exchange};
-use quorate_kit::{background, latency, wait};
+use quorate_kit::http::{self, Exchange, Response};
+use quorate_kit::{background, latency, requires, wait};
 use quorate_types::proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quorate_types::proto::grpc::reflection::v1::server_reflection_request::MessageRequest;
 use quorate_types::proto::grpc::reflection::v1::server_reflection_response::MessageResponse;
 use quorate_types::proto::grpc::reflection::v1::{ServerReflectionRequest, ServerReflectionResponse};
 use serde_json::Value;
 
+use crate::concurrency::alone;
 use crate::support::{metric, put_at, start, start_with};
-use crate::turn::alone;
 
-fn post(address: SocketAddr, path: &str, body: &str) -> Answer {
+fn post(address: SocketAddr, path: &str, body: &str) -> Response {
     http::request(address, "POST", path, &[], body.as_bytes()).unwrap()
 }
 
 fn revision(address: SocketAddr) -> String {
-    let answer = post(address, "/v3/kv/range", r#"{"key":"YQ=="}"#);
-    let body: Value = serde_json::from_str(&answer.text()).unwrap();
+    let response = post(address, "/v3/kv/range", r#"{"key":"YQ=="}"#);
+    let body: Value = serde_json::from_str(&response.text()).unwrap();
     body["header"]["revision"].as_str().unwrap().to_owned()
 }
 
 #[test]
-fn a_watch_answers_before_its_request_ends() {
+fn a_watch_responds_before_its_request_ends() {
     let own = start();
     let at = own.node.address();
     let mut watch = Exchange::post(at, "/v3/watch");
@@ -126,7 +126,7 @@ fn calls_run_over_websockets() {
     watch.write(&frame(0x88, &[3, 232]));
     assert_eq!(received(&mut watch), (0x88, vec![3, 232]));
 
-    // A unary call has one answer. A message may come in several frames.
+    // A unary call has one response. A message may come in several frames.
     let mut get = open(at, "/v3/kv/range");
     get.write(&frame(0x01, br#"{"key":"#));
     get.write(&frame(0x80, br#""YQ=="}"#));
@@ -184,12 +184,12 @@ fn bad_requests_write_nothing() {
             "requested lease not found",
         ),
     ] {
-        let answer = post(at, &format!("/v3/{path}"), body);
+        let response = post(at, &format!("/v3/{path}"), body);
         assert!(
-            answer.status == status && answer.text().contains(text),
+            response.status == status && response.text().contains(text),
             "{path} {}: {}",
             body.len(),
-            answer.text()
+            response.text()
         );
     }
     let timed = [("Grpc-Timeout", "5x")];
@@ -201,11 +201,12 @@ fn bad_requests_write_nothing() {
     assert_eq!(revision(at), before);
 }
 
-/// A list of many megabytes is written piece by piece, so it delays no other client, and a client that does not read takes
-/// no memory.
+/// A list of many megabytes is written piece by piece, so it delays no other client, and a client that does not read
+/// takes no memory.
 #[test]
 fn large_lists_delay_no_others_and_wait_for_their_clients() {
-    let _turn = alone();
+    requires!(Procfs);
+    let _permit = alone();
     let own = start_with(|config| config.flag("--memory-limit=256MiB"));
     let (at, rpc) = (own.node.address(), own.node.rpc());
     background::wait_for(async move {
@@ -229,8 +230,8 @@ fn large_lists_delay_no_others_and_wait_for_their_clients() {
         assert_eq!(post(at, "/v3/kv/range", r#"{"key":"YQ=="}"#).status, 200);
         slowest = slowest.max(begun.elapsed());
     }
-    let answer = reading.join().unwrap();
-    let body: Value = serde_json::from_slice(&answer.body).unwrap();
+    let response = reading.join().unwrap();
+    let body: Value = serde_json::from_slice(&response.body).unwrap();
     assert_eq!(
         (body["kvs"].as_array().unwrap().len(), &body["count"]),
         (1000, &Value::from("1000"))
@@ -271,8 +272,11 @@ fn flags_switch_the_gateway_off_and_reflection_on() {
             .flag("--enable-grpc-gateway=false")
             .flag("--enable-grpc-reflection")
     });
-    let answer = post(own.node.address(), "/v3/kv/range", r#"{"key":"YQ=="}"#);
-    assert_eq!((answer.status, answer.text().as_str()), (404, "404 page not found\n"));
+    let response = post(own.node.address(), "/v3/kv/range", r#"{"key":"YQ=="}"#);
+    assert_eq!(
+        (response.status, response.text().as_str()),
+        (404, "404 page not found\n")
+    );
     let list = ServerReflectionRequest {
         message_request: Some(MessageRequest::ListServices(String::new())),
         ..Default::default()
@@ -282,9 +286,9 @@ fn flags_switch_the_gateway_off_and_reflection_on() {
         for version in ["v1", "v1alpha"] {
             let path = format!("/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo");
             let mut call = rpc.bidi(&path, &list).await.unwrap();
-            let answer: ServerReflectionResponse = call.next(Duration::from_secs(10)).await.unwrap().unwrap();
-            let Some(MessageResponse::ListServicesResponse(services)) = answer.message_response else {
-                panic!("{answer:?}")
+            let response: ServerReflectionResponse = call.next(Duration::from_secs(10)).await.unwrap().unwrap();
+            let Some(MessageResponse::ListServicesResponse(services)) = response.message_response else {
+                panic!("{response:?}")
             };
             assert!(services.service.iter().any(|service| service.name == "etcdserverpb.KV"));
         }
@@ -295,13 +299,13 @@ fn flags_switch_the_gateway_off_and_reflection_on() {
 fn a_downgrade_lowers_the_version_until_it_is_cancelled() {
     let own = start();
     let at = own.node.address();
-    let ask = |body: &str| {
-        let answer = post(at, "/v3/maintenance/downgrade", body);
-        let body: Value = serde_json::from_str(&answer.text()).unwrap();
+    let query = |body: &str| {
+        let response = post(at, "/v3/maintenance/downgrade", body);
+        let body: Value = serde_json::from_str(&response.text()).unwrap();
         let text = body.get("version").or(body.get("message")).unwrap();
-        (answer.status, text.as_str().unwrap().to_owned())
+        (response.status, text.as_str().unwrap().to_owned())
     };
-    let said = |status, text: &str| (status, text.to_owned());
+    let printed = |status, text: &str| (status, text.to_owned());
     let shown = || {
         let rpc = own.node.rpc();
         let status: StatusResponse = background::wait_for(async move {
@@ -316,14 +320,14 @@ fn a_downgrade_lowers_the_version_until_it_is_cancelled() {
             version.contains(r#""etcdcluster":"3.6.0""#),
         )
     };
-    assert_eq!(ask(r#"{"action":"VALIDATE","version":"3.6"}"#), said(200, "3.7"));
+    assert_eq!(query(r#"{"action":"VALIDATE","version":"3.6"}"#), printed(200, "3.7"));
     assert_eq!(shown(), (false, String::new(), false));
-    assert_eq!(ask(r#"{"action":"ENABLE","version":"3.6.0"}"#), said(200, "3.7"));
+    assert_eq!(query(r#"{"action":"ENABLE","version":"3.6.0"}"#), printed(200, "3.7"));
     assert_eq!(shown(), (true, "3.6.0".to_owned(), true));
     let running = "etcdserver: cluster has a downgrade job in progress";
-    assert_eq!(ask(r#"{"action":"ENABLE","version":"3.5"}"#), said(400, running));
-    assert_eq!(ask(r#"{"action":"CANCEL"}"#), said(200, "3.6"));
-    assert_eq!(ask(r#"{"action":"CANCEL"}"#), said(200, "3.7"));
+    assert_eq!(query(r#"{"action":"ENABLE","version":"3.5"}"#), printed(400, running));
+    assert_eq!(query(r#"{"action":"CANCEL"}"#), printed(200, "3.6"));
+    assert_eq!(query(r#"{"action":"CANCEL"}"#), printed(200, "3.7"));
     assert_eq!(shown(), (false, String::new(), false));
 }
 
@@ -344,7 +348,8 @@ fn a_watch_ends_with_an_error_line_when_its_member_stops() {
 /// A line is in memory as a whole, so watchers of large events take turns. Those that read nothing lose their turn.
 #[test]
 fn large_events_reach_a_reader_beside_watchers_that_read_nothing() {
-    let _turn = alone();
+    requires!(Procfs);
+    let _permit = alone();
     let own = start_with(|config| config.flag("--memory-limit=64MiB"));
     let watch = |_| {
         let mut watch = Exchange::post(own.node.address(), "/v3/watch");

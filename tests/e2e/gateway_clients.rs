@@ -3,14 +3,12 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_kit::tools::{self, require};
+use quorate_kit::requires;
 
 use crate::support::start;
 
 fn run(interpreter: &'static str, script: &str) {
-    let Some(_) = require(tools::program(interpreter)) else {
-        return;
-    };
+    requires!(program(interpreter));
     let test = start();
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/gateway/run"));
     command.arg(script).arg(test.node.address().to_string());

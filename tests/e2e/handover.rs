@@ -6,25 +6,26 @@ use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_kit::{Node, ports, wait};
+use quorate_kit::{Node, ports, requires, wait};
 
 use crate::support::start_with;
 
-const SOON: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn health(socket: &Path) -> std::io::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(SOON))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(b"GET /health HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 /// The second process waits for the data directory, and replaces the socket file only after the first one has ended.
 /// Neither process deletes the other's socket file. The second one notifies systemd when it serves.
 #[test]
 fn directory_and_socket_go_to_the_next_process() {
+    requires!(Etcd34);
     let sockets = tempfile::tempdir().unwrap();
     let socket = sockets.path().join("q.sock");
     let listen = |port: u16| {
@@ -40,7 +41,7 @@ fn directory_and_socket_go_to_the_next_process() {
     own.node.etcdctl().ok(&["put", "a", "1"]);
 
     let notified = UnixDatagram::bind(sockets.path().join("notify")).unwrap();
-    notified.set_read_timeout(Some(SOON)).unwrap();
+    notified.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut config = own.node.config.clone();
     config.client_port = ports::free();
     config.extra.push(listen(config.client_port));
@@ -56,7 +57,7 @@ fn directory_and_socket_go_to_the_next_process() {
     ));
     config.dir = own.dir.path().join("second");
     let mut second = Node::launch(config);
-    wait::until("the second process to wait", SOON, || {
+    wait::until("the second process to wait", WAIT_TIMEOUT, || {
         second.log().contains("locked by another process").then_some(())
     });
     assert!(health(&socket).unwrap().contains(r#""health":"true""#));

@@ -1,15 +1,16 @@
-//! The HTTP endpoints for health, version and metrics, which answer as in etcd 3.7.
+//! The HTTP endpoints for health, version and metrics, which respond as in etcd 3.7.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use quorate_kit::http::{Answer, get, request};
+use quorate_kit::http::{Response, get, request};
+use quorate_kit::requires;
 use serde_json::Value;
 
 use crate::support::{start, start_with};
 
-fn plain(answer: &Answer) -> bool {
-    answer.header("content-type") == Some("text/plain; charset=utf-8")
+fn plain(response: &Response) -> bool {
+    response.header("content-type") == Some("text/plain; charset=utf-8")
 }
 
 #[test]
@@ -21,23 +22,23 @@ fn health_says_true_in_exactly_29_bytes() {
         "/health?exclude=NOSPACE&exclude=CORRUPT",
         "/health?x=y",
     ] {
-        let answer = get(own.node.address(), path).unwrap();
+        let response = get(own.node.address(), path).unwrap();
         assert_eq!(
-            (answer.status, answer.text().as_str()),
+            (response.status, response.text().as_str()),
             (200, r#"{"health":"true","reason":""}"#),
             "{path}"
         );
-        assert!(plain(&answer), "{answer:?}");
+        assert!(plain(&response), "{response:?}");
     }
     for method in ["POST", "HEAD", "PUT", "DELETE"] {
-        let answer = request(own.node.address(), method, "/health", &[], b"").unwrap();
+        let response = request(own.node.address(), method, "/health", &[], b"").unwrap();
         assert_eq!(
-            (answer.status, answer.header("allow")),
+            (response.status, response.header("allow")),
             (405, Some("GET")),
-            "{method}: {answer:?}"
+            "{method}: {response:?}"
         );
         if method != "HEAD" {
-            assert_eq!(answer.text(), "Method Not Allowed\n");
+            assert_eq!(response.text(), "Method Not Allowed\n");
         }
     }
 }
@@ -58,11 +59,11 @@ fn livez_and_readyz_name_their_checks() {
             ],
         ),
     ] {
-        let answer = get(at, root).unwrap();
-        assert_eq!((answer.status, answer.text().as_str()), (200, "ok\n"), "{root}");
+        let response = get(at, root).unwrap();
+        assert_eq!((response.status, response.text().as_str()), (200, "ok\n"), "{root}");
         assert!(
-            plain(&answer) && answer.header("x-content-type-options") == Some("nosniff"),
-            "{answer:?}"
+            plain(&response) && response.header("x-content-type-options") == Some("nosniff"),
+            "{response:?}"
         );
 
         let verbose = get(at, &format!("{root}?verbose")).unwrap().text();
@@ -95,16 +96,16 @@ fn livez_and_readyz_name_their_checks() {
 fn version_tells_the_etcd_version_and_the_agreed_one() {
     let own = start();
     // The cluster version is decided shortly after the start.
-    let answer = quorate_kit::wait::until("the cluster version", std::time::Duration::from_secs(10), || {
-        let answer = get(own.node.address(), "/version").unwrap();
-        (!answer.text().contains("not_decided")).then_some(answer)
+    let response = quorate_kit::wait::until("the cluster version", std::time::Duration::from_secs(10), || {
+        let response = get(own.node.address(), "/version").unwrap();
+        (!response.text().contains("not_decided")).then_some(response)
     });
     assert_eq!(
-        (answer.status, answer.header("content-type")),
+        (response.status, response.header("content-type")),
         (200, Some("application/json"))
     );
-    assert!(!answer.text().ends_with('\n'));
-    let version: Value = serde_json::from_str(&answer.text()).unwrap();
+    assert!(!response.text().ends_with('\n'));
+    let version: Value = serde_json::from_str(&response.text()).unwrap();
     assert_eq!(version["etcdserver"], "3.7.1");
     assert_eq!(version["etcdcluster"], "3.7.0");
     quorate_kit::wait::until("the storage version", std::time::Duration::from_secs(10), || {
@@ -129,15 +130,15 @@ fn unknown_paths_are_plain_404() {
         (metrics, "/v3/kv/range"),
         (metrics, "/nothing"),
     ] {
-        let answer = get(at, path).unwrap();
+        let response = get(at, path).unwrap();
         assert_eq!(
-            (answer.status, answer.text().as_str()),
+            (response.status, response.text().as_str()),
             (404, "404 page not found\n"),
             "{path}"
         );
         assert!(
-            plain(&answer) && answer.header("x-content-type-options") == Some("nosniff"),
-            "{answer:?}"
+            plain(&response) && response.header("x-content-type-options") == Some("nosniff"),
+            "{response:?}"
         );
     }
     for path in ["/health", "/livez", "/readyz", "/metrics"] {
@@ -147,19 +148,20 @@ fn unknown_paths_are_plain_404() {
 
 #[test]
 fn metrics_have_etcds_names() {
+    requires!(Etcd34);
     let own = start();
     own.node.etcdctl().ok(&["put", "a", "1"]);
     own.node.etcdctl().ok(&["get", "a"]);
-    let answer = get(own.node.address(), "/metrics").unwrap();
-    assert_eq!(answer.status, 200);
+    let response = get(own.node.address(), "/metrics").unwrap();
+    assert_eq!(response.status, 200);
     assert!(
-        answer
+        response
             .header("content-type")
             .unwrap()
             .starts_with("text/plain; version=0.0.4"),
-        "{answer:?}"
+        "{response:?}"
     );
-    let text = answer.text();
+    let text = response.text();
     let families: BTreeSet<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE "))
@@ -200,7 +202,7 @@ fn metrics_have_etcds_names() {
     }
 }
 
-/// `--cors` names the web origins that may read answers, and `--host-whitelist` the `Host` headers that are accepted.
+/// `--cors` names the web origins that may read responses, and `--host-whitelist` the `Host` headers that are accepted.
 /// They protect against foreign web pages (CVE-2018-1098) and DNS rebinding (CVE-2018-1099).
 #[test]
 fn cors_and_host_rules() {
@@ -225,6 +227,7 @@ fn cors_and_host_rules() {
 /// With `--listen-client-http-urls`, HTTP is served only on those ports, and gRPC only on the other client ports.
 #[test]
 fn http_can_have_ports_of_its_own() {
+    requires!(Etcd34);
     let port = quorate_kit::ports::free();
     let own = start_with(|mut config| {
         config.metrics_port = Some(quorate_kit::ports::free());

@@ -10,14 +10,14 @@ use std::process::Command;
 
 use std::time::Duration;
 
-use quorate_kit::http::{Answer, request};
+use quorate_kit::http::{Response, request};
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Etcdctl, Node};
+use quorate_kit::{Binary, Config, Etcdctl, Node, requires};
 use serde_json::Value;
 
 use crate::support::{TestDir, binary};
 
-fn ask(node: &Node, method: &str, target: &str) -> Answer {
+fn query(node: &Node, method: &str, target: &str) -> Response {
     request(node.address(), method, &format!("/v2/keys/{target}"), &[], b"").unwrap()
 }
 
@@ -34,14 +34,14 @@ fn import(old: &Path, config: &Config, more: &[&str]) -> (bool, String) {
         .args(more)
         .output()
         .unwrap();
-    let said = [done.stdout, done.stderr].concat();
-    (done.status.success(), String::from_utf8(said).unwrap())
+    let printed = [done.stdout, done.stderr].concat();
+    (done.status.success(), String::from_utf8(printed).unwrap())
 }
 
 /// Writes keys of both APIs, in all ways in which a client can.
 fn fill(node: &Node, round: usize) {
     let ctl = node.etcdctl();
-    let put = |key: &str, form: &str| drop(ask(node, "PUT", &format!("{key}?{form}")));
+    let put = |key: &str, form: &str| drop(query(node, "PUT", &format!("{key}?{form}")));
     for number in 0..8 {
         ctl.ok(&["put", &format!("key/{}", number % 3), &format!("{round}/{number}")]);
         put(&format!("dir{round}/{number}"), &format!("value={number}"));
@@ -50,8 +50,8 @@ fn fill(node: &Node, round: usize) {
     let lease = lease.split_whitespace().nth(1).unwrap().to_owned();
     ctl.ok(&["put", &format!("leased/{round}"), "1", &format!("--lease={lease}")]);
     ctl.ok(&["del", "key/1"]);
-    let said = ctl.call_with_input(&["txn"], "\n\nput txn 1\ndel key/2\n\n\n\n");
-    assert!(said.ok, "{}", said.err);
+    let printed = ctl.call_with_input(&["txn"], "\n\nput txn 1\ndel key/2\n\n\n\n");
+    assert!(printed.ok, "{}", printed.err);
     ctl.ok(&["compact", &(5 * round).to_string()]);
     put("swapped", "value=1&prevExist=false");
     put("swapped", "value=2&prevValue=1");
@@ -60,9 +60,9 @@ fn fill(node: &Node, round: usize) {
     put("ends", "value=1&ttl=3000");
     put("soon", "value=1&ttl=1");
     put("made", "dir=true&prevExist=false");
-    ask(node, "POST", "queue?value=first");
-    ask(node, "DELETE", &format!("dir{round}/3"));
-    ask(node, "DELETE", "swapped?prevValue=3");
+    query(node, "POST", "queue?value=first");
+    query(node, "DELETE", &format!("dir{round}/3"));
+    query(node, "DELETE", "swapped?prevValue=3");
 }
 
 /// Remaining times differ, so only their presence counts.
@@ -79,16 +79,17 @@ fn without_times(node: &mut Value) {
 
 /// All v2 keys with their indexes.
 fn v2_keys(node: &Node) -> (String, Value) {
-    let answer = ask(node, "GET", "?recursive=true&sorted=true");
-    let mut keys: Value = serde_json::from_str(&answer.text()).unwrap();
+    let response = query(node, "GET", "?recursive=true&sorted=true");
+    let mut keys: Value = serde_json::from_str(&response.text()).unwrap();
     without_times(&mut keys["node"]);
-    (answer.header("x-etcd-index").unwrap().to_owned(), keys)
+    (response.header("x-etcd-index").unwrap().to_owned(), keys)
 }
 
 /// A member that was killed has requests in its log that its database lacks. With few entries between snapshots, the v2
 /// keys are partly in a snapshot and partly in the log.
 #[test]
 fn a_stopped_etcd_member_is_taken_over_whole() {
+    requires!(Etcd34);
     for (snapshot_count, killed) in [(100_000, false), (25, true), (100_000, true)] {
         let dir = TestDir::new();
         let config = Config::new(Binary::etcd34(), dir.path())
@@ -99,12 +100,12 @@ fn a_stopped_etcd_member_is_taken_over_whole() {
         fill(&old, 2);
         // The key `soon` expires, which takes an index.
         until("a key to expire", Duration::from_secs(10), || {
-            (ask(&old, "GET", "soon").status == 404).then_some(())
+            (query(&old, "GET", "soon").status == 404).then_some(())
         });
         let ctl = old.etcdctl();
         let all = |ctl: &Etcdctl| {
-            let answer = ctl.json(&["get", "", "--prefix"]);
-            (answer["header"]["revision"].clone(), answer["kvs"].clone())
+            let response = ctl.json(&["get", "", "--prefix"]);
+            (response["header"]["revision"].clone(), response["kvs"].clone())
         };
         let hash = |ctl: &Etcdctl| ctl.ok(&["endpoint", "hashkv"]).split(", ").nth(1).map(str::to_owned);
         let leases = |ctl: &Etcdctl| ctl.json(&["lease", "list"])["leases"].clone();
@@ -112,32 +113,33 @@ fn a_stopped_etcd_member_is_taken_over_whole() {
         let old_dir = old.config.data_dir();
         let mut config = Config::new(binary(), dir.path());
         config.name = "new".to_owned();
-        let (done, said) = import(&old_dir, &config, &[]);
-        assert!(!done && said.contains("an etcd is running with"), "{said}");
+        let (done, printed) = import(&old_dir, &config, &[]);
+        assert!(!done && printed.contains("an etcd is running with"), "{printed}");
         match killed {
             true => old.kill(),
             false => drop(old.terminate()),
         }
-        let (done, said) = import(&old_dir, &config, &[]);
-        assert!(done, "{said}");
+        let (done, printed) = import(&old_dir, &config, &[]);
+        assert!(done, "{printed}");
         let mut new = Node::start(config);
         let ctl = new.etcdctl();
         let what = format!("snapshots every {snapshot_count}, killed: {killed}");
         assert_eq!((all(&ctl), hash(&ctl), leases(&ctl), v2_keys(&new)), before, "{what}");
         // A client that waits from an index of the old member misses nothing.
-        let waited = ask(&new, "GET", "queue?wait=true&recursive=true&waitIndex=12");
+        let waited = query(&new, "GET", "queue?wait=true&recursive=true&waitIndex=12");
         assert!(waited.text().contains("first"), "{}", waited.text());
         ctl.ok(&["put", "new", "1"]);
-        ask(&new, "PUT", "new?value=1");
+        query(&new, "PUT", "new?value=1");
         new.kill();
         new.restart();
-        assert!(ask(&new, "GET", "new").text().contains(r#""value":"1""#));
+        assert!(query(&new, "GET", "new").text().contains(r#""value":"1""#));
     }
 }
 
-/// Users of both APIs go on with their passwords. With `--without-auth`, they do not need them.
+/// Users of both APIs continue with their passwords. With `--without-auth`, they do not need them.
 #[test]
 fn users_of_a_stopped_etcd_member_are_taken_over() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(Config::new(Binary::etcd34(), dir.path()).flag("--enable-v2"));
     let ctl = old.etcdctl();
@@ -146,8 +148,8 @@ fn users_of_a_stopped_etcd_member_are_taken_over() {
     ctl.ok(&["auth", "enable"]);
     let basic = [("Authorization", "Basic cm9vdDp2Mg==")]; // root:v2
     let call = |node: &Node, method: &str, path: &str, headers: &[(&str, &str)], body: &str| {
-        let answer = request(node.address(), method, path, headers, body.as_bytes());
-        answer.unwrap().status
+        let response = request(node.address(), method, path, headers, body.as_bytes());
+        response.unwrap().status
     };
     let user = r#"{"user":"root","password":"v2"}"#;
     assert_eq!(call(&old, "PUT", "/v2/auth/users/root", &[], user), 201);
@@ -157,8 +159,8 @@ fn users_of_a_stopped_etcd_member_are_taken_over() {
     for (name, more) in [("kept", &[][..]), ("open", &["--without-auth"])] {
         let mut config = Config::new(binary(), dir.path());
         config.name = name.to_owned();
-        let (done, said) = import(&old.config.data_dir(), &config, more);
-        assert!(done, "{said}");
+        let (done, printed) = import(&old.config.data_dir(), &config, more);
+        assert!(done, "{printed}");
         let new = Node::start(config);
         let ctl = new.etcdctl();
         let is_open = name == "open";
@@ -176,14 +178,15 @@ fn users_of_a_stopped_etcd_member_are_taken_over() {
 fn what_is_no_etcd_member_is_refused() {
     let dir = TestDir::new();
     let config = Config::new(binary(), dir.path());
-    let (done, said) = import(dir.path(), &config, &[]);
-    assert!(!done && said.contains("is no data directory of etcd"), "{said}");
+    let (done, printed) = import(dir.path(), &config, &[]);
+    assert!(!done && printed.contains("is no data directory of etcd"), "{printed}");
     assert!(!config.data_dir().exists());
 }
 
 /// Files of real members, made by `etcd/make.sh`. Debian has only etcd 3.4.
 #[test]
 fn members_and_snapshots_of_all_versions_are_read() {
+    requires!(Etcd34);
     for version in ["3.4", "3.5", "3.6", "3.7"] {
         let dir = TestDir::new();
         let file = format!("{}/tests/e2e/etcd/{version}.tar.gz", env!("CARGO_MANIFEST_DIR"));
@@ -193,17 +196,17 @@ fn members_and_snapshots_of_all_versions_are_read() {
         let json = |name: &str| serde_json::from_str::<Value>(&saved(name)).unwrap();
         let mut config = Config::new(binary(), dir.path());
         config.name = "imported".to_owned();
-        let (done, said) = import(&dir.path().join("data"), &config, &[]);
-        assert!(done, "{version}: {said}");
+        let (done, printed) = import(&dir.path().join("data"), &config, &[]);
+        assert!(done, "{version}: {printed}");
         let imported = Node::start(config);
         let ctl = imported.etcdctl();
-        let keys = |answer: &Value| (answer["header"]["revision"].clone(), answer["kvs"].clone());
+        let keys = |response: &Value| (response["header"]["revision"].clone(), response["kvs"].clone());
         assert_eq!(
             keys(&ctl.json(&["get", "", "--prefix"])),
             keys(&json("keys.json")),
             "{version}"
         );
-        let hash = |answer: &Value| answer[0]["HashKV"]["hash"].clone();
+        let hash = |response: &Value| response[0]["HashKV"]["hash"].clone();
         assert_eq!(
             hash(&ctl.json(&["endpoint", "hashkv"])),
             hash(&json("hash.json")),

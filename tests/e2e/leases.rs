@@ -13,8 +13,8 @@ use quorate_types::proto::etcdserverpb::{
 };
 use tokio::task::JoinHandle;
 
+use crate::concurrency;
 use crate::support::{PUT, RANGE, binary};
-use crate::turn;
 
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -54,14 +54,14 @@ async fn has_key(rpc: &Rpc, id: i64) -> bool {
 }
 
 async fn left(rpc: &Rpc, id: i64) -> LeaseTimeToLiveResponse {
-    let ask = LeaseTimeToLiveRequest { id, keys: true };
-    rpc.unary(TIME_TO_LIVE, &ask).await.unwrap()
+    let query = LeaseTimeToLiveRequest { id, keys: true };
+    rpc.unary(TIME_TO_LIVE, &query).await.unwrap()
 }
 
-/// Renews a lease through one member until it is stopped. Panics if an answer says that the lease has expired.
+/// Renews a lease through one member until it is stopped. Panics if a response says that the lease has expired.
 struct Keeper {
     stop: Arc<AtomicBool>,
-    /// The time at which the last answered request was sent.
+    /// The time at which the last completed request was sent.
     last: Arc<Mutex<Instant>>,
     task: JoinHandle<()>,
 }
@@ -74,9 +74,9 @@ impl Keeper {
             let mut sent = Instant::now();
             let mut stream = rpc.bidi(KEEP_ALIVE, &LeaseKeepAliveRequest { id }).await.unwrap();
             loop {
-                let answer: LeaseKeepAliveResponse = stream.next(LIMIT).await.unwrap().unwrap();
+                let response: LeaseKeepAliveResponse = stream.next(LIMIT).await.unwrap().unwrap();
                 assert_eq!(
-                    (answer.id, answer.ttl),
+                    (response.id, response.ttl),
                     (id, ttl),
                     "{:?} after it was asked",
                     sent.elapsed()
@@ -97,7 +97,7 @@ impl Keeper {
         *self.last.lock().unwrap()
     }
 
-    /// Stops the renewals, and returns the time at which the last answered request was sent.
+    /// Stops the renewals, and returns the time at which the last completed request was sent.
     fn stop(self) -> Instant {
         self.stop.store(true, Ordering::Relaxed);
         background::wait_for(self.task).unwrap();
@@ -110,7 +110,7 @@ impl Keeper {
 #[test]
 fn a_killed_leader_takes_no_lease_with_it_and_leaves_none_behind() {
     const TTL: Duration = Duration::from_secs(2);
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = trio();
     let leader = cluster.wait_leader();
     let followers: Vec<usize> = cluster
@@ -179,7 +179,7 @@ fn a_killed_leader_takes_no_lease_with_it_and_leaves_none_behind() {
 #[test]
 fn resumed_leader_revokes_nothing_renewed() {
     const TTL: Duration = Duration::from_secs(2);
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = trio();
     for round in 0..2 {
         let leader = cluster.wait_leader();
@@ -193,8 +193,8 @@ fn resumed_leader_revokes_nothing_renewed() {
         let asked = old.clone();
         let stream = background::wait_for(async move {
             let mut stream = asked.bidi(KEEP_ALIVE, &LeaseKeepAliveRequest { id }).await.unwrap();
-            let answer: LeaseKeepAliveResponse = stream.next(LIMIT).await.unwrap().unwrap();
-            assert_eq!(answer.ttl, 2);
+            let response: LeaseKeepAliveResponse = stream.next(LIMIT).await.unwrap().unwrap();
+            assert_eq!(response.ttl, 2);
             stream
         });
         cluster[leader].pause();

@@ -1,16 +1,16 @@
-//! Client libraries from their registries, unmodified, with and without users. The programs in `tests/clients` use them.
-//! APISIX is played by its requests, because the program needs a whole web server.
+//! Client libraries from their registries, unmodified, with and without users. The programs in `tests/clients` use
+//! them. APISIX is played by its requests, because the program needs a whole web server.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use quorate_kit::http::{self, Exchange};
-use quorate_kit::tools::{self, require};
+use quorate_kit::requires;
 use serde_json::{Value, json};
 
 use crate::support::{TestNode, start, start_with};
 
-/// Makes a user with all rights. From then on users have to log in.
+/// Makes a user with all permissions. From then on users have to log in.
 fn enable_users(test: &TestNode) {
     let ctl = test.node.etcdctl();
     ctl.ok(&["user", "add", "root:secret"]);
@@ -26,16 +26,14 @@ fn tour(language: &str, test: &TestNode, login: &[&str]) {
         .args(login)
         .stdin(Stdio::null());
     let ended = command.output().unwrap();
-    let said = [ended.stdout, ended.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(ended.status.success(), "{language}: {said}");
+    let printed = [ended.stdout, ended.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(ended.status.success(), "{language}: {printed}");
 }
 
 /// `needs`: the program without which the library can't be used.
 fn tours(language: &str, needs: &'static str, has_users: bool) {
-    let Some(_) = require(tools::program(needs)) else {
-        return;
-    };
+    requires!(program(needs));
     let test = start();
     tour(language, &test, &[]);
     if has_users {
@@ -46,29 +44,34 @@ fn tours(language: &str, needs: &'static str, has_users: bool) {
 
 #[test]
 fn clientv3_of_go_works() {
+    requires!(Etcd34);
     tours("go", "go", true);
 }
 
 /// It has clients of the lock and election services.
 #[test]
 fn jetcd_of_java_works() {
+    requires!(Etcd34);
     tours("java", "mvn", true);
 }
 
 /// Its watches send tokens only over TLS.
 #[test]
 fn etcd3_of_python_works() {
+    requires!(Etcd34);
     tours("python", "python3", false);
 }
 
 #[test]
 fn etcd3_of_node_works() {
+    requires!(Etcd34);
     tours("node", "npm", true);
 }
 
 /// The calls of its library: token, routes, a watch of them all, and leases of services.
 #[test]
 fn apisix_works() {
+    requires!(Etcd34);
     let test = start_with(|config| config.flag("--bcrypt-cost=4"));
     enable_users(&test);
     let at = test.node.address();
@@ -121,8 +124,8 @@ fn apisix_works() {
     assert_eq!(gone["deleted"], Value::Null, "the lease has deleted it");
 }
 
-fn revision(answer: &Value) -> u64 {
-    answer["header"]["revision"].as_str().unwrap().parse().unwrap()
+fn revision(response: &Value) -> u64 {
+    response["header"]["revision"].as_str().unwrap().parse().unwrap()
 }
 
 fn call(at: SocketAddr, token: &str, path: &str, body: Value) -> Value {
@@ -131,9 +134,9 @@ fn call(at: SocketAddr, token: &str, path: &str, body: Value) -> Value {
     } else {
         &[("Authorization", token)]
     };
-    let answer = http::request(at, "POST", &format!("/v3/{path}"), headers, body.to_string().as_bytes()).unwrap();
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    serde_json::from_str(&answer.text()).unwrap()
+    let response = http::request(at, "POST", &format!("/v3/{path}"), headers, body.to_string().as_bytes()).unwrap();
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    serde_json::from_str(&response.text()).unwrap()
 }
 
 /// A whole request that keeps its connection open.

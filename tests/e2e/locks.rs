@@ -1,4 +1,4 @@
-//! The lock and election services: callers that give up, leases that end, and members that are killed.
+//! The lock and election services: callers that give up, leases that expire, and members that are killed.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use quorate_types::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, U
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
+use crate::concurrency;
 use crate::support::{RANGE, binary, prefix, start};
-use crate::turn;
 
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 const UNLOCK: &str = "/v3lockpb.Lock/Unlock";
@@ -83,7 +83,7 @@ async fn locks_go_from_caller_to_caller() {
     until_keys(&rpc, &["l/a", "l/c"]).await;
     let fourth = locking(&rpc, 0xd);
     until_keys(&rpc, &["l/a", "l/c", "l/d"]).await;
-    // So does one whose lease ends, and it learns of it at once.
+    // So does one whose lease expires, and it learns of it at once.
     revoke(&rpc, 0xd).await;
     let expired = fourth.await.unwrap().unwrap_err();
     assert_eq!(
@@ -102,8 +102,8 @@ async fn locks_go_from_caller_to_caller() {
     );
 }
 
-/// A call with the lease of one that was just cancelled keeps the place in the queue. Otherwise a client that tries again
-/// could be told that it has the lock, and lose it in the next moment.
+/// A call with the lease of one that was just cancelled keeps the place in the queue. Otherwise a client that tries
+/// again could be told that it has the lock, and lose it in the next moment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_call_takes_no_lock_from_the_next() {
     let own = start();
@@ -128,10 +128,10 @@ async fn a_cancelled_call_takes_no_lock_from_the_next() {
 }
 
 /// The member that holds the owner's call and the leader are killed. The waiting caller gets the lock when the owner's
-/// lease ends, and not before.
+/// lease expires, and not before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_survives_its_member_and_ends_with_its_lease() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let options = Cluster::of(&binary()).members(3);
     let mut cluster = options.heartbeat_ms(50).election_ms(500).start();
     let leader = cluster.wait_leader();
@@ -156,7 +156,7 @@ async fn observers_hear_every_leader() {
     let rpc = own.node.rpc();
     let name = LeaderRequest { name: "e".into() };
     let mut observer = rpc.bidi(OBSERVE, &name).await.unwrap();
-    let mut heard = async || {
+    let mut received = async || {
         let response: LeaderResponse = observer.next(LIMIT).await.unwrap().unwrap();
         String::from_utf8(response.kv.unwrap().value.to_vec()).unwrap()
     };
@@ -169,14 +169,14 @@ async fn observers_hear_every_leader() {
         rpc.unary(CAMPAIGN, &request).await.unwrap()
     };
     let first = campaign("one").await.leader;
-    assert_eq!(heard().await, "one");
+    assert_eq!(received().await, "one");
     let proclaim = ProclaimRequest {
         leader: first.clone(),
         value: "two".into(),
     };
     let proclaimed: ProclaimResponse = rpc.unary("/v3electionpb.Election/Proclaim", &proclaim).await.unwrap();
     assert!(proclaimed.header.is_some());
-    assert_eq!(heard().await, "two");
+    assert_eq!(received().await, "two");
     let resign = ResignRequest { leader: first };
     let (_, second) = tokio::join!(
         async {
@@ -186,7 +186,7 @@ async fn observers_hear_every_leader() {
         },
         campaign("three")
     );
-    assert_eq!(heard().await, "three");
+    assert_eq!(received().await, "three");
     let lost: Result<ProclaimResponse, Status> = rpc.unary("/v3electionpb.Election/Proclaim", &proclaim).await;
     assert_eq!(lost.unwrap_err().message(), "election: not leader");
     let leader: LeaderResponse = rpc.unary("/v3electionpb.Election/Leader", &name).await.unwrap();

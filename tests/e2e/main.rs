@@ -6,35 +6,36 @@
 //! - [`gateway`]: the JSON gateway, with streams and WebSockets; [`locks`]: the lock and election services;
 //! - [`gateway_clients`]: real clients of the gateway;
 //! - [`docs`]: the examples and links of the manual;
-//! - [`ctl`]: Debian's etcdctl; [`crate_client`]: the `etcd-client` crate; [`libraries`]: those of other languages;
+//! - [`etcdctl`]: Debian's etcdctl; [`crate_client`]: the `etcd-client` crate; [`libraries`]: those of other languages;
 //!   [`http`]: the HTTP endpoints;
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
 //! - [`users`]: users, and what they may do;
-//! - [`hostile`], [`connections`]: requests and connections that no normal client makes.
+//! - [`malformed_requests`], [`connections`]: requests and connections that no normal client makes.
 //!
 //! One process:
 //! - [`bootstrap`]: a start whose `--initial-cluster` contradicts the running members;
-//! - [`life`]: identity, file modes, signals, restarts; [`handover`]: one process replaces another on the same data;
+//! - [`lifecycle`]: identity, file modes, signals, restarts; [`handover`]: one process replaces another on the same
+//!   data;
 //! - [`flags`]: effects of flags, and errors for invalid ones; [`manifests`]: settings from public manifests and
 //!   guides;
 //! - [`data_dir`]: data directories that can't be used; [`older`]: those of earlier versions; [`volumes`]: those on
 //!   volumes that belong to root;
 //! - [`crash`]: kill -9 under load; [`faults`]: a full disk, a blocked log output; [`pauses`]: SIGSTOP;
-//! - [`load`]: memory and latency under overload; [`memory`]: members with a small memory limit;
-//! - [`metrics`]: the metrics page; [`members`]: member commands that one process can answer.
+//! - [`overload`]: memory and latency under overload; [`memory`]: members with a small memory limit;
+//! - [`metrics`]: the metrics page; [`members`]: member commands that one process can serve.
 //!
 //! Clusters:
-//! - [`founders`]: how members find each other in DNS and at a discovery service; [`auto`]: members that find out
-//!   whether they found a cluster or join one; [`report`]: what a member says of itself meanwhile;
-//!   [`damage`]: members whose data can't be read;
+//! - [`discovery`]: how members find each other in DNS and at a discovery service; [`auto`]: members that find out
+//!   whether they found a cluster or join one; [`member_status`]: what a member says of itself meanwhile;
+//!   [`corruption`]: members whose data can't be read;
 //! - [`membership`]: how a cluster is created, grows and shrinks, and which peers it refuses;
 //! - [`cluster`]: faults, leadership, snapshots and slow networks;
-//! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member goes on without the others;
+//! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member continues without the others;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
-//! - [`operator`]: metrics and log lines that report faults.
+//! - [`fault_reports`]: metrics and log lines that report faults.
 //!
 //! Every test starts its own nodes on free loopback ports, waits for conditions instead of fixed times, and has a time
-//! limit. Tests that measure time or memory run alone ([`turn`]).
+//! limit. Tests that measure time or memory run alone ([`concurrency`]).
 #![allow(clippy::unwrap_used)]
 
 mod auto;
@@ -42,46 +43,46 @@ mod bootstrap;
 mod client;
 mod cluster;
 mod compaction;
+mod concurrency;
 mod connections;
+mod corruption;
 mod crash;
 mod crate_client;
-mod ctl;
-mod damage;
 mod data_dir;
+mod discovery;
 mod discovery_limits;
 mod docs;
 mod entrypoint;
+mod etcdctl;
+mod fault_reports;
 mod faults;
 mod flags;
-mod founders;
 mod gateway;
 mod gateway_clients;
 mod handover;
-mod hostile;
 mod http;
 mod import;
 mod leases;
 mod libraries;
-mod life;
-mod load;
+mod lifecycle;
 mod locks;
+mod malformed_requests;
 mod manifests;
+mod member_status;
 mod members;
 mod membership;
 mod memory;
 mod metrics;
 mod mounts;
 mod older;
-mod operator;
+mod overload;
 mod pauses;
 mod pki;
 mod pressure;
 mod quoratectl;
 mod recovery;
-mod report;
 mod snapshot;
 mod support;
-mod turn;
 mod upgrade;
 mod users;
 mod v2;

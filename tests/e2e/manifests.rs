@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_kit::Node;
+use quorate_kit::{Node, requires};
 
 use crate::support::{TestNode, config, start_with};
 
@@ -95,6 +95,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 #[test]
 fn etcds_sample_file_starts_the_node() {
+    requires!(Etcd34);
     let own = start_sample(|text| text.as_bytes().to_vec());
     own.node.etcdctl().ok(&["put", "a", "1"]);
     let log = own.node.log();
@@ -121,6 +122,7 @@ fn a_file_from_windows_means_the_same() {
 /// environment variables they only cause a warning.
 #[test]
 fn public_manifests_start() {
+    requires!(Etcd34);
     for (settings, by_flag) in [
         (
             // kubeadm

@@ -1,7 +1,7 @@
 //! Changes of the member list while only one member runs: etcdctl's commands, and the flags `--strict-reconfig-check`
 //! and `--max-learners`. Added members that never start block nothing.
 
-use quorate_kit::Etcdctl;
+use quorate_kit::{Etcdctl, requires};
 use quorate_types::proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
@@ -10,8 +10,8 @@ use tonic::Code;
 use crate::support::{start, start_with};
 
 /// The id in an output like `Member 1234 added to cluster 5678`.
-fn id_of(said: &str) -> String {
-    said.split_whitespace().nth(1).unwrap().to_owned()
+fn id_of(printed: &str) -> String {
+    printed.split_whitespace().nth(1).unwrap().to_owned()
 }
 
 fn add(ctl: &Etcdctl, name: &str, url: &str, more: &[&str]) -> String {
@@ -21,23 +21,27 @@ fn add(ctl: &Etcdctl, name: &str, url: &str, more: &[&str]) -> String {
 
 #[test]
 fn members_come_and_go_by_etcdctl() {
+    requires!(Etcd34);
     let mut own = start();
     let node = &mut own.node;
     let ctl = node.etcdctl();
     let listed = || -> Vec<String> { ctl.ok(&["member", "list"]).lines().map(str::to_owned).collect() };
     let before = listed();
 
-    let said = add(&ctl, "m2", "http://127.0.0.1:1", &["--learner"]);
-    let learner = id_of(&said);
-    assert!(said.contains("added to cluster"), "{said}");
-    assert!(said.contains("ETCD_NAME=\"m2\""), "{said}");
+    let printed = add(&ctl, "m2", "http://127.0.0.1:1", &["--learner"]);
+    let learner = id_of(&printed);
+    assert!(printed.contains("added to cluster"), "{printed}");
+    assert!(printed.contains("ETCD_NAME=\"m2\""), "{printed}");
     let peer = node.config.peer_url();
     let cluster = format!(
         "ETCD_INITIAL_CLUSTER=\"{}\"",
         [format!("default={peer}"), "m2=http://127.0.0.1:1".into()].join(",")
     );
     let swapped = format!("ETCD_INITIAL_CLUSTER=\"m2=http://127.0.0.1:1,default={peer}\"");
-    assert!(said.contains(&cluster) || said.contains(&swapped), "by id: {said}");
+    assert!(
+        printed.contains(&cluster) || printed.contains(&swapped),
+        "by id: {printed}"
+    );
     let line = format!("{learner}, unstarted, , http://127.0.0.1:1, , true");
     assert!(listed().contains(&line), "{:?}", listed());
 
@@ -49,8 +53,8 @@ fn members_come_and_go_by_etcdctl() {
         refused.contains("etcdserver: too many learner members in cluster"),
         "{refused}"
     );
-    let said = ctl.ok(&["member", "update", &learner, "--peer-urls=http://127.0.0.1:3"]);
-    assert!(said.contains("updated in cluster"), "{said}");
+    let printed = ctl.ok(&["member", "update", &learner, "--peer-urls=http://127.0.0.1:3"]);
+    assert!(printed.contains("updated in cluster"), "{printed}");
 
     // An added voter that never starts blocks no write, neither before a restart nor after it.
     let voter = id_of(&add(&ctl, "m4", "http://127.0.0.1:4", &[]));
@@ -67,8 +71,8 @@ fn members_come_and_go_by_etcdctl() {
     assert_eq!(listed(), grown);
     assert_eq!(ctl.ok(&["put", "a", "2"]), "OK\n");
     for id in [&voter, &learner] {
-        let said = ctl.ok(&["member", "remove", id]);
-        assert!(said.contains("removed from cluster"), "{said}");
+        let printed = ctl.ok(&["member", "remove", id]);
+        assert!(printed.contains("removed from cluster"), "{printed}");
     }
     assert_eq!(listed(), before);
     node.kill();
@@ -83,6 +87,7 @@ fn members_come_and_go_by_etcdctl() {
 
 #[test]
 fn the_flags_of_membership_take_effect() {
+    requires!(Etcd34);
     let own = start_with(|config| config.flag("--strict-reconfig-check=false").flag("--max-learners=2"));
     let ctl = own.node.etcdctl();
     for at in 1..=2 {

@@ -4,14 +4,14 @@
 //! - [`changes`]: members are added, promoted, updated and removed;
 //! - [`growth`]: growth from one member to five and back under a checked load, and snapshots for members that lag
 //!   behind;
-//! - [`strangers`]: members with a wiped disk, members of another cluster, and a real etcd;
+//! - [`foreign_peers`]: members with a wiped disk, members of another cluster, and a real etcd;
 //! - [`forged`]: a peer with a valid certificate that sends forged requests.
 
 mod changes;
+mod foreign_peers;
 mod forged;
 mod founding;
 mod growth;
-mod strangers;
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use quorate_kit::{Cluster, Etcdctl, Node};
 use crate::support::binary;
 
 /// Limit for what a process does without being asked, such as to catch up or to exit.
-const SOON: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A new cluster with short timeouts, which elects a leader within a second.
 fn of(size: usize) -> Options {

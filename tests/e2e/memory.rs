@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_kit::tools::{self, require};
-use quorate_kit::{Cluster, Config, MemoryGroup, Node, Rpc};
+use quorate_kit::{Cluster, Config, MemoryGroup, Node, Rpc, requires};
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
+use crate::concurrency::alone;
 use crate::support::{self, RANGE, put_at};
-use crate::turn::alone;
 
 const MIB: u64 = 1 << 20;
 
@@ -85,16 +85,17 @@ async fn count(rpc: &Rpc) -> i64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_64_mib_survives_its_writers_and_long_lists() {
+    requires!(Procfs);
     const PUTS: u64 = 20_000;
-    let _turn = alone();
+    let _permit = alone();
     let limited = Limited::to_mib(64);
     let mut own = support::start_with(|mut config| {
         limited.hold(&mut config);
         config
     });
-    let said = own.node.log();
+    let printed = own.node.log();
     let planned = format!(r#""limit_bytes":{}"#, 64 * MIB);
-    assert!(said.contains(&planned), "the log shows the member's memory limit");
+    assert!(printed.contains(&planned), "the log shows the member's memory limit");
     let rpcs: Vec<Rpc> = (0..10).map(|_| own.node.rpc()).collect();
     write(&rpcs, PUTS).await;
     limited.check(&mut own.node);
@@ -112,8 +113,9 @@ async fn a_member_with_64_mib_survives_its_writers_and_long_lists() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_64_mib_survive_their_writers_and_a_fourth_that_joins() {
+    requires!(Procfs);
     const PUTS: u64 = 15_000;
-    let _turn = alone();
+    let _permit = alone();
     let mut limits: Vec<Limited> = (0..3).map(|_| Limited::to_mib(64)).collect();
     let mut cluster = Cluster::of(&support::binary()).members(3).prepare();
     for (member, limited) in limits.iter().enumerate() {
@@ -140,6 +142,7 @@ async fn members_with_64_mib_survive_their_writers_and_a_fourth_that_joins() {
 /// The response to a rewrite has the old and the new value, and each `<` takes six bytes there.
 #[test]
 fn a_member_with_64_mib_survives_the_largest_v2_values() {
+    requires!(Procfs);
     let limited = Limited::to_mib(64);
     let mut own = support::start_with(|mut config| {
         limited.hold(&mut config);
@@ -165,6 +168,7 @@ fn a_member_with_64_mib_survives_the_largest_v2_values() {
 /// The HTTP/2 library takes memory for a call before admission can refuse it.
 #[test]
 fn a_member_with_64_mib_survives_bursts_of_calls_without_a_message() {
+    requires!(Procfs);
     const HEADERS: &[u8] = b"\x83\x86\x04\x14/etcdserverpb.KV/Put\x0f\x10\x10application/grpc";
     let limited = Limited::to_mib(64);
     let mut own = support::start_with(|mut config| {

@@ -9,10 +9,10 @@ use quorate_kit::rpc::{Bidi, Rpc};
 use quorate_kit::{Cluster, Node, wait};
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
+use crate::concurrency;
 use crate::support::{COMPACT, PUT, RANGE, TXN, WATCH, binary, get, prefix, put, start_with};
-use crate::turn;
 
-const SOON: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Metrics that etcd's test suite expects on a member's page after a few puts and a get, and those of
 /// `--metrics=extensive`. Those of the Go runtime are tested next to the code that registers them.
@@ -267,7 +267,7 @@ async fn every_metric_moves() {
         same.map(|(family, _)| family.clone()).collect()
     };
     // Wait, because the backend commits only about once a second.
-    let moved = wait::until("all metrics to change", SOON, || {
+    let moved = wait::until("all metrics to change", WAIT_TIMEOUT, || {
         let after = page(&own.node);
         let stuck: Vec<_> = still(&after)
             .into_iter()
@@ -315,7 +315,7 @@ async fn keys(rpc: &Rpc) {
 }
 
 async fn wait_response(stream: &mut Bidi, wanted: impl Fn(&pb::WatchResponse) -> bool) {
-    while let Some(response) = stream.next::<pb::WatchResponse>(SOON).await.unwrap() {
+    while let Some(response) = stream.next::<pb::WatchResponse>(WAIT_TIMEOUT).await.unwrap() {
         if wanted(&response) {
             return;
         }
@@ -348,10 +348,14 @@ async fn leases(node: &Node, rpc: &Rpc) {
     let _: pb::LeaseGrantResponse = rpc.unary(path, &grant(1)).await.unwrap();
     let renew = pb::LeaseKeepAliveRequest { id: kept.id };
     let mut stream = rpc.bidi("/etcdserverpb.Lease/LeaseKeepAlive", &renew).await.unwrap();
-    stream.next::<pb::LeaseKeepAliveResponse>(SOON).await.unwrap().unwrap();
+    stream
+        .next::<pb::LeaseKeepAliveResponse>(WAIT_TIMEOUT)
+        .await
+        .unwrap()
+        .unwrap();
     let revoke = pb::LeaseRevokeRequest { id: kept.id };
     let _: pb::LeaseRevokeResponse = rpc.unary("/etcdserverpb.Lease/LeaseRevoke", &revoke).await.unwrap();
-    wait::until("a lease to expire", SOON, || {
+    wait::until("a lease to expire", WAIT_TIMEOUT, || {
         (value(node, "etcd_debugging_server_lease_expired_total") == 1.0).then_some(())
     });
     assert_eq!(value(node, "etcd_debugging_lease_revoked_total"), 2.0);
@@ -444,7 +448,7 @@ const SEND_FAILURES: &str = "etcd_network_peer_sent_failures_total";
 /// The metrics about peers, snapshots and leadership, which dashboards show, follow what happens to the members.
 #[test]
 fn what_peers_do_to_each_other_is_counted() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary())
         .members(3)
         .flag("--strict-reconfig-check=false")
@@ -471,7 +475,7 @@ fn what_peers_do_to_each_other_is_counted() {
     };
     let before = traffic(&cluster);
     assert_eq!(before.len(), 18);
-    wait::until("traffic between all pairs of members", SOON, || {
+    wait::until("traffic between all pairs of members", WAIT_TIMEOUT, || {
         let now = traffic(&cluster);
         before.iter().zip(now).all(|(before, now)| now > *before).then_some(())
     });
@@ -492,7 +496,7 @@ fn what_peers_do_to_each_other_is_counted() {
     let lost = |cluster: &Cluster, member| views.one(cluster, member, LOST, "Remote", follower);
     let before: Vec<f64> = all.iter().map(|member| lost(&cluster, *member)).collect();
     cluster[follower].kill();
-    wait::until("the others to notice the killed follower", SOON, || {
+    wait::until("the others to notice the killed follower", WAIT_TIMEOUT, || {
         let missed = others(&all, follower).into_iter().all(|member| {
             let lost = lost(&cluster, member) > before[member];
             lost && views.one(&cluster, member, ACTIVE, "Remote", follower) == 0.0
@@ -501,7 +505,7 @@ fn what_peers_do_to_each_other_is_counted() {
         (missed && failed).then_some(())
     });
     cluster[follower].restart();
-    wait::until("the follower to be connected again", SOON, || {
+    wait::until("the follower to be connected again", WAIT_TIMEOUT, || {
         let back = |member: usize| views.one(&cluster, member, ACTIVE, "Remote", follower) == 1.0;
         others(&all, follower).into_iter().all(back).then_some(())
     });
@@ -518,7 +522,7 @@ fn what_peers_do_to_each_other_is_counted() {
     let before = changes(&cluster);
     cluster[leader].kill();
     cluster.wait_leader();
-    wait::until("the next leader to be known", SOON, || {
+    wait::until("the next leader to be known", WAIT_TIMEOUT, || {
         let seen = before.iter().zip(changes(&cluster)).all(|(before, now)| now > *before);
         let leaders = sum(&cluster, &left, "etcd_server_is_leader");
         (seen && leaders == 1.0).then_some(())
@@ -527,13 +531,13 @@ fn what_peers_do_to_each_other_is_counted() {
 
     // Promote the learner, then remove it.
     cluster.promote(learner);
-    wait::until("the learner to be a voter", SOON, || {
+    wait::until("the learner to be a voter", WAIT_TIMEOUT, || {
         (value(&cluster[learner], "etcd_server_is_learner") == 0.0).then_some(())
     });
     let four = cluster.members();
     assert_eq!(sum(&cluster, &four, "etcd_server_learner_promote_successes"), 1.0);
     cluster.remove(learner);
-    wait::until("the metrics to forget the removed member", SOON, || {
+    wait::until("the metrics to forget the removed member", WAIT_TIMEOUT, || {
         let gone = |member: &usize| {
             let known = views.one(&cluster, *member, "etcd_network_known_peers", "Remote", learner);
             known == 0.0 && views.one(&cluster, *member, ACTIVE, "Remote", learner) == 0.0
@@ -560,7 +564,7 @@ fn learner(cluster: &mut Cluster, views: &mut PeerMetrics) -> usize {
     let id = cluster.member_id(learner);
     views.ids.push(format!("{id:x}"));
     cluster[learner].restart();
-    wait::until("the learner's snapshot to be counted", SOON, || {
+    wait::until("the learner's snapshot to be counted", WAIT_TIMEOUT, || {
         let sent = |what: &str| -> f64 {
             let family = format!("etcd_network_snapshot_send_{what}");
             let by = |member: &usize| views.one(cluster, *member, &family, "To", learner);

@@ -6,15 +6,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
-use quorate_kit::{Config, Etcdctl, Node};
+use quorate_kit::{Config, Etcdctl, Node, requires};
 use serde_json::Value;
 
 use crate::support::{TestDir, binary};
 
-/// The folders of the releases 916c70b and f10fc6e.
+/// The directories of the releases 916c70b and f10fc6e.
 const RELEASES: [&str; 2] = ["2026-11", "2026-12"];
 
-/// Fields of answers that depend on the process, its addresses or the time, and so are not compared.
+/// Fields of responses that depend on the process, its addresses or the time, and so are not compared.
 const CHANGING: [&str; 4] = ["raft_term", "Endpoint", "clientURLs", "ttl"];
 
 fn unpack(from: &Path, to: &Path) {
@@ -36,8 +36,8 @@ fn unpack(from: &Path, to: &Path) {
     }
 }
 
-fn remove(names: &[&str], answer: &mut Value) {
-    match answer {
+fn remove(names: &[&str], response: &mut Value) {
+    match response {
         Value::Object(fields) => {
             fields.retain(|name, _| !names.contains(&name.as_str()));
             fields.values_mut().for_each(|value| remove(names, value));
@@ -47,16 +47,16 @@ fn remove(names: &[&str], answer: &mut Value) {
     }
 }
 
-/// Repeats the recorded etcdctl commands and compares the answers: the keys and the hash of each revision, the members,
-/// the leases with their keys, and the alarms.
-fn compare(ctl: &Etcdctl, said: &str) {
-    compare_without(&CHANGING, ctl, said);
+/// Repeats the recorded etcdctl commands and compares the responses: the keys and the hash of each revision, the
+/// members, the leases with their keys, and the alarms.
+fn compare(ctl: &Etcdctl, printed: &str) {
+    compare_without(&CHANGING, ctl, printed);
 }
 
-fn compare_without(fields: &[&str], ctl: &Etcdctl, said: &str) {
-    for line in said.lines() {
-        let (question, answer) = line.split_once('\t').unwrap();
-        let mut then: Value = serde_json::from_str(answer).unwrap();
+fn compare_without(fields: &[&str], ctl: &Etcdctl, printed: &str) {
+    for line in printed.lines() {
+        let (question, response) = line.split_once('\t').unwrap();
+        let mut then: Value = serde_json::from_str(response).unwrap();
         let mut now = ctl.json(&question.split(' ').collect::<Vec<_>>());
         remove(fields, &mut then);
         remove(fields, &mut now);
@@ -76,16 +76,16 @@ fn opens_whole(which: &str) {
     let mut config = Config::new(binary(), place.path());
     config.name = "older".to_owned();
     unpack(&from.join("data"), &config.data_dir());
-    let said = fs::read_to_string(from.join("said")).unwrap();
-    assert!(said.lines().count() > 10, "{said}");
+    let printed = fs::read_to_string(from.join("said")).unwrap();
+    assert!(printed.lines().count() > 10, "{printed}");
     let mut node = Node::start(config);
     let ctl = node.etcdctl();
-    compare(&ctl, &said);
+    compare(&ctl, &printed);
     // This version has written to the directory since it opened it, and must be able to read that too.
     node.kill();
     node.restart();
-    compare(&ctl, &said);
-    let revision = |answer: &Value| answer["header"]["revision"].as_i64().unwrap();
+    compare(&ctl, &printed);
+    let revision = |response: &Value| response["header"]["revision"].as_i64().unwrap();
     let before = revision(&ctl.json(&["get", "none"]));
     assert_eq!(revision(&ctl.json(&["put", "k/new", "1"])), before + 1);
     ctl.ok(&["defrag"]);
@@ -96,6 +96,7 @@ fn opens_whole(which: &str) {
 
 #[test]
 fn a_directory_of_each_release_opens_whole() {
+    requires!(Etcd34);
     RELEASES
         .iter()
         .for_each(|release| opens_whole(&format!("{release}/stopped")));
@@ -104,6 +105,7 @@ fn a_directory_of_each_release_opens_whole() {
 /// The newest writes of this directory are only in the log, because the process was killed.
 #[test]
 fn a_directory_of_each_release_opens_whole_after_a_kill() {
+    requires!(Etcd34);
     RELEASES
         .iter()
         .for_each(|release| opens_whole(&format!("{release}/killed")));
@@ -112,6 +114,7 @@ fn a_directory_of_each_release_opens_whole_after_a_kill() {
 /// All three members were killed. Their peer URLs are part of the data, so the test uses the same addresses.
 #[test]
 fn a_cluster_of_each_release_opens_whole() {
+    requires!(Etcd34);
     RELEASES.into_iter().for_each(cluster_opens_whole);
 }
 
@@ -140,12 +143,12 @@ fn cluster_opens_whole(release: &str) {
             )
         })
         .collect();
-    let said = fs::read_to_string(from.join("said")).unwrap();
-    // The recorded answers are those of the first member.
+    let printed = fs::read_to_string(from.join("said")).unwrap();
+    // The recorded responses are those of the first member.
     let fields = [&CHANGING[..], &["member_id"]].concat();
     for node in &mut nodes {
         node.wait_ready();
-        compare_without(&fields, &node.etcdctl(), &said);
+        compare_without(&fields, &node.etcdctl(), &printed);
     }
     nodes[0].etcdctl().ok(&["put", "k/new", "1"]);
     for node in &mut nodes {

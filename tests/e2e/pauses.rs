@@ -109,7 +109,8 @@ fn websocket(address: SocketAddr, early: Early, path: &str, message: &str) -> Be
     })
 }
 
-/// Opens a connection for each protocol and begins a request on it: four v3 puts, one v2 write, two renewals of lease 1.
+/// Opens a connection for each protocol and begins a request on it: four v3 puts, one v2 write, two renewals of lease
+/// 1.
 fn begin_requests(address: SocketAddr, early: Early) -> Vec<Begun> {
     let put = PutRequest {
         key: "k".into(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_client::{Client, ClientTlsOptions, Config as ClientConfig};
 use quorate_kit::tls::{Material, Pair};
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Etcdctl, Links, Node, background, ports};
+use quorate_kit::{Binary, Config, Etcdctl, Links, Node, background, ports, requires};
 use quorate_types::proto::etcdserverpb::PutRequest;
 use tokio::task::JoinHandle;
 
@@ -18,7 +18,7 @@ use crate::support::{TestDir, binary};
 const LIMIT: Duration = Duration::from_secs(60);
 const MEMBERS: usize = 3;
 
-/// The folder of a cluster with three members on 127.0.0.1.
+/// The directory of a cluster with three members on 127.0.0.1.
 struct Pki(PathBuf);
 
 impl Pki {
@@ -134,8 +134,8 @@ impl Cluster {
     }
 
     /// Runs the shell command that a step of the rotation has printed to check a port, on all ports.
-    fn assert_shown_as(&self, said: &str) {
-        let Some(line) = said.lines().find(|line| line.contains("openssl s_client")) else {
+    fn assert_shown_as(&self, printed: &str) {
+        let Some(line) = printed.lines().find(|line| line.contains("openssl s_client")) else {
             return;
         };
         for node in &self.nodes {
@@ -233,6 +233,7 @@ impl Writers {
 
 #[test]
 fn certificates_and_ca_are_replaced_without_a_failed_request() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let pki = Pki::create(&dir);
     let mut cluster = Cluster::start(&binary(), &pki, dir.path());
@@ -261,13 +262,13 @@ fn certificates_and_ca_are_replaced_without_a_failed_request() {
     ] {
         then.ok(&["put", "k", command]);
         let before = cluster.reloads();
-        let said = pki.run(command);
+        let printed = pki.run(command);
         cluster.reconnect(); // members look at their files when someone connects, and every ten seconds
         until("all members to read the files again", LIMIT, || {
             let now = cluster.reloads();
             now.iter().zip(&before).all(|(now, before)| now > before).then_some(())
         });
-        cluster.assert_shown_as(&said);
+        cluster.assert_shown_as(&printed);
         cluster.reconnect();
         writers.wait_written(20);
         now.ok(&["put", "k", command]);
@@ -277,8 +278,8 @@ fn certificates_and_ca_are_replaced_without_a_failed_request() {
     cluster.nodes.iter_mut().for_each(Node::assert_alive);
 }
 
-/// Whether the peer port of a member answers a client with this certificate. etcd answers HTTP/1.1 only there.
-fn answers_as_peer(node: &Node, ca: &Path, pair: &Pair) -> bool {
+/// Whether the peer port of a member responds to a client with this certificate. etcd responds to HTTP/1.1 only there.
+fn responds_as_peer(node: &Node, ca: &Path, pair: &Pair) -> bool {
     let run = Command::new("curl")
         .args(["--silent", "--fail", "--http1.1", "--max-time", "20", "--cacert"])
         .arg(ca)
@@ -301,25 +302,28 @@ fn a_cluster_runs_with_the_files(binary: &Binary) {
         node.etcdctl().ok(&["put", "k", "v"]);
         let without = Etcdctl::new(&node.config.client_url());
         without.fails(&["--command-timeout=2s", "get", "k"]);
-        assert!(answers_as_peer(node, &material.ca, &pki.pair("members/m0/peer")));
+        assert!(responds_as_peer(node, &material.ca, &pki.pair("members/m0/peer")));
         for other in [&material.client, &material.server] {
-            assert!(!answers_as_peer(node, &material.ca, other), "{other:?}");
+            assert!(!responds_as_peer(node, &material.ca, other), "{other:?}");
         }
     }
 }
 
 #[test]
 fn a_cluster_of_quorate_runs_with_the_files() {
+    requires!(Etcd34, program("curl"));
     a_cluster_runs_with_the_files(&binary());
 }
 
 #[test]
 fn a_cluster_of_etcd_runs_with_the_files() {
+    requires!(Etcd34, Etcd37, program("curl"));
     a_cluster_runs_with_the_files(&Binary::oracle());
 }
 
 #[test]
 fn openssl_accepts_the_certificates() {
+    requires!(program("openssl"));
     let dir = TestDir::new();
     let pki = Pki::create(&dir);
     pki.run("init --kubernetes etcd.prod");
@@ -331,8 +335,8 @@ fn openssl_accepts_the_certificates() {
             .arg(pki.pair(file).cert)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&run.stdout).into_owned() + &String::from_utf8_lossy(&run.stderr);
-        (run.status.success(), said)
+        let printed = String::from_utf8_lossy(&run.stdout).into_owned() + &String::from_utf8_lossy(&run.stderr);
+        (run.status.success(), printed)
     };
     for (file, purpose, name) in [
         ("members/m1/server", "sslserver", "-verify_hostname=localhost"),
@@ -353,8 +357,8 @@ fn openssl_accepts_the_certificates() {
     ] {
         let mut more = vec!["-purpose", purpose];
         more.extend(name.split('=').filter(|word| !word.is_empty()));
-        let (accepted, said) = verify(file, &more);
-        assert!(accepted, "{file} as {purpose}: {said}");
+        let (accepted, printed) = verify(file, &more);
+        assert!(accepted, "{file} as {purpose}: {printed}");
     }
     assert!(!verify("clients/root/client", &["-purpose", "sslserver"]).0);
 }

@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::tools::{self, require};
-use quorate_kit::{Config, Node, http, wait};
+use quorate_kit::{Config, Node, http, requires, wait};
 use quorate_types::proto::etcdserverpb as pb;
 
 use self::client::{Entry, Outcome, Request, Target};
+use crate::concurrency::alone;
 use crate::support::{self, put_at};
-use crate::turn::alone;
 
 /// Well below the minute in which a body must arrive, so that no cell passes because its clients have timed out.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pressure {
@@ -108,7 +108,7 @@ impl Cell {
         };
         let mut seen = BTreeMap::<_, usize>::new();
         for _ in staying..clients.len() {
-            let outcome = outcomes.recv_timeout(PATIENCE.saturating_sub(begun.elapsed()));
+            let outcome = outcomes.recv_timeout(TIMEOUT.saturating_sub(begun.elapsed()));
             *seen
                 .entry(outcome.unwrap_or_else(|_| panic!("{name}: clients still wait after {seen:?}")))
                 .or_default() += 1;
@@ -129,7 +129,7 @@ impl Cell {
         }
         serve_a_well_behaved_client(node, &name);
         drop(clients);
-        wait::until("the memory of the clients to return", PATIENCE, || {
+        wait::until("the memory of the clients to return", TIMEOUT, || {
             let metrics = http::get(node.address(), "/metrics").ok()?.text();
             let mut refusals = metrics
                 .lines()
@@ -225,7 +225,8 @@ fn run_member(mib: usize, entry: Entry) {
 
 #[test]
 fn every_entry_point_withstands_every_pressure() {
-    let _turn = alone();
+    requires!(Procfs);
+    let _permit = alone();
     assert!(support::raise_file_limit() > 6000, "the test needs 6,000 open files");
     for entry in Entry::ALL {
         std::thread::scope(|scope| {

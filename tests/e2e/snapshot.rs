@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_kit::background::wait_for;
-use quorate_kit::{Binary, Client, Config, Etcdctl, Node};
+use quorate_kit::{Binary, Client, Config, Etcdctl, Node, requires};
 
 use crate::support::{TestDir, binary};
 
@@ -20,8 +20,8 @@ fn fill(shape: &str, ctl: &Etcdctl) {
                 let puts: String = (0..120)
                     .map(|key| format!("put many/{batch}/{key} {}\n", "x".repeat(100 + 40 * (key % 50))))
                     .collect();
-                let said = ctl.call_with_input(&["txn"], &format!("\n{puts}\n\n"));
-                assert!(said.ok, "{}", said.err);
+                let printed = ctl.call_with_input(&["txn"], &format!("\n{puts}\n\n"));
+                assert!(printed.ok, "{}", printed.err);
             }
         }
         "history" => {
@@ -74,11 +74,13 @@ fn serve(etcd: Binary, dir: &Path, snapshot: &str) -> Node {
 
 #[test]
 fn etcd_37_restores_and_serves_our_snapshots() {
+    requires!(Etcd34, Etcd37);
     restores_and_serves(&Binary::oracle());
 }
 
 #[test]
 fn etcd_34_restores_and_serves_our_snapshots() {
+    requires!(Etcd34);
     restores_and_serves(&Binary::etcd34());
 }
 
@@ -180,6 +182,7 @@ fn restore(dir: &Path, snapshot: &str, count: usize) -> Vec<Node> {
 /// Snapshots of both servers have the same status in both tools, and Quorate serves what they contain.
 #[test]
 fn snapshots_of_both_are_restored() {
+    requires!(Etcd34, Etcd37);
     for (server, shape, count) in [
         (Binary::oracle(), "history", 3),
         (Binary::etcd34(), "history", 1),
@@ -226,6 +229,7 @@ fn snapshots_of_both_are_restored() {
 
 #[test]
 fn what_is_no_snapshot_is_refused_and_leaves_nothing() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let node = Node::start(Config::new(binary(), dir.path()));
     fill("history", &node.etcdctl());
@@ -245,8 +249,8 @@ fn what_is_no_snapshot_is_refused_and_leaves_nothing() {
         let args = ["snapshot", "restore", bad.to_str().unwrap(), &data_dir];
         let program = binary().path.with_file_name("quoratectl");
         let done = Command::new(program).args(args).args(flags).output().unwrap();
-        let said = String::from_utf8_lossy(&done.stderr);
-        assert!(!done.status.success() && said.contains(text), "{text}: {said}");
+        let printed = String::from_utf8_lossy(&done.stderr);
+        assert!(!done.status.success() && printed.contains(text), "{text}: {printed}");
     };
     let unchecked = "--skip-hash-check";
     for (file, flags, text) in [
@@ -282,6 +286,7 @@ fn what_is_no_snapshot_is_refused_and_leaves_nothing() {
 /// Clients that have seen higher revisions must start anew. The log may lie elsewhere.
 #[test]
 fn a_restore_can_raise_the_revision() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let node = Node::start(Config::new(binary(), dir.path()));
     fill("history", &node.etcdctl());
@@ -308,7 +313,7 @@ fn a_restore_can_raise_the_revision() {
     ]);
     let node = Node::start(config.flag(&wal_dir));
     let raised = node.etcdctl().json(&["get", "", "--prefix"]);
-    let revision = |answer: &serde_json::Value| answer["header"]["revision"].as_i64().unwrap();
+    let revision = |response: &serde_json::Value| response["header"]["revision"].as_i64().unwrap();
     assert_eq!(revision(&raised), revision(&before) + 1000);
     // A client that knows an old revision starts anew.
     let last = format!("--rev={}", revision(&raised) - 1);
@@ -320,6 +325,7 @@ fn a_restore_can_raise_the_revision() {
 /// Users and roles come with a snapshot of etcd, count from the first request on, and go back with a snapshot of ours.
 #[test]
 fn users_come_and_go_with_snapshots() {
+    requires!(Etcd34, Etcd37);
     let dir = TestDir::new();
     let node = Node::start(Config::new(Binary::oracle(), dir.path()));
     let ctl = node.etcdctl();
@@ -368,6 +374,7 @@ fn users_come_and_go_with_snapshots() {
 /// Scripts of etcd's operators call `etcdutl`.
 #[test]
 fn the_program_under_the_name_etcdutl_is_one() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let node = Node::start(Config::new(binary(), dir.path()));
     let file = dir.path().join("snapshot.db").display().to_string();
@@ -384,18 +391,21 @@ fn the_program_under_the_name_etcdutl_is_one() {
     let status: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &status["revision"]), (Some(0), &2.into()), "{out}");
     assert_eq!(call(&["version"]).1, "etcdutl version: 3.7.1\nAPI version: 3.7\n");
-    let (code, _, said) = call(&["snapshot", "status", "missing.db"]);
+    let (code, _, printed) = call(&["snapshot", "status", "missing.db"]);
     assert_eq!(code, Some(1));
-    assert_eq!(said, "Error: open missing.db: No such file or directory (os error 2)\n");
+    assert_eq!(
+        printed,
+        "Error: open missing.db: No such file or directory (os error 2)\n"
+    );
     let data_dir = dir.path().join("made").display().to_string();
     let restore = |more: &[&str]| call(&[&["snapshot", "restore", &file, "--data-dir", &data_dir], more].concat());
     assert_eq!(restore(&["--bump-revision=5"]).0, Some(128));
     let (code, _, logged) = restore(&[]);
     assert!(code == Some(0) && logged.contains("added member"), "{logged}");
-    let (code, _, said) = restore(&[]);
+    let (code, _, printed) = restore(&[]);
     assert_eq!(code, Some(1));
     assert_eq!(
-        said,
+        printed,
         format!("Error: data-dir {data_dir:?} not empty or could not be read\n")
     );
 }

@@ -9,7 +9,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tonic::Status;
 
-use crate::turn::{self, Turn};
+use crate::concurrency::{self, Permit};
 
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -27,13 +27,13 @@ pub struct TestNode {
 /// A temporary directory for one test, and the permission to run in parallel with other tests.
 pub struct TestDir {
     dir: TempDir,
-    _turn: Turn,
+    _permit: Permit,
 }
 
 impl TestDir {
     pub fn new() -> Self {
         Self {
-            _turn: turn::shared(),
+            _permit: concurrency::shared(),
             dir: tempfile::tempdir().unwrap(),
         }
     }
@@ -110,7 +110,7 @@ pub fn prefix(prefix: &str) -> RangeRequest {
     }
 }
 
-/// Asserts that the node answers a write and a linearizable read on a new connection.
+/// Asserts that the node responds to a write and a linearizable read on a new connection.
 pub async fn assert_serves(node: &mut Node) {
     node.assert_alive();
     let rpc = node.rpc();

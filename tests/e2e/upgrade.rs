@@ -3,17 +3,17 @@
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Load, Node, cluster, http, wait};
 
+use crate::concurrency;
 use crate::support::binary;
-use crate::turn;
 
-fn v2(node: &Node, method: &str, target: &str) -> http::Answer {
+fn v2(node: &Node, method: &str, target: &str) -> http::Response {
     http::request(node.address(), method, &format!("/v2/keys{target}"), &[], b"").unwrap()
 }
 
 #[test]
 fn a_rolling_upgrade_and_its_rollback_lose_nothing() {
     let Some(old) = require(tools::LastRelease) else { return };
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&old).members(3).start();
     let load = Load::on(&cluster).clients(4).watchers(2).retrying().start();
     let mut keys = 0;

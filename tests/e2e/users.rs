@@ -1,16 +1,17 @@
 //! Users who have to log in, and what they may do.
 //!
-//! - [`rights`]: which requests need which right; [`late`]: the same on a member that has missed a change;
+//! - [`permissions`]: which requests need which permission; [`lagging_members`]: the same on a member that has missed a
+//!   change;
 //! - [`tokens`]: how users are recognised; [`passwords`]: logins under load, and where passwords may not appear;
-//! - [`certificates`]: names in certificates; [`copies`]: tokens of copied disks and of the last release;
+//! - [`certificates`]: names in certificates; [`foreign_tokens`]: tokens of copied disks and of the last release;
 //! - [`watches`]: watches that began before users had to log in;
 //! - [`v2`]: the v2 API while v3 users have to log in.
 
 mod certificates;
-mod copies;
-mod late;
+mod foreign_tokens;
+mod lagging_members;
 mod passwords;
-mod rights;
+mod permissions;
 mod tokens;
 mod v2;
 mod watches;
@@ -42,7 +43,7 @@ fn start() -> TestNode {
     start_with(|config: Config| config.flag(QUICK))
 }
 
-fn ask<A>(rpc: &Rpc, path: &'static str, request: impl Message + 'static) -> Result<A, Status>
+fn query<A>(rpc: &Rpc, path: &'static str, request: impl Message + 'static) -> Result<A, Status>
 where
     A: Message + Default + 'static,
 {
@@ -50,9 +51,9 @@ where
     wait_for(async move { rpc.unary(path, &request).await })
 }
 
-/// Sends a request to the service `Auth` whose answer says nothing.
+/// Sends a request to the service `Auth` whose response says nothing.
 fn manage(rpc: &Rpc, path: &'static str, request: impl Message + 'static) -> Result<(), Status> {
-    ask::<pb::AuthEnableResponse>(rpc, path, request).map(drop)
+    query::<pb::AuthEnableResponse>(rpc, path, request).map(drop)
 }
 
 fn add_user(rpc: &Rpc, name: &str, password: &str) -> Result<(), Status> {
@@ -89,7 +90,7 @@ fn add_role(rpc: &Rpc, name: &str) -> Result<(), Status> {
     manage(rpc, "/etcdserverpb.Auth/RoleAdd", request)
 }
 
-fn hold_role(rpc: &Rpc, user: &str, role: &str) -> Result<(), Status> {
+fn grant_role(rpc: &Rpc, user: &str, role: &str) -> Result<(), Status> {
     let request = pb::AuthUserGrantRoleRequest {
         user: user.into(),
         role: role.into(),
@@ -97,7 +98,7 @@ fn hold_role(rpc: &Rpc, user: &str, role: &str) -> Result<(), Status> {
     manage(rpc, "/etcdserverpb.Auth/UserGrantRole", request)
 }
 
-fn lose_role(rpc: &Rpc, user: &str, role: &str) -> Result<(), Status> {
+fn revoke_role(rpc: &Rpc, user: &str, role: &str) -> Result<(), Status> {
     let request = pb::AuthUserRevokeRoleRequest {
         name: user.into(),
         role: role.into(),
@@ -132,8 +133,8 @@ fn token(rpc: &Rpc, name: &str, password: &str) -> Result<String, Status> {
         name: name.into(),
         password: password.into(),
     };
-    let answer: pb::AuthenticateResponse = ask(rpc, "/etcdserverpb.Auth/Authenticate", request)?;
-    Ok(answer.token)
+    let response: pb::AuthenticateResponse = query(rpc, "/etcdserverpb.Auth/Authenticate", request)?;
+    Ok(response.token)
 }
 
 /// Makes `root`, and `alice` with the password `a`, whose role `some` may read and write the keys from `a` to `b`. From
@@ -141,11 +142,11 @@ fn token(rpc: &Rpc, name: &str, password: &str) -> Result<String, Status> {
 fn set_up(rpc: &Rpc) -> Rpc {
     add_user(rpc, "root", "secret").unwrap();
     add_role(rpc, "root").unwrap();
-    hold_role(rpc, "root", "root").unwrap();
+    grant_role(rpc, "root", "root").unwrap();
     add_user(rpc, "alice", "a").unwrap();
     add_role(rpc, "some").unwrap();
     grant(rpc, "some", "a", "c").unwrap();
-    hold_role(rpc, "alice", "some").unwrap();
+    grant_role(rpc, "alice", "some").unwrap();
     manage(rpc, "/etcdserverpb.Auth/AuthEnable", pb::AuthEnableRequest {}).unwrap();
     log_in(rpc, "root", "secret").unwrap()
 }
@@ -155,7 +156,7 @@ fn put(rpc: &Rpc, key: &str) -> Result<pb::PutResponse, Status> {
         key: key.as_bytes().to_vec().into(),
         ..Default::default()
     };
-    ask(rpc, PUT, request)
+    query(rpc, PUT, request)
 }
 
 fn get(rpc: &Rpc, key: &str) -> Result<pb::RangeResponse, Status> {
@@ -163,7 +164,7 @@ fn get(rpc: &Rpc, key: &str) -> Result<pb::RangeResponse, Status> {
         key: key.as_bytes().to_vec().into(),
         ..Default::default()
     };
-    ask(rpc, RANGE, request)
+    query(rpc, RANGE, request)
 }
 
 fn grant_lease(rpc: &Rpc, id: i64) {
@@ -184,6 +185,8 @@ fn leased_put(key: &str, lease: i64) -> pb::PutRequest {
 }
 
 /// The message of a refusal; empty if the request went through.
-fn refusal<T>(answer: Result<T, Status>) -> String {
-    answer.err().map_or(String::new(), |status| status.message().to_owned())
+fn refusal<T>(response: Result<T, Status>) -> String {
+    response
+        .err()
+        .map_or(String::new(), |status| status.message().to_owned())
 }

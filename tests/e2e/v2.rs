@@ -1,23 +1,24 @@
-//! The v2 API over faults, and members of two versions in one cluster. `tests/compat/v2` compares its answers with etcd's.
+//! The v2 API over faults, and members of two versions in one cluster. `tests/compat/v2` compares its responses with
+//! etcd's.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use quorate_kit::http::{Answer, request};
+use quorate_kit::http::{Response, request};
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Cluster, Config, Load, Node};
 
+use crate::concurrency;
 use crate::support::binary;
-use crate::turn;
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Lets a member play one of the first release.
 const LEVEL: &str = "QUORATE_TEST_FEATURE_LEVEL";
 /// The path of a binary of the first release. `tests/run --long` builds one.
 const FIRST_RELEASE: &str = "QUORATE_FIRST_RELEASE";
 
-fn ask(node: &Node, method: &str, target: &str) -> Answer {
+fn query(node: &Node, method: &str, target: &str) -> Response {
     let target = format!("/v2/keys{target}");
     request(node.address(), method, &target, &[], b"").unwrap()
 }
@@ -27,7 +28,7 @@ fn members(size: usize) -> quorate_kit::cluster::Options {
 }
 
 /// Gives a member the binary of the first release, or the present one that plays it, or the present one.
-fn equip(node: &mut Node, is_old: bool) {
+fn set_release(node: &mut Node, is_old: bool) {
     let first = std::env::var(FIRST_RELEASE).ok();
     let plays = is_old && first.is_none();
     node.config.env = plays.then(|| (LEVEL.to_owned(), "1".to_owned())).into_iter().collect();
@@ -39,29 +40,29 @@ fn equip(node: &mut Node, is_old: bool) {
 
 fn replace(cluster: &mut Cluster, member: usize, is_old: bool) {
     cluster[member].terminate();
-    equip(&mut cluster[member], is_old);
+    set_release(&mut cluster[member], is_old);
     cluster[member].relaunch();
 }
 
-fn is_not_capable(answer: &Answer) -> bool {
-    answer.status == 500 && answer.text().contains(r#""cause":"etcdserver: not capable""#)
+fn is_not_capable(response: &Response) -> bool {
+    response.status == 500 && response.text().contains(r#""cause":"etcdserver: not capable""#)
 }
 
-/// The members are replaced one by one under load, and one goes back in between. Until all are new, none writes anything
-/// that an old one can't apply.
+/// The members are replaced one by one under load, and one goes back in between. Until all are new, none writes
+/// anything that an old one can't apply.
 #[test]
 fn the_v2_api_begins_when_the_last_member_is_new() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).prepare();
     for member in 0..3 {
-        equip(&mut cluster[member], true);
+        set_release(&mut cluster[member], true);
         cluster[member].relaunch();
     }
     (0..3).for_each(|member| cluster[member].wait_ready());
     let load = Load::on(&cluster).clients(4).keys(4).retrying().start();
     load.wait_acknowledged(50);
     assert_eq!(
-        ask(&cluster[0], "PUT", "/a?value=1").status,
+        query(&cluster[0], "PUT", "/a?value=1").status,
         404,
         "the first release has no v2 API"
     );
@@ -70,55 +71,55 @@ fn the_v2_api_begins_when_the_last_member_is_new() {
         cluster[member].wait_ready();
         load.wait_acknowledged(50);
         for method in ["PUT", "GET"] {
-            let answer = ask(&cluster[0], method, "/a?value=1");
-            assert!(is_not_capable(&answer), "{answer:?}");
+            let response = query(&cluster[0], method, "/a?value=1");
+            assert!(is_not_capable(&response), "{response:?}");
         }
     }
     replace(&mut cluster, 2, false);
     cluster[2].wait_ready();
-    until("all members to have reported their level", SOON, || {
-        let answer = ask(&cluster[0], "PUT", "/a?value=1");
-        assert!(answer.status == 201 || is_not_capable(&answer), "{answer:?}");
-        (answer.status == 201).then_some(())
+    until("all members to have reported their level", WAIT_TIMEOUT, || {
+        let response = query(&cluster[0], "PUT", "/a?value=1");
+        assert!(response.status == 201 || is_not_capable(&response), "{response:?}");
+        (response.status == 201).then_some(())
     });
 
     // From now on an old member is refused, and says why.
     replace(&mut cluster, 1, true);
-    until("the old member to say that it is too old", SOON, || {
+    until("the old member to say that it is too old", WAIT_TIMEOUT, || {
         cluster[1].log().contains("runs an older version").then_some(())
     });
-    assert_eq!(ask(&cluster[0], "PUT", "/b?value=2").status, 201);
+    assert_eq!(query(&cluster[0], "PUT", "/b?value=2").status, 201);
     load.wait_acknowledged(50);
     replace(&mut cluster, 1, false);
     cluster[1].wait_ready();
     for member in 0..3 {
-        let answer = ask(&cluster[member], "GET", "/b?quorum=true");
-        assert!(answer.text().contains(r#""value":"2""#), "{answer:?}");
+        let response = query(&cluster[member], "GET", "/b?quorum=true");
+        assert!(response.text().contains(r#""value":"2""#), "{response:?}");
     }
     load.finish().check();
     cluster.wait_equal();
 }
 
-/// Indexes, history and TTLs go on after a kill, and after a change of the leader.
+/// Indexes, history and TTLs continue after a kill, and after a change of the leader.
 #[test]
 fn keys_outlive_their_leader() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
-    until("the members to have reported their level", SOON, || {
-        (ask(&cluster[leader], "PUT", "/long?value=1&ttl=500").status == 201).then_some(())
+    until("the members to have reported their level", WAIT_TIMEOUT, || {
+        (query(&cluster[leader], "PUT", "/long?value=1&ttl=500").status == 201).then_some(())
     });
     let begun = Instant::now();
-    assert_eq!(ask(&cluster[leader], "PUT", "/short?value=1&ttl=4").status, 201);
-    let index = |answer: &Answer| answer.header("x-etcd-index").unwrap().parse::<u64>().unwrap();
-    let before = index(&ask(&cluster[leader], "GET", "/short"));
+    assert_eq!(query(&cluster[leader], "PUT", "/short?value=1&ttl=4").status, 201);
+    let index = |response: &Response| response.header("x-etcd-index").unwrap().parse::<u64>().unwrap();
+    let before = index(&query(&cluster[leader], "GET", "/short"));
     cluster[leader].kill();
     let next = cluster.wait_leader();
-    let written = ask(&cluster[next], "PUT", "/after?value=1");
+    let written = query(&cluster[next], "PUT", "/after?value=1");
     assert_eq!((written.status, index(&written)), (201, before + 1));
-    let past = ask(&cluster[next], "GET", &format!("/short?wait=true&waitIndex={before}"));
+    let past = query(&cluster[next], "GET", &format!("/short?wait=true&waitIndex={before}"));
     assert!(past.text().contains(r#""action":"set""#), "{past:?}");
-    let ended = ask(
+    let ended = query(
         &cluster[next],
         "GET",
         &format!("/short?wait=true&waitIndex={}", before + 1),
@@ -127,8 +128,8 @@ fn keys_outlive_their_leader() {
     assert!(begun.elapsed() >= Duration::from_secs(4), "after {:?}", begun.elapsed());
     cluster[leader].restart();
     for member in 0..3 {
-        assert_eq!(ask(&cluster[member], "GET", "/short?quorum=true").status, 404);
-        let long = ask(&cluster[member], "GET", "/long?quorum=true").text();
+        assert_eq!(query(&cluster[member], "GET", "/short?quorum=true").status, 404);
+        let long = query(&cluster[member], "GET", "/long?quorum=true").text();
         let ttl = long
             .split(r#""ttl":"#)
             .nth(1)
@@ -138,38 +139,38 @@ fn keys_outlive_their_leader() {
     }
 }
 
-/// Clients that wait go on at another member when theirs is killed. Each gets every event once.
+/// Clients that wait continue at another member when theirs is killed. Each gets every event once.
 #[test]
 fn waiting_clients_miss_nothing_when_members_die() {
     const EVENTS: u64 = 300;
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
-    until("the members to have reported their level", SOON, || {
-        (ask(&cluster[leader], "PUT", "/first?value=1").status == 201).then_some(())
+    until("the members to have reported their level", WAIT_TIMEOUT, || {
+        (query(&cluster[leader], "PUT", "/first?value=1").status == 201).then_some(())
     });
     let addresses: Vec<_> = (0..3).map(|member| cluster[member].address()).collect();
-    let first = ask(&cluster[leader], "GET", "/first");
+    let first = query(&cluster[leader], "GET", "/first");
     let first: u64 = first.header("x-etcd-index").unwrap().parse().unwrap();
     let last = first + EVENTS;
-    let deadline = Instant::now() + 2 * SOON;
+    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let send = |turn: u64, method: &str, target: &str| {
         assert!(Instant::now() < deadline, "{method} {target} gets no answer");
         let address = addresses[turn as usize % 3];
-        let answer = request(address, method, target, &[], b"").ok();
-        let answer = answer.filter(|answer| answer.status < 300);
-        if answer.is_none() {
+        let response = request(address, method, target, &[], b"").ok();
+        let response = response.filter(|response| response.status < 300);
+        if response.is_none() {
             std::thread::sleep(Duration::from_millis(20));
         }
-        answer
+        response
     };
     let wait = |mut turn: u64| {
         for index in first + 1..=last {
             let target = format!("/v2/keys/?wait=true&recursive=true&waitIndex={index}");
             let event = loop {
-                let answer = send(turn, "GET", &target).map(|answer| answer.text());
-                // The member may end while the client waits. Then the answer is empty.
-                match answer.and_then(|text| serde_json::from_str::<serde_json::Value>(&text).ok()) {
+                let response = send(turn, "GET", &target).map(|response| response.text());
+                // The member may end while the client waits. Then the response is empty.
+                match response.and_then(|text| serde_json::from_str::<serde_json::Value>(&text).ok()) {
                     Some(event) => break event,
                     None => turn += 1,
                 }
@@ -182,9 +183,9 @@ fn waiting_clients_miss_nothing_when_members_die() {
             scope.spawn(move || wait(client));
         }
         scope.spawn(|| {
-            let index_now = |answer: Answer| answer.header("x-etcd-index").unwrap().parse::<u64>().unwrap();
+            let index_now = |response: Response| response.header("x-etcd-index").unwrap().parse::<u64>().unwrap();
             let mut turn = 0;
-            // A write whose answer is lost may have been executed, so the index tells when there are enough.
+            // A write whose response is lost may have been executed, so the index tells when there are enough.
             while send(turn, "PUT", "/v2/keys/seen/key?value=1").map_or(0, index_now) < last {
                 turn += 1;
                 std::thread::sleep(Duration::from_millis(5));
@@ -202,7 +203,7 @@ fn waiting_clients_miss_nothing_when_members_die() {
 
 fn begin_wait(address: SocketAddr, query: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     write!(
         stream,
         "GET /v2/keys/seen?wait=true{query} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
@@ -211,18 +212,18 @@ fn begin_wait(address: SocketAddr, query: &str) -> TcpStream {
     stream
 }
 
-/// Many clients wait for one key, and one of them does not read. Each of the others gets its event. A large answer is
+/// Many clients wait for one key, and one of them does not read. Each of the others gets its event. A large response is
 /// complete although it is sent in parts.
 #[test]
 fn many_clients_wait_and_read() {
     let waiting = crate::support::raise_file_limit().min(20_000) / 2;
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(Config::new(binary(), dir.path()));
     let address = node.address();
     let stuck = begin_wait(address, "&stream=true&recursive=true");
     let clients: Vec<_> = (0..waiting).map(|_| begin_wait(address, "")).collect();
-    until("all clients to wait", SOON, || {
+    until("all clients to wait", WAIT_TIMEOUT, || {
         let stats = quorate_kit::http::get(address, "/v2/stats/store").unwrap().text();
         let all = format!(r#""watchers":{}}}"#, waiting + 1);
         stats.contains(&all).then_some(())
@@ -233,26 +234,26 @@ fn many_clients_wait_and_read() {
             let (node, value) = (&node, &value);
             scope.spawn(move || {
                 for key in 0..100 {
-                    let answer = ask(node, "PUT", &format!("/seen/{part}/{key}?value={value}"));
-                    assert_eq!(answer.status, 201);
+                    let response = query(node, "PUT", &format!("/seen/{part}/{key}?value={value}"));
+                    assert_eq!(response.status, 201);
                 }
             });
         }
     });
-    assert_eq!(ask(&node, "DELETE", "/seen?recursive=true&dir=true").status, 200);
+    assert_eq!(query(&node, "DELETE", "/seen?recursive=true&dir=true").status, 200);
     for mut client in clients {
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).unwrap();
         assert!(
-            answer.contains(r#"{"action":"delete","node":{"key":"/seen","dir":true"#),
-            "{answer}"
+            response.contains(r#"{"action":"delete","node":{"key":"/seen","dir":true"#),
+            "{response}"
         );
     }
     drop(stuck);
     for key in 0..400 {
-        assert_eq!(ask(&node, "PUT", &format!("/all/{key:03}?value={value}")).status, 201);
+        assert_eq!(query(&node, "PUT", &format!("/all/{key:03}?value={value}")).status, 201);
     }
-    let all = ask(&node, "GET", "?recursive=true").text();
+    let all = query(&node, "GET", "?recursive=true").text();
     let parsed: serde_json::Value = serde_json::from_str(&all).unwrap();
     let nodes = parsed["node"]["nodes"][0]["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 400);

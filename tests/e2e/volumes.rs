@@ -8,8 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_kit::tools::{self, require};
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
 use crate::support::{TestDir, binary};
 
@@ -75,7 +74,7 @@ fn is_closed(volume: &Path) {
 
 #[test]
 fn a_volume_of_roots_serves_another_user() {
-    let Some(()) = require(tools::Root) else { return };
+    requires!(Root, Etcd34);
     for (group, mode) in [(0, 0o777), (FS_GROUP, 0o2775), (0, 0o1777)] {
         let place = TestDir::new();
         let (config, volume) = on_volume(&place, group, mode);
@@ -102,7 +101,7 @@ fn a_volume_of_roots_serves_another_user() {
 
 #[test]
 fn what_a_neighbour_put_into_a_volume_is_refused() {
-    let Some(()) = require(tools::Root) else { return };
+    requires!(Root);
     type Exchange = fn(&Path);
     let exchanges: [(&str, Exchange); 3] = [
         ("member", |volume| {
@@ -126,9 +125,13 @@ fn what_a_neighbour_put_into_a_volume_is_refused() {
         node.terminate();
         exchange(&volume);
         node.relaunch();
-        assert_eq!(node.wait_end(Duration::from_secs(10)).code(), Some(1));
+        assert_eq!(node.wait_exit(Duration::from_secs(10)).code(), Some(1));
         let named = if named.is_empty() { volume } else { volume.join(named) };
-        let said = format!("{} belongs to user {NEIGHBOUR}", named.display());
-        assert!(node.log().contains(&said), "{said:?} is missing in: {}", node.log());
+        let printed = format!("{} belongs to user {NEIGHBOUR}", named.display());
+        assert!(
+            node.log().contains(&printed),
+            "{printed:?} is missing in: {}",
+            node.log()
+        );
     }
 }

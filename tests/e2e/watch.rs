@@ -75,15 +75,15 @@ async fn starved_watch_loses_nothing_silently() {
 
     let mut expected = first;
     loop {
-        let answer = next(&mut stream).await;
-        if answer.canceled {
+        let response = next(&mut stream).await;
+        if response.canceled {
             assert!(
-                answer.compact_revision > expected,
-                "cancelled at {expected} by {answer:?}"
+                response.compact_revision > expected,
+                "cancelled at {expected} by {response:?}"
             );
             return;
         }
-        for event in answer.events {
+        for event in response.events {
             let revision = event.kv.unwrap().mod_revision;
             assert_eq!(revision, expected, "an event is missing without a cancellation");
             expected += 1;
@@ -170,17 +170,17 @@ async fn future_watch_gets_no_notice() {
             "not a notice"
         );
     }
-    let ask = WatchRequest {
+    let query = WatchRequest {
         request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
     };
-    assert!(stream.send(&ask).await);
+    assert!(stream.send(&query).await);
     for _ in 0..4 {
         next(&mut clock).await;
     }
-    let heard = stream.next::<WatchResponse>(Duration::from_millis(100)).await;
+    let received = stream.next::<WatchResponse>(Duration::from_millis(100)).await;
     assert!(
-        heard.as_ref().is_err_and(quorate_kit::rpc::is_timeout),
-        "a watcher of a future revision got {heard:?}"
+        received.as_ref().is_err_and(quorate_kit::rpc::is_timeout),
+        "a watcher of a future revision got {received:?}"
     );
 }
 

@@ -6,15 +6,15 @@ use rcgen::{
     date_time_ymd,
 };
 
-use super::made::{Made, authority, child, version_1};
+use super::generate::{TestCertificate, authority, child, version_1};
 
 /// A certificate chain, the authorities that the servers trust for it, and in which roles it must be accepted.
 pub struct Case {
     pub name: &'static str,
     pub acceptance: Acceptance,
-    pub trusted: Vec<Made>,
+    pub trusted: Vec<TestCertificate>,
     /// The chain that is presented, with the leaf first.
-    pub shown: Vec<Made>,
+    pub shown: Vec<TestCertificate>,
 }
 
 /// Whether a server accepts the certificate from a client, from a member that connects, and from a member that the
@@ -43,7 +43,12 @@ type Change = fn(&mut CertificateParams);
 
 fn unchanged(_: &mut CertificateParams) {}
 
-fn case(name: &'static str, acceptance: Acceptance, trusted: Vec<Made>, shown: Vec<Made>) -> Case {
+fn case(
+    name: &'static str,
+    acceptance: Acceptance,
+    trusted: Vec<TestCertificate>,
+    shown: Vec<TestCertificate>,
+) -> Case {
     Case {
         name,
         acceptance,
@@ -88,7 +93,7 @@ fn single(name: &'static str, acceptance: Acceptance, change: Change) -> Case {
 }
 
 fn child_names() -> Vec<rcgen::SanType> {
-    CertificateParams::new(super::made::NAMES.map(str::to_owned))
+    CertificateParams::new(super::generate::NAMES.map(str::to_owned))
         .unwrap()
         .subject_alt_names
 }
@@ -243,7 +248,7 @@ fn chains() -> Vec<Case> {
     let unknown = authority("unknown", unchanged);
     let [by_unknown, by_crossed] = [&unknown, &crossed].map(|issuer| {
         let key = KeyPair::from_pem(&crossing_key()).unwrap();
-        super::made::issued(issuer, key, |params| {
+        super::generate::issued(issuer, key, |params| {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.distinguished_name.push(DnType::CommonName, "crossing");
         })
@@ -317,8 +322,8 @@ fn keys() -> Vec<Case> {
     kinds
         .map(|(name, kind)| {
             let key = || KeyPair::generate_for(kind).unwrap();
-            let root = super::made::self_signed(name, key(), unchanged);
-            let leaf = super::made::issued(&root, key(), unchanged);
+            let root = super::generate::self_signed(name, key(), unchanged);
+            let leaf = super::generate::issued(&root, key(), unchanged);
             case(name, ALL, vec![root], vec![leaf])
         })
         .into()

@@ -7,7 +7,7 @@ use quorate_types::proto::etcdserverpb::{
 };
 use tonic::Status;
 
-use super::{FENCE, FENCE_ID, Gathered, LIMIT, Side, WATCH, cancel, create, fence_put};
+use super::{FENCE, FENCE_ID, LIMIT, Side, WATCH, WatchResponses, cancel, create, fence_put};
 use crate::reply::{Reply, Seen};
 use crate::watchers::Watcher;
 
@@ -16,10 +16,10 @@ impl Side {
         &mut self,
         stream: usize,
         request: &WatchCreateRequest,
-        gathered: &mut Gathered,
+        collected: &mut WatchResponses,
     ) -> Result<Reply, Status> {
         self.send(stream, create(request.clone())).await?;
-        let created = self.read_until(stream, gathered, |answer| answer.created).await?;
+        let created = self.read_until(stream, collected, |response| response.created).await?;
         if created.canceled {
             return Ok(Reply::Watch(Vec::new()));
         }
@@ -28,7 +28,7 @@ impl Side {
         self.streams[stream].watchers.insert(created.watch_id, watcher);
         self.unsettled |= historical;
         if doomed {
-            self.read_until(stream, gathered, |answer| answer.canceled).await?;
+            self.read_until(stream, collected, |response| response.canceled).await?;
         }
         Ok(Reply::Watch(Vec::new()))
     }
@@ -37,7 +37,7 @@ impl Side {
         &mut self,
         stream: usize,
         request: WatchCancelRequest,
-        gathered: &mut Gathered,
+        collected: &mut WatchResponses,
     ) -> Result<Reply, Status> {
         if self.streams[stream].call.is_none() {
             return Ok(Reply::Nothing);
@@ -51,19 +51,19 @@ impl Side {
         )
         .await?;
         if known {
-            self.read_until(stream, gathered, |answer| answer.canceled).await?;
+            self.read_until(stream, collected, |response| response.canceled).await?;
         }
-        // The server does not answer for an unknown id. A wrong answer would show at the next read from the stream.
+        // The server does not respond for an unknown id. A wrong response would show at the next read from the stream.
         Ok(Reply::Watch(Vec::new()))
     }
 
-    /// Requests progress. The server may answer or not, so a fence after the request shows which it did.
-    pub(super) async fn progress(&mut self, stream: usize, gathered: &mut Gathered) -> Result<Reply, Status> {
+    /// Requests progress. The server may respond or not, so a fence after the request shows which it did.
+    pub(super) async fn progress(&mut self, stream: usize, collected: &mut WatchResponses) -> Result<Reply, Status> {
         if self.streams[stream].call.is_none() {
             return Ok(Reply::Nothing);
         }
         if self.unsettled {
-            self.fence(stream, true, gathered).await?;
+            self.fence(stream, true, collected).await?;
             self.unsettled = false;
         }
         let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
@@ -74,14 +74,19 @@ impl Side {
             },
         )
         .await?;
-        self.fence(stream, false, gathered).await?;
+        self.fence(stream, false, collected).await?;
         Ok(Reply::Watch(Vec::new()))
     }
 
-    /// Creates a watcher on the stream, writes its key, and waits for the event. The server has then answered all
+    /// Creates a watcher on the stream, writes its key, and waits for the event. The server has then responded to all
     /// earlier requests on the stream. With `catch_up`, the write comes first and the watcher starts at its revision.
     /// Its event then shows that all earlier watchers have caught up too.
-    pub(super) async fn fence(&mut self, stream: usize, catch_up: bool, gathered: &mut Gathered) -> Result<(), Status> {
+    pub(super) async fn fence(
+        &mut self,
+        stream: usize,
+        catch_up: bool,
+        collected: &mut WatchResponses,
+    ) -> Result<(), Status> {
         self.fences += 1;
         let watch_id = FENCE_ID + self.fences;
         let mut request = WatchCreateRequest {
@@ -94,29 +99,31 @@ impl Side {
             self.advance(put.header.as_ref()).await?;
             request.start_revision = self.revision;
         }
-        let control = gathered.control.len();
+        let control = collected.control.len();
         self.send(stream, create(request.clone())).await?;
-        self.read_until(stream, gathered, |answer| answer.created && answer.watch_id == watch_id)
-            .await?;
+        self.read_until(stream, collected, |response| {
+            response.created && response.watch_id == watch_id
+        })
+        .await?;
         let watcher = Watcher::new(&request, self.recorded.len(), self.revision, self.compacted);
         self.streams[stream].watchers.insert(watch_id, watcher);
         if !catch_up {
             let put: PutResponse = self.rpc.unary("/etcdserverpb.KV/Put", &fence_put()).await?;
             self.advance(put.header.as_ref()).await?;
         }
-        self.settle(gathered).await;
+        self.settle(collected).await;
         self.send(stream, cancel(watch_id)).await?;
-        self.read_until(stream, gathered, |answer| {
-            answer.canceled && answer.watch_id == watch_id
+        self.read_until(stream, collected, |response| {
+            response.canceled && response.watch_id == watch_id
         })
         .await?;
         self.streams[stream].watchers.remove(&watch_id);
         let mut at = 0;
-        gathered.control.retain(|answer| {
+        collected.control.retain(|response| {
             at += 1;
-            at <= control || answer.watch_id != watch_id
+            at <= control || response.watch_id != watch_id
         });
-        gathered.seen.remove(&(stream, watch_id));
+        collected.seen.remove(&(stream, watch_id));
         Ok(())
     }
 
@@ -137,47 +144,47 @@ impl Side {
     async fn read_until(
         &mut self,
         stream: usize,
-        gathered: &mut Gathered,
+        collected: &mut WatchResponses,
         fits: impl Fn(&WatchResponse) -> bool,
     ) -> Result<WatchResponse, Status> {
         loop {
-            if let Some(answer) = self.read(stream, gathered).await?
-                && fits(&answer)
+            if let Some(response) = self.read(stream, collected).await?
+                && fits(&response)
             {
-                return Ok(answer);
+                return Ok(response);
             }
         }
     }
 
     /// Reads one response. Returns it if it has no events, and otherwise checks its events.
-    async fn read(&mut self, stream: usize, gathered: &mut Gathered) -> Result<Option<WatchResponse>, Status> {
+    async fn read(&mut self, stream: usize, collected: &mut WatchResponses) -> Result<Option<WatchResponse>, Status> {
         let open = &mut self.streams[stream];
         let Some(call) = &mut open.call else {
             return Err(Status::internal("no watch stream is open"));
         };
-        let Some(answer) = call.next::<WatchResponse>(LIMIT).await? else {
+        let Some(response) = call.next::<WatchResponse>(LIMIT).await? else {
             return Err(Status::internal("the watch stream ended"));
         };
-        if answer.events.is_empty() {
-            gathered.control.push(answer.clone());
-            return Ok(Some(answer));
+        if response.events.is_empty() {
+            collected.control.push(response.clone());
+            return Ok(Some(response));
         }
-        let header = answer.header.as_ref().map_or(0, |header| header.revision);
-        let watch_id = answer.watch_id;
+        let header = response.header.as_ref().map_or(0, |header| header.revision);
+        let watch_id = response.watch_id;
         let Some(watcher) = open.watchers.get_mut(&watch_id) else {
-            gathered.broken.push(format!(
-                "events for watcher {watch_id}, which does not exist: {answer:?}"
+            collected.broken.push(format!(
+                "events for watcher {watch_id}, which does not exist: {response:?}"
             ));
             return Ok(None);
         };
         watcher.look(&self.recorded);
-        for event in answer.events {
+        for event in response.events {
             if let Err(why) = watcher.came(&event, header) {
-                gathered
+                collected
                     .broken
                     .push(format!("watcher {watch_id} of stream {stream}: {why}"));
             }
-            gathered.seen.entry((stream, watch_id)).or_default().push(Seen {
+            collected.seen.entry((stream, watch_id)).or_default().push(Seen {
                 stream,
                 watch_id,
                 header,
@@ -188,7 +195,7 @@ impl Side {
     }
 
     /// Waits until every watcher has got all its events.
-    pub(super) async fn settle(&mut self, gathered: &mut Gathered) {
+    pub(super) async fn settle(&mut self, collected: &mut WatchResponses) {
         for stream in 0..self.streams.len() {
             loop {
                 let open = &mut self.streams[stream];
@@ -199,11 +206,11 @@ impl Side {
                     break;
                 };
                 let missing = format!("watcher {id} of stream {stream} still waits for {}", late.missing());
-                match self.read(stream, gathered).await {
-                    Ok(_) if gathered.broken.is_empty() => {}
+                match self.read(stream, collected).await {
+                    Ok(_) if collected.broken.is_empty() => {}
                     Ok(_) => return,
                     Err(status) => {
-                        gathered.broken.push(format!("{missing}: {}", status.message()));
+                        collected.broken.push(format!("{missing}: {}", status.message()));
                         return;
                     }
                 }

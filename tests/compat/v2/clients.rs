@@ -1,12 +1,12 @@
-//! Programs that were written for etcd's v2 API, and Patroni with both APIs, unmodified: what they return, print and raise
-//! is the same on both servers. The scripts in `clients/` use them as their users do, and print what they see.
+//! Programs that were written for etcd's v2 API, and Patroni with both APIs, unmodified: what they return, print and
+//! raise is the same on both servers. The scripts in `clients/` use them as their users do, and print what they see.
 
 use std::process::{Command, Output, Stdio};
 
 use quorate_kit::tools::{Tool, require};
 use quorate_kit::{Config, Node};
 
-use super::{Ask, Side, Two, contest};
+use super::{Call, Side, Sides, servers};
 
 /// Debian's own Python, which finds Debian's packages. Another one may come first in `PATH`.
 const PYTHON: &str = "/usr/bin/python3";
@@ -29,16 +29,16 @@ fn patroni_sees_no_difference_in_the_v3_api() {
 /// etcd is a client of this API, too: new members can find each other through keys.
 #[test]
 fn new_members_of_an_etcd_cluster_find_each_other() {
-    let Some(contest) = contest() else {
+    let Some(servers) = servers() else {
         return;
     };
-    let mut side = Side::start(&contest.ours);
-    let size = Ask::new("PUT", "/v2/keys/discovery/token/_config/size").form("value=2");
-    side.ask(&size);
+    let mut side = Side::start(&servers.ours);
+    let size = Call::new("PUT", "/v2/keys/discovery/token/_config/size").form("value=2");
+    side.query(&size);
     let discovery = format!("--discovery={}/v2/keys/discovery/token", side.node.config.client_url());
     let dir = tempfile::tempdir().unwrap();
     let mut members = ["one", "two"].map(|name| {
-        let mut config = Config::new(contest.oracle.clone(), dir.path());
+        let mut config = Config::new(servers.oracle.clone(), dir.path());
         config.name = name.to_owned();
         // They must not know each other in advance.
         Node::launch(config.flag("--initial-cluster=").flag(&discovery))
@@ -68,20 +68,20 @@ impl Tool for PythonModule<'_> {
 
 /// Runs a script on both servers and compares the output. It needs `module`, which is in Debian's `package`.
 fn agree(script: &str, module: &str, package: &str) {
-    let Some(contest) = contest() else {
+    let Some(servers) = servers() else {
         return;
     };
     let Some(()) = require(PythonModule { module, package }) else {
         return;
     };
-    let two = Two::start(&contest);
+    let two = Sides::start(&servers);
     let running = [&two.ours, &two.etcd].map(|side| start(script, side));
     let [ours, etcd] = running.map(|running| running.join().unwrap());
     for (server, seen) in [("ours", &ours), ("etcd", &etcd)] {
-        let (said, errors) = (text(&seen.stdout), text(&seen.stderr));
+        let (printed, errors) = (text(&seen.stdout), text(&seen.stderr));
         assert!(
             seen.status.success(),
-            "{script} on {server}: {}\n{said}\n{errors}",
+            "{script} on {server}: {}\n{printed}\n{errors}",
             seen.status
         );
     }

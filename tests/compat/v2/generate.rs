@@ -1,10 +1,10 @@
-//! Random sequences of requests for a few keys. Half of the requests meet a key in a state that matters to them, because
-//! there are so few.
+//! Random sequences of requests for a few keys. Half of the requests meet a key in a state that matters to them,
+//! because there are so few.
 
-use super::Ask;
+use super::Call;
 
 pub enum Step {
-    Ask(Ask),
+    Call(Call),
     /// A client begins to wait.
     Wait(String),
 }
@@ -41,7 +41,7 @@ pub fn sequence(seed: u64, operations: usize, first: u64) -> impl Iterator<Item 
             waits += 1;
             return Step::Wait(wait(&mut dice));
         }
-        Step::Ask(ask(&mut dice, first + done as u64))
+        Step::Call(query(&mut dice, first + done as u64))
     })
 }
 
@@ -67,7 +67,7 @@ fn wait(dice: &mut Dice) -> String {
 }
 
 /// `index` is about the present one.
-fn ask(dice: &mut Dice, index: u64) -> Ask {
+fn query(dice: &mut Dice, index: u64) -> Call {
     let path = path(dice);
     let mut fields = Vec::new();
     let verb = dice.one(&["PUT", "PUT", "PUT", "PUT", "POST", "DELETE", "GET", "GET", "HEAD"]);
@@ -77,7 +77,7 @@ fn ask(dice: &mut Dice, index: u64) -> Ask {
         if dice.below(5) == 0 {
             fields.push(format!("quorum={}", dice.flag()));
         }
-        return Ask::new(verb, format!("/v2/keys{path}?{}", fields.join("&")));
+        return Call::new(verb, format!("/v2/keys{path}?{}", fields.join("&")));
     }
     let ttl = dice.below(5) == 0;
     let refresh = dice.below(if ttl { 3 } else { 40 }) == 0;
@@ -122,7 +122,7 @@ fn ask(dice: &mut Dice, index: u64) -> Ask {
     }
     let in_query = verb == "DELETE" || dice.below(3) == 0;
     match in_query {
-        true => Ask::new(verb, format!("/v2/keys{path}?{}", fields.join("&"))),
-        false => Ask::new(verb, format!("/v2/keys{path}")).form(fields.join("&")),
+        true => Call::new(verb, format!("/v2/keys{path}?{}", fields.join("&"))),
+        false => Call::new(verb, format!("/v2/keys{path}")).form(fields.join("&")),
     }
 }

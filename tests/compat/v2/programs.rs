@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_kit::etcdctl::program;
 
-use super::{Side, Two};
+use super::{Side, Sides};
 
 const COMMANDS: &[&str] = &[
     "mk /first 1",
@@ -52,7 +52,7 @@ const COMMANDS: &[&str] = &[
     "member remove 12",
 ];
 
-pub fn agree(two: &mut Two) {
+pub fn agree(two: &mut Sides) {
     for command in COMMANDS {
         let [ours, etcd] = [&two.ours, &two.etcd].map(|side| run(side, &command.split(' ').collect::<Vec<_>>()));
         assert_eq!(ours, etcd, "etcdctl {command}");

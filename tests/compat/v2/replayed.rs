@@ -1,19 +1,19 @@
-//! What well-known programs send that Debian does not have: the same requests in the same order, with the headers and
-//! the encoding of each program. The answers must be the same on both servers.
+//! Replays well-known programs that Debian does not have: the same requests in the same order, with the headers and
+//! the encoding of each program. The responses must be the same on both servers.
 //!
 //! etcd lists a directory in a random order, unless it is asked to sort. So a list that is not sorted has only one
 //! entry here.
 
 use quorate_kit::wait;
 
-use super::{Ask, LIMIT, Two, programs};
+use super::{Call, LIMIT, Sides, programs};
 
 struct Program {
     name: &'static str,
     headers: &'static [(&'static str, &'static str)],
     /// The `Content-Type` that it sends with these methods, also without a body.
     typed: (&'static [&'static str], &'static str),
-    /// `METHOD target [| body]`. A `WAIT` is a `GET` whose answer comes later, on a connection of its own. In a target,
+    /// `METHOD target [| body]`. A `WAIT` is a `GET` whose response comes later, on a connection of its own. In a target,
     /// `waitIndex=first` is the index of the program's first write, and `first+1` the one after it.
     requests: &'static str,
 }
@@ -178,7 +178,7 @@ GET /v2/keys/n
     },
 ];
 
-pub fn agree(two: &mut Two) {
+pub fn agree(two: &mut Sides) {
     for program in PROGRAMS {
         let first = two.ours.index() + 1;
         for line in program.requests.lines().filter(|line| !line.is_empty()) {
@@ -187,7 +187,7 @@ pub fn agree(two: &mut Two) {
             let target = with_index(target, first);
             let outcome = match method {
                 "WAIT" => two.wait(&target),
-                _ => ask(two, &program.ask(method, target, body)),
+                _ => query(two, &program.query(method, target, body)),
             };
             outcome
                 .unwrap_or_else(|differs| panic!("the servers disagree on a request of {}\n{differs}", program.name));
@@ -195,37 +195,37 @@ pub fn agree(two: &mut Two) {
         // Before the comparison, because two servers that say nothing are equal, too.
         let waits = &mut two.ours.waits;
         wait::until("an answer for all that wait", LIMIT, || {
-            waits.iter_mut().all(|wait| !wait.heard().is_empty()).then_some(())
+            waits.iter_mut().all(|wait| !wait.received().is_empty()).then_some(())
         });
-        let heard = two.end_waits();
-        heard.unwrap_or_else(|differs| panic!("{} hears something else\n{differs}", program.name));
+        let received = two.end_waits();
+        received.unwrap_or_else(|differs| panic!("{} hears something else\n{differs}", program.name));
     }
 }
 
 impl Program {
-    fn ask(&self, method: &str, target: String, body: &str) -> Ask {
+    fn query(&self, method: &str, target: String, body: &str) -> Call {
         let methods = ["GET", "PUT", "POST", "DELETE"];
         let method = methods.into_iter().find(|known| *known == method).unwrap();
-        let mut ask = Ask::new(method, target);
+        let mut query = Call::new(method, target);
         let headers = self.headers.iter().map(|(name, value)| (*name, (*value).to_owned()));
-        ask.headers.extend(headers);
+        query.headers.extend(headers);
         if self.typed.0.contains(&method) {
-            ask.headers.push(("Content-Type", self.typed.1.to_owned()));
+            query.headers.push(("Content-Type", self.typed.1.to_owned()));
         }
-        ask.body = body.into();
-        ask
+        query.body = body.into();
+        query
     }
 }
 
-/// Compares the answers without the addresses and ids of the members.
-fn ask(two: &mut Two, ask: &Ask) -> Result<(), String> {
+/// Compares the responses without the addresses and ids of the members.
+fn query(two: &mut Sides, query: &Call) -> Result<(), String> {
     let [ours, etcd] = [&mut two.ours, &mut two.etcd].map(|side| {
-        let answer = side.ask(ask);
-        programs::without_addresses(side, answer.shown())
+        let response = side.query(query);
+        programs::without_addresses(side, response.shown())
     });
     match ours == etcd {
         true => Ok(()),
-        false => Err(format!("{ask:?}\n  ours {ours}\n  etcd {etcd}")),
+        false => Err(format!("{query:?}\n  ours {ours}\n  etcd {etcd}")),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Ask, Two};
+use super::{Call, Sides};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -124,7 +124,7 @@ PATCH /v2/members
 POST /v2/members | x
 ";
 
-fn parse(line: &str) -> Ask {
+fn parse(line: &str) -> Call {
     let (request, form) = match line.split_once(" | ") {
         Some((request, form)) => (request, Some(form.replace(' ', "+"))),
         None => (line, None),
@@ -132,26 +132,26 @@ fn parse(line: &str) -> Ask {
     let (method, target) = request.split_once(' ').unwrap();
     let methods = ["GET", "PUT", "POST", "DELETE", "HEAD", "PATCH", "OPTIONS"];
     let method = methods.into_iter().find(|known| *known == method).unwrap();
-    let ask = Ask::new(method, target);
+    let query = Call::new(method, target);
     match form {
-        Some(form) => ask.form(form),
-        None => ask,
+        Some(form) => query.form(form),
+        None => query,
     }
 }
 
-fn typed(kind: &str, body: &str, mut ask: Ask) -> Ask {
-    ask.headers.push(("Content-Type", kind.to_owned()));
-    ask.body = body.into();
-    ask
+fn typed(kind: &str, body: &str, mut query: Call) -> Call {
+    query.headers.push(("Content-Type", kind.to_owned()));
+    query.body = body.into();
+    query
 }
 
-pub fn agree(two: &mut Two) -> Result<(), String> {
+pub fn agree(two: &mut Sides) -> Result<(), String> {
     let lines = TOUR.lines().chain(EDGES.lines()).filter(|line| !line.is_empty());
-    let differ: Vec<_> = lines.filter_map(|line| two.ask(&parse(line)).err()).collect();
+    let differ: Vec<_> = lines.filter_map(|line| two.query(&parse(line)).err()).collect();
     if !differ.is_empty() {
         return Err(differ.join("\n"));
     }
-    let put = || Ask::new("PUT", "/v2/keys/b");
+    let put = || Call::new("PUT", "/v2/keys/b");
     for (kind, body) in [
         ("application/json", r#"{"value":"x"}"#),
         ("x/", "value=1"),
@@ -162,7 +162,7 @@ pub fn agree(two: &mut Two) -> Result<(), String> {
         (FORM, "value=1;ttl=2"),
         ("application/x-www-form-urlencoded; charset=utf-8", "value=1"),
     ] {
-        two.ask(&typed(kind, body, put()))?;
+        two.query(&typed(kind, body, put()))?;
     }
     for (method, target) in [("POST", "/v2/members"), ("PUT", "/v2/members/12")] {
         for body in [
@@ -177,25 +177,25 @@ pub fn agree(two: &mut Two) -> Result<(), String> {
             r#"{"peerURLs":["http://a"]}"#,
             r#"{"peerURLs":["http://a:1/x"]}"#,
         ] {
-            two.ask(&typed(
+            two.query(&typed(
                 "application/json; charset=utf-8",
                 body,
-                Ask::new(method, target),
+                Call::new(method, target),
             ))?;
         }
     }
     for bytes in [(10 << 20) - 40, 10 << 20] {
         let value = "v".repeat(bytes);
-        two.ask(&put().form(format!("value={value}&noValueOnSuccess=true")))?;
+        two.query(&put().form(format!("value={value}&noValueOnSuccess=true")))?;
     }
-    two.ask(&put().form("value=small&noValueOnSuccess=1"))?;
+    two.query(&put().form("value=small&noValueOnSuccess=1"))?;
     waits(two)?;
     expiry(two)?;
     history(two)
 }
 
 /// Clients that wait get the first event that concerns them, also from the past.
-fn waits(two: &mut Two) -> Result<(), String> {
+fn waits(two: &mut Sides) -> Result<(), String> {
     let index = two.ours.index();
     for line in [
         "PUT /v2/keys/w/a | value=1",
@@ -204,7 +204,7 @@ fn waits(two: &mut Two) -> Result<(), String> {
         "PUT /v2/keys/w/b | value=2",
         "DELETE /v2/keys/w?recursive=true",
     ] {
-        two.ask(&parse(line))?;
+        two.query(&parse(line))?;
     }
     for (path, recursive) in [("w/a", false), ("w", true), ("w", false), ("w/b", false), ("", true)] {
         for since in index + 1..index + 6 {
@@ -217,13 +217,13 @@ fn waits(two: &mut Two) -> Result<(), String> {
     two.wait(&format!("/v2/keys/w/a?wait=true&waitIndex={later}"))?;
     two.wait("/v2/keys/w?wait=true&recursive=true&stream=true")?;
     for value in 0..4 {
-        two.ask(&parse(&format!("PUT /v2/keys/w/a | value={value}")))?;
+        two.query(&parse(&format!("PUT /v2/keys/w/a | value={value}")))?;
     }
     two.end_waits()
 }
 
-/// What has a TTL expires on both servers, in the same order and with the same indexes.
-fn expiry(two: &mut Two) -> Result<(), String> {
+/// Keys with a TTL expire on both servers, in the same order and with the same indexes.
+fn expiry(two: &mut Sides) -> Result<(), String> {
     for target in ["e?recursive=true&stream=true", "e/soon/in?stream=true", "e/late?"] {
         two.wait(&format!("/v2/keys/{target}&wait=true").replace("?&", "?"))?;
     }
@@ -233,21 +233,21 @@ fn expiry(two: &mut Two) -> Result<(), String> {
         "PUT /v2/keys/e/late | value=1&ttl=2",
         "PUT /v2/keys/e/now | value=1&ttl=0",
     ] {
-        two.ask(&parse(line))?;
+        two.query(&parse(line))?;
     }
     std::thread::sleep(Duration::from_millis(3200));
-    two.ask(&parse("GET /v2/keys/e?recursive=true&sorted=true"))?;
+    two.query(&parse("GET /v2/keys/e?recursive=true&sorted=true"))?;
     two.end_waits()
 }
 
 /// Only the last thousand events are known.
-fn history(two: &mut Two) -> Result<(), String> {
+fn history(two: &mut Sides) -> Result<(), String> {
     let first = two.ours.index();
     for _ in 0..1001 {
-        two.ask(&parse("PUT /v2/keys/many | value=1"))?;
+        two.query(&parse("PUT /v2/keys/many | value=1"))?;
     }
     for since in [1, first, first + 1] {
-        two.ask(&Ask::new("GET", format!("/v2/keys/many?wait=true&waitIndex={since}")))?;
+        two.query(&Call::new("GET", format!("/v2/keys/many?wait=true&waitIndex={since}")))?;
     }
     two.wait(&format!("/v2/keys/many?wait=true&waitIndex={}", first + 2))?;
     two.end_waits()

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Ask, Two};
+use super::{Call, Sides};
 
 /// `USER:PASSWORD METHOD target [| body]`, in order; `-` is a caller without a user. `ALIGN` brings both servers to the
 /// same index, because in etcd changes of users and roles have an index, too.
@@ -116,7 +116,7 @@ ALIGN
 - DELETE /v2/keys/b?recursive=true
 "#;
 
-pub fn agree(two: &mut Two) -> Result<(), String> {
+pub fn agree(two: &mut Sides) -> Result<(), String> {
     let differ: Vec<_> = SCRIPT
         .lines()
         .filter(|line| !line.is_empty())
@@ -125,7 +125,7 @@ pub fn agree(two: &mut Two) -> Result<(), String> {
                 align(two);
                 None
             }
-            line => two.ask(&parse(line)).err(),
+            line => two.query(&parse(line)).err(),
         })
         .collect();
     match differ.is_empty() {
@@ -134,45 +134,45 @@ pub fn agree(two: &mut Two) -> Result<(), String> {
     }
 }
 
-fn parse(line: &str) -> Ask {
+fn parse(line: &str) -> Call {
     let (request, body) = line.split_once(" | ").unwrap_or((line, ""));
     let mut words = request.split(' ');
     let mut word = || words.next().unwrap();
     let (user, method, target) = (word(), word(), word());
     let methods = ["GET", "PUT", "POST", "DELETE", "HEAD"];
     let method = methods.into_iter().find(|known| *known == method).unwrap();
-    let mut ask = Ask::new(method, target);
+    let mut query = Call::new(method, target);
     if target.starts_with("/v2/keys") && !body.is_empty() {
-        ask = ask.form(body);
+        query = query.form(body);
     } else {
-        ask.body = body.into();
+        query.body = body.into();
     }
     if user != "-" {
         let credentials = format!("Basic {}", STANDARD.encode(user));
-        ask.headers.push(("Authorization", credentials));
+        query.headers.push(("Authorization", credentials));
     }
-    ask
+    query
 }
 
-fn align(two: &mut Two) {
+fn align(two: &mut Sides) {
     let write = parse("root:secret PUT /v2/keys/aligned | value=1");
     let mut indexes = [0, 0];
     while indexes[0] != indexes[1] || indexes[0] == 0 {
         for (index, side) in indexes.iter_mut().zip([&mut two.ours, &mut two.etcd]) {
-            let answer = side.ask(&parse("root:secret GET /v2/keys"));
-            *index = answer.header("x-etcd-index").unwrap().parse().unwrap();
+            let response = side.query(&parse("root:secret GET /v2/keys"));
+            *index = response.header("x-etcd-index").unwrap().parse().unwrap();
         }
         let behind = match indexes[0] < indexes[1] {
             true => &mut two.ours,
             false => &mut two.etcd,
         };
         for _ in 0..u64::abs_diff(indexes[0], indexes[1]) {
-            assert!(behind.ask(&write).status < 300);
+            assert!(behind.query(&write).status < 300);
         }
     }
     // Both have written the key last at the same index now, and neither has it.
     for side in [&mut two.ours, &mut two.etcd] {
-        side.ask(&write);
-        side.ask(&parse("root:secret DELETE /v2/keys/aligned"));
+        side.query(&write);
+        side.query(&parse("root:secret DELETE /v2/keys/aligned"));
     }
 }

@@ -1,3 +1,4 @@
+use quorate_kit::requires;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 use super::members;
@@ -5,6 +6,7 @@ use super::members;
 /// `openssl req -x509` makes such a certificate: it is its own CA, and serves as server and as client certificate.
 #[test]
 fn three_members_share_one_certificate_that_signed_itself() {
+    requires!(Etcd34);
     let dir = tempfile::tempdir().unwrap();
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();

@@ -2,16 +2,16 @@
 
 use quorate_kit::background::wait_for;
 use quorate_kit::rpc::LIMIT;
-use quorate_kit::{Cluster, Etcdctl, Load, Rpc, wait};
+use quorate_kit::{Cluster, Etcdctl, Load, Rpc, requires, wait};
 use quorate_types::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
 };
 use quorate_types::proto::grpc::health::v1::health_check_response::ServingStatus;
 use quorate_types::proto::grpc::health::v1::{HealthCheckRequest, HealthCheckResponse};
 
-use super::{ask, members};
+use super::{members, query};
+use crate::concurrency;
 use crate::support::COMPACT;
-use crate::turn;
 
 /// For each member, the size of its store file and how much of it is in use, in bytes.
 fn sizes(cluster: &mut Cluster) -> Vec<(i64, i64)> {
@@ -23,11 +23,12 @@ fn sizes(cluster: &mut Cluster) -> Vec<(i64, i64)> {
     members.into_iter().map(of).collect()
 }
 
-/// `etcdctl defrag` shrinks the members' files one after the other while clients go on working. A member that is killed
-/// during a defragmentation, or right after it, has lost nothing when it starts again.
+/// `etcdctl defrag` shrinks the members' files one after the other while clients continue working. A member that is
+/// killed during a defragmentation, or right after it, has lost nothing when it starts again.
 #[test]
 fn members_are_defragmented_under_load() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
     let client = cluster.client_of(&[leader]);
@@ -42,7 +43,7 @@ fn members_are_defragmented_under_load() {
     load.wait_acknowledged(50);
     let physical = true;
     let compact = CompactionRequest { revision, physical };
-    let _: CompactionResponse = ask(&cluster[leader].rpc(), COMPACT, &compact).unwrap();
+    let _: CompactionResponse = query(&cluster[leader].rpc(), COMPACT, &compact).unwrap();
     wait::until("members to have compacted", super::millis(20_000), || {
         let small = |(_, in_use): &(i64, i64)| *in_use < 10 << 20;
         sizes(&mut cluster).iter().all(small).then_some(())
@@ -82,25 +83,25 @@ fn members_are_defragmented_under_load() {
 
 /// The statuses that the health service sends before, during and after a defragmentation. A short defragmentation may
 /// end before its status is sent, so this tries up to 20 times.
-async fn said_during_defrag(rpc: Rpc) -> Vec<ServingStatus> {
+async fn status_during_defrag(rpc: Rpc) -> Vec<ServingStatus> {
     let whole_server = HealthCheckRequest::default();
     let mut health = rpc.bidi("/grpc.health.v1.Health/Watch", &whole_server).await.unwrap();
     let first: HealthCheckResponse = health.next(LIMIT).await.unwrap().unwrap();
-    let mut said = vec![first.status()];
+    let mut printed = vec![first.status()];
     for _ in 0..20 {
         let defragment = DefragmentRequest {};
         let done = rpc.unary::<DefragmentResponse>("/etcdserverpb.Maintenance/Defragment", &defragment);
         done.await.unwrap();
         if let Ok(Some(next)) = health.next::<HealthCheckResponse>(super::millis(200)).await {
-            said.push(next.status());
+            printed.push(next.status());
             let last: HealthCheckResponse = health.next(LIMIT).await.unwrap().unwrap();
-            said.push(last.status());
+            printed.push(last.status());
             break;
         }
     }
     let now: HealthCheckResponse = rpc.unary("/grpc.health.v1.Health/Check", &whole_server).await.unwrap();
     assert_eq!(now.status(), ServingStatus::Serving);
-    said
+    printed
 }
 
 /// With the feature gate `StopGRPCServiceOnDefrag`, a member reports "not serving" during a defragmentation, so that
@@ -108,7 +109,7 @@ async fn said_during_defrag(rpc: Rpc) -> Vec<ServingStatus> {
 #[test]
 fn health_service_tells_of_a_defragmentation_if_wanted() {
     use ServingStatus::{NotServing, Serving};
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let gate = "--feature-gates=StopGRPCServiceOnDefrag";
     for (state, wanted) in [("true", &[Serving, NotServing, Serving][..]), ("false", &[Serving])] {
         let cluster = members(1).flag(&format!("{gate}={state}")).start();
@@ -118,6 +119,6 @@ fn health_service_tells_of_a_defragmentation_if_wanted() {
                 client.put(format!("{number}"), vec![b'v'; 100_000]).await.unwrap();
             }
         });
-        assert_eq!(wait_for(said_during_defrag(cluster[0].rpc())), wanted, "{state}");
+        assert_eq!(wait_for(status_during_defrag(cluster[0].rpc())), wanted, "{state}");
     }
 }

@@ -4,17 +4,16 @@
 //! leader and writes succeed. `QUORATE_ROUNDS` sets the number of rounds. `QUORATE_SEED` repeats a run with the seed
 //! that it printed.
 
-use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Load, latency};
+use quorate_kit::{Cluster, Load, latency, requires};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::{members, millis, move_to, others};
+use crate::concurrency;
 use crate::mounts::Freezable;
 use crate::support::from_env;
-use crate::turn;
 
 /// Number of rounds whose history is checked together.
 const ROUNDS_JUDGED: usize = 10;
@@ -151,23 +150,26 @@ fn run(size: usize, rounds: usize, first: usize) {
         }
         let record = load.finish();
         record.check();
-        let (answered, failed, unknown) = (record.answered(), record.failed(), record.unknown());
-        println!("{done} rounds: {answered} answered, {failed} failed, {unknown} unknown");
+        let (responded, failed, unknown) = (record.responded(), record.failed(), record.unknown());
+        println!("{done} rounds: {responded} answered, {failed} failed, {unknown} unknown");
         cluster.wait_equal();
     }
 }
 
-/// With mutual TLS, answers stay linearizable and watchers miss no event, whatever faults the links and processes have.
+/// With mutual TLS, responses stay linearizable and watchers miss no event, whatever faults the links and processes
+/// have.
 #[test]
 fn three_members_are_linearizable_under_faults() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     run(3, from_env("QUORATE_ROUNDS", 8), 0);
 }
 
 /// The same faults with five members.
 #[test]
 fn five_members_are_linearizable_under_faults() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     run(5, from_env("QUORATE_ROUNDS", 5), 8);
 }
 
@@ -175,7 +177,8 @@ fn five_members_are_linearizable_under_faults() {
 /// every changed message by its checksum: their data stays equal, and clients see a linearizable history.
 #[test]
 fn hostile_network() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().start();
     let load = Load::on(&cluster)
         .clients(6)
@@ -210,7 +213,8 @@ fn hostile_network() {
 /// an etcd cluster at Cloudflare in an election loop.
 #[test]
 fn partial_partition_keeps_one_leader() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().with_peer_tls().start();
     let leader = cluster.wait_leader();
     let term = cluster.status(leader).unwrap().raft_term;
@@ -237,7 +241,7 @@ fn partial_partition_keeps_one_leader() {
 /// A leader that was paused while another was elected serves no stale linearizable read (etcd#20418).
 #[test]
 fn paused_member_never_serves_stale_read() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     for turn in 0..4u64 {
         let leader = cluster.wait_leader();
@@ -266,11 +270,11 @@ fn paused_member_never_serves_stale_read() {
         let written = std::time::Instant::now();
         cluster[leader].resume();
         for read in reads {
-            let (called, answer) = quorate_kit::background::wait_for(async move { read.await.unwrap() });
-            if let Ok(answer) = answer
+            let (called, response) = quorate_kit::background::wait_for(async move { read.await.unwrap() });
+            if let Ok(response) = response
                 && called > written
             {
-                assert_eq!(&answer.kvs[0].value[..], b"new");
+                assert_eq!(&response.kvs[0].value[..], b"new");
             }
         }
     }
@@ -282,7 +286,8 @@ fn paused_member_never_serves_stale_read() {
 /// causes no change.
 #[test]
 fn unreachable_leader_transfers_leadership() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -314,8 +319,8 @@ fn unreachable_leader_transfers_leadership() {
 /// follower whose disk hangs delays no write. Both catch up once the disk works again.
 #[test]
 fn stuck_disk_leader_steps_down() {
-    let Some(()) = require(tools::Mounts) else { return };
-    let _turn = turn::shared();
+    requires!(Mounts);
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");
     std::fs::create_dir(&disk).unwrap();

@@ -1,23 +1,23 @@
-//! Planned and unplanned changes of the leader, the loss of the quorum, and what pending requests get as an answer.
+//! Planned and unplanned changes of the leader, the loss of the quorum, and what pending requests get as a response.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_kit::background::{handle, wait_for};
-use quorate_kit::{Cluster, Load, latency, wait};
+use quorate_kit::{Cluster, Load, latency, requires, wait};
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeResponse};
 use tonic::{Code, Status};
 
-use super::{ask, members, millis, move_leader, others};
+use super::{members, millis, move_leader, others, query};
+use crate::concurrency;
 use crate::support::{self, PUT, RANGE, binary, from_env, percentile, prefix};
-use crate::turn;
 
-/// After SIGTERM a leader transfers leadership before it exits: another member leads, in the next term. This is repeated
-/// until the members that still run are just a quorum.
+/// After SIGTERM a leader transfers leadership before it exits: another member leads, in the next term. This is
+/// repeated until the members that still run are just a quorum.
 #[test]
 fn a_stopping_leader_transfers_leadership() {
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     for size in [3, 5] {
         let mut cluster = Cluster::of(&binary()).members(size).start();
         while cluster.running().len() > size / 2 + 1 {
@@ -41,7 +41,7 @@ fn a_stopping_leader_transfers_leadership() {
 /// and each restart causes at most one change of leader.
 #[test]
 fn rolling_restart_loses_nothing() {
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     let mut cluster = Cluster::of(&binary()).members(3).start();
     let leader = cluster.wait_leader();
     let first = cluster.status(leader).unwrap().raft_term;
@@ -72,7 +72,7 @@ fn rolling_restart_loses_nothing() {
 /// After a kill of the leader, writes succeed again through each of the other members.
 #[test]
 fn writes_resume_after_the_leader_is_killed() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let kills = from_env("QUORATE_KILLS", 11);
     let (heartbeat, election) = (
         from_env("QUORATE_HEARTBEAT_MS", 50),
@@ -113,7 +113,7 @@ fn writes_resume_after_the_leader_is_killed() {
 /// when there is a quorum.
 #[test]
 fn without_a_quorum_requests_end_with_etcds_texts() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -124,7 +124,7 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
             value: "v".into(),
             ..PutRequest::default()
         };
-        ask(rpc, PUT, &request)
+        query(rpc, PUT, &request)
     };
     // Through the follower, because it responds only after it has applied the write.
     put(&follower, "a").unwrap();
@@ -134,7 +134,7 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
         serializable: true,
         ..prefix("a")
     };
-    let got: RangeResponse = ask(&follower, RANGE, &serializable).unwrap();
+    let got: RangeResponse = query(&follower, RANGE, &serializable).unwrap();
     assert_eq!(got.kvs.len(), 1);
     let read = handle().spawn({
         let rpc = cluster[rest[0]].rpc();
@@ -194,7 +194,7 @@ fn without_a_quorum_requests_end_with_etcds_texts() {
 /// etcd's texts.
 #[test]
 fn move_leader_says_what_etcd_says() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -213,7 +213,7 @@ fn move_leader_says_what_etcd_says() {
     move_leader(&cluster, leader, ids[rest[0]]).unwrap();
     let status = cluster.status(leader).unwrap();
     assert_eq!((status.leader, status.raft_term), (ids[rest[0]], term + 1));
-    // The target is down: the request fails with etcd's text, and the leader goes on leading.
+    // The target is down: the request fails with etcd's text, and the leader continues leading.
     cluster[rest[1]].kill();
     let refused = move_leader(&cluster, rest[0], ids[rest[1]]).unwrap_err();
     let late = "etcdserver: request timed out, leader transfer took too long";
@@ -229,7 +229,8 @@ fn move_leader_says_what_etcd_says() {
 /// 50 changes of the leader, no key has a second version and no acknowledged key is missing.
 #[test]
 fn no_write_is_executed_twice() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let changes = from_env("QUORATE_CHANGES", 50);
     let mut cluster = members(3).with_links().start();
     cluster.wait_leader();
@@ -245,7 +246,7 @@ fn no_write_is_executed_twice() {
                         break;
                     }
                     match support::put(&rpc, key.clone(), "v").await {
-                        Ok(answer) => drop(acknowledged.insert(key, answer.header.unwrap().revision)),
+                        Ok(response) => drop(acknowledged.insert(key, response.header.unwrap().revision)),
                         Err(status) => failed.push(format!("{key}: {status:?}")),
                     }
                 }
@@ -310,7 +311,7 @@ fn no_write_is_executed_twice() {
 /// Requests that are pending during a planned change of the leader wait for the next leader, and none fails.
 #[test]
 fn a_leader_transfer_fails_no_request() {
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     let mut cluster = Cluster::of(&binary()).members(3).start();
     let mut worst = Vec::new();
     for change in 0..10 {

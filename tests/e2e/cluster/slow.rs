@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
-use quorate_kit::tools::{self, require};
-use quorate_kit::{Cluster, wait};
+use quorate_kit::{Cluster, requires, wait};
 
 use super::{members, millis, move_to, others};
+use crate::concurrency;
 use crate::mounts::Freezable;
 use crate::support::binary;
-use crate::turn;
 
 /// Asserts that each of the members accepts a write and returns it.
 fn serve(cluster: &Cluster, members: &[usize]) {
@@ -32,7 +31,8 @@ fn serve(cluster: &Cluster, members: &[usize]) {
 /// Each round trip takes three heartbeat intervals: for heartbeats, votes, forwarded writes and read barriers.
 #[test]
 fn members_300_ms_apart_elect_and_serve() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(3).with_links().start();
     cluster.links().delay_all(millis(150), Duration::ZERO);
     let leader = cluster.wait_leader();
@@ -52,11 +52,12 @@ fn members_300_ms_apart_elect_and_serve() {
     assert!(!cluster[next].log().contains("no voter took over leadership in time"));
 }
 
-/// If round trips take nearly an election timeout, the last answers of a quorum are always too old, so the leader
-/// accepts no write. It logs which voters answer too late.
+/// If round trips take nearly an election timeout, the last responses of a quorum are always too old, so the leader
+/// accepts no write. It logs which voters respond too late.
 #[test]
-fn a_leader_says_who_answers_too_late() {
-    let _turn = turn::shared();
+fn a_leader_says_who_responds_too_late() {
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(3).with_links().start();
     let leader = cluster.wait_leader();
     cluster.links().delay_all(millis(450), Duration::ZERO);
@@ -96,8 +97,8 @@ fn freeze_repeatedly(disk: Freezable<'_>, long: Duration, goes_on: &AtomicBool) 
 /// timeout.
 #[test]
 fn members_with_slow_disks_elect_and_serve() {
-    let Some(()) = require(tools::Mounts) else { return };
-    let _turn = turn::shared();
+    requires!(Mounts);
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
     std::fs::create_dir(&at).unwrap();
@@ -129,8 +130,8 @@ fn members_with_slow_disks_elect_and_serve() {
 /// of that member, and sends it a snapshot.
 #[test]
 fn a_member_slower_than_the_writes_does_not_hold_up_the_log() {
-    let Some(()) = require(tools::Mounts) else { return };
-    let _turn = turn::shared();
+    requires!(Mounts);
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
     std::fs::create_dir(&at).unwrap();

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::Options;
-use quorate_kit::{Cluster, Load, wait};
+use quorate_kit::{Cluster, Load, requires, wait};
 
 use super::{members, millis, move_to, others};
-use crate::turn;
+use crate::concurrency;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -51,7 +51,8 @@ fn transfers_begun(cluster: &Cluster, member: usize) -> usize {
 /// in order (etcd#15271), and all members end with the same data.
 #[test]
 fn watch_never_goes_back_after_snapshot() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = short_log().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -87,7 +88,8 @@ fn watch_never_goes_back_after_snapshot() {
 /// installed a snapshot starts with it.
 #[test]
 fn half_snapshot_is_never_applied() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = short_log().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -156,7 +158,8 @@ fn half_snapshot_is_never_applied() {
 /// immediately, without waiting for the timeout of its transfer.
 #[test]
 fn the_next_leaders_snapshot_replaces_one_that_does_not_come_on() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = short_log().start();
     let leader = cluster.wait_leader();
     let behind = others(&cluster, leader)[0];

@@ -52,7 +52,7 @@ pub struct Progress {
 pub struct Shared {
     stop: AtomicBool,
     long: AtomicBool,
-    /// The highest revision in the header of any answer.
+    /// The highest revision in the header of any response.
     revision: AtomicI64,
     /// The highest revision whose compaction was acknowledged.
     compacted: AtomicI64,
@@ -68,7 +68,7 @@ impl Shared {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    fn heard(&self, header: Option<ResponseHeader>) {
+    fn received(&self, header: Option<ResponseHeader>) {
         self.revision.fetch_max(header.unwrap().revision, Ordering::Relaxed);
     }
 }
@@ -180,8 +180,8 @@ async fn count_up(rpc: &Rpc, writer: usize, count: u64, shared: &Shared) -> Resu
         success: vec![put("left"), put("right")],
         ..TxnRequest::default()
     };
-    let answer: TxnResponse = rpc.unary(TXN, &txn).await?;
-    shared.heard(answer.header);
+    let response: TxnResponse = rpc.unary(TXN, &txn).await?;
+    shared.received(response.header);
     Ok(())
 }
 
@@ -211,15 +211,15 @@ async fn put_or_delete(rpc: &Rpc, count: u64, shared: &Shared) -> Result<(), Sta
             value: count.to_string().into(),
             ..PutRequest::default()
         };
-        let answer: PutResponse = rpc.unary(PUT, &put).await?;
-        shared.heard(answer.header);
+        let response: PutResponse = rpc.unary(PUT, &put).await?;
+        shared.received(response.header);
     } else {
         let delete = DeleteRangeRequest {
             key: GONE.into(),
             ..DeleteRangeRequest::default()
         };
-        let answer: DeleteRangeResponse = rpc.unary(DELETE, &delete).await?;
-        shared.heard(answer.header);
+        let response: DeleteRangeResponse = rpc.unary(DELETE, &delete).await?;
+        shared.received(response.header);
     }
     Ok(())
 }
@@ -253,7 +253,7 @@ async fn lease(rpc: &Rpc, count: u64, shared: &Shared) -> Result<(), Status> {
                 .header
         }
     };
-    shared.heard(header);
+    shared.received(header);
     Ok(())
 }
 
@@ -266,7 +266,7 @@ async fn compact(rpc: &Rpc, shared: &Shared) -> Result<(), Status> {
         };
         match rpc.unary::<CompactionResponse>(COMPACT, &request).await {
             Ok(_) => {}
-            // An earlier attempt was executed, but the kill cut off its answer.
+            // An earlier attempt was executed, but the kill cut off its response.
             Err(status) if status.message() == "etcdserver: mvcc: required revision has been compacted" => {}
             Err(status) => return Err(status),
         }

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use quorate_kit::tools::{self, require};
-use quorate_kit::{ports, wait};
+use quorate_kit::{ports, requires, wait};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
@@ -23,26 +23,31 @@ const END_OF_BLOCK: &str = "-- end of block --";
 
 #[test]
 fn recipes() {
+    requires!(program("curl"));
     check_on_new_node("recipes.md");
 }
 
 #[test]
 fn v2_api() {
+    requires!(program("curl"));
     check_on_new_node("v2.md");
 }
 
 #[test]
 fn json_gateway() {
+    requires!(program("curl"));
     check_on_new_node("gateway.md");
 }
 
 #[test]
 fn monitoring() {
+    requires!(program("curl"));
     check_on_new_node("monitoring.md");
 }
 
 #[test]
 fn etcds_grpc_proxy_and_gateway_work_in_front_of_a_node() {
+    requires!(program("curl"));
     let Some(mut programs) = programs() else { return };
     let Some(etcd) = require(tools::Etcd37) else { return };
     programs.push(etcd.etcd.path);

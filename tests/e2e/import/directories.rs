@@ -3,12 +3,12 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 use quorate_types::proto::etcdserverpb::*;
 
 use super::histories::newest;
 use super::served::{call, log_in, restart, served};
-use super::{ask, import};
+use super::{import, query};
 use crate::quoratectl::{fails, ok};
 use crate::support::{TestDir, binary};
 
@@ -27,17 +27,17 @@ fn successor(dir: &TestDir) -> Config {
 
 fn imported(old: &Node, dir: &TestDir, flags: &[&str]) -> (Node, String) {
     let config = successor(dir);
-    let (done, said) = import(&old.config.data_dir(), &config, flags);
-    assert!(done, "{said}");
-    (Node::start(config), said)
+    let (done, printed) = import(&old.config.data_dir(), &config, flags);
+    assert!(done, "{printed}");
+    (Node::start(config), printed)
 }
 
 fn refusal(old: &Node, dir: &TestDir) -> String {
     let config = successor(dir);
-    let [dry, (done, said)] = [&["--dry-run"][..], &[]].map(|flags| import(&old.config.data_dir(), &config, flags));
-    assert!(!done && !config.data_dir().exists(), "{said}");
-    assert_eq!(dry, (done, said.clone()));
-    said
+    let [dry, (done, printed)] = [&["--dry-run"][..], &[]].map(|flags| import(&old.config.data_dir(), &config, flags));
+    assert!(!done && !config.data_dir().exists(), "{printed}");
+    assert_eq!(dry, (done, printed.clone()));
+    printed
 }
 
 fn raise(node: &Node, alarm: AlarmType) {
@@ -51,6 +51,7 @@ fn raise(node: &Node, alarm: AlarmType) {
 
 #[test]
 fn refused_requests_stay_refused_also_without_auth() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir));
     let ctl = old.etcdctl();
@@ -67,6 +68,7 @@ fn refused_requests_stay_refused_also_without_auth() {
 
 #[test]
 fn the_alarm_corrupt_stops_the_import_and_nospace_is_named() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir));
     raise(&old, AlarmType::Corrupt);
@@ -77,16 +79,17 @@ fn the_alarm_corrupt_stops_the_import_and_nospace_is_named() {
     raise(&old, AlarmType::Nospace);
     old.etcdctl().fails(&["put", "refused", "1"]);
     old.terminate();
-    let (new, said) = imported(&old, &dir, &[]);
-    assert!(said.contains("NOSPACE"), "{said}");
+    let (new, printed) = imported(&old, &dir, &[]);
+    assert!(printed.contains("NOSPACE"), "{printed}");
     assert_eq!(new.etcdctl().ok(&["get", "refused"]), "");
 }
 
 #[test]
 fn a_corrupt_log_is_refused_with_advice_that_works() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir));
-    (0..20).for_each(|number| drop(ask(&old, "PUT", &format!("{number}?value=value-{number}-"))));
+    (0..20).for_each(|number| drop(query(&old, "PUT", &format!("{number}?value=value-{number}-"))));
     old.etcdctl().ok(&["put", "a", "1"]);
     old.terminate();
     let path = newest(&old.config.data_dir().join("member/wal"), ".wal").unwrap();
@@ -99,30 +102,31 @@ fn a_corrupt_log_is_refused_with_advice_that_works() {
     log.write_all_at(b"X", at).unwrap();
     assert!(refusal(&old, &dir).contains("has a wrong checksum"));
     log.set_len(at).unwrap();
-    let said = refusal(&old, &dir);
-    assert!(said.contains("writes may be lost"), "{said}");
+    let printed = refusal(&old, &dir);
+    assert!(printed.contains("writes may be lost"), "{printed}");
     let to = format!("--data-dir={}", dir.path().join("restored").display());
-    let advice = said.split('`').nth(1).unwrap().split(' ').skip(1);
+    let advice = printed.split('`').nth(1).unwrap().split(' ').skip(1);
     assert!(ok(&advice.chain([&to[..]]).collect::<Vec<_>>()).contains("at revision 2"));
 }
 
 /// The state of a follower that crashed before it renamed the database that the leader had sent.
 #[test]
 fn a_database_older_than_the_raft_snapshot_needs_the_received_one() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir).flag("--snapshot-count=5"));
-    let folder = old.config.data_dir().join("member/snap");
+    let directory = old.config.data_dir().join("member/snap");
     old.terminate();
-    let early = fs::read(folder.join("db")).unwrap();
+    let early = fs::read(directory.join("db")).unwrap();
     old.restart();
     (0..12).for_each(|number| drop(old.etcdctl().ok(&["put", "a", &number.to_string()])));
     old.terminate();
-    let late = fs::read(folder.join("db")).unwrap();
-    fs::write(folder.join("db"), early).unwrap();
+    let late = fs::read(directory.join("db")).unwrap();
+    fs::write(directory.join("db"), early).unwrap();
     assert!(refusal(&old, &dir).contains("before the raft snapshot"));
-    let snapshot = newest(&folder, ".snap").unwrap();
+    let snapshot = newest(&directory, ".snap").unwrap();
     let (_, name) = snapshot.to_str().unwrap().rsplit_once('-').unwrap();
-    fs::write(folder.join(format!("{name}.db")), late).unwrap();
+    fs::write(directory.join(format!("{name}.db")), late).unwrap();
     let (new, _) = imported(&old, &dir, &[]);
     old.restart();
     assert_eq!(served(&new, true), served(&old, true));
@@ -130,6 +134,7 @@ fn a_database_older_than_the_raft_snapshot_needs_the_received_one() {
 
 #[test]
 fn entries_that_may_be_uncommitted_are_imported_and_named() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     // The leader accepts writes for an election timeout after it has lost its quorum.
     let mut old = Node::start(
@@ -145,13 +150,14 @@ fn entries_that_may_be_uncommitted_are_imported_and_named() {
     call::<()>(&rpc, "Cluster/MemberAdd", &absent).unwrap();
     old.etcdctl().fails(&["--command-timeout=1s", "put", "unknown", "1"]);
     old.kill();
-    let (new, said) = imported(&old, &dir, &[]);
-    assert!(said.contains("did not know whether log entries"), "{said}");
+    let (new, printed) = imported(&old, &dir, &[]);
+    assert!(printed.contains("did not know whether log entries"), "{printed}");
     assert_eq!(new.etcdctl().ok(&["get", "unknown"]), "unknown\n1\n");
 }
 
 #[test]
 fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
+    requires!(Etcd34);
     for program in [Binary::etcd34(), binary()] {
         let dir = TestDir::new();
         let mut old = Node::start(Config::new(program, dir.path()));
@@ -177,10 +183,10 @@ fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
                 "{flag}"
             );
         }
-        let said = ok(&["import", &from, &to, "--dry-run", "--user=u"]);
+        let printed = ok(&["import", &from, &to, "--dry-run", "--user=u"]);
         assert!(
-            said.contains("at revision 2") && said.contains("--user has no effect"),
-            "{said}"
+            printed.contains("at revision 2") && printed.contains("--user has no effect"),
+            "{printed}"
         );
         assert!(!config.dir.exists());
         let url = config.peer_url();
@@ -192,6 +198,7 @@ fn no_flag_is_ignored_and_the_member_keeps_its_peer_url() {
 
 #[test]
 fn a_request_on_which_releases_disagree_is_left_to_etcd() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir).flag("--backend-batch-interval=1h"));
     for line in ["user add root:one", "user add guest:one", "auth enable"] {
@@ -222,9 +229,10 @@ fn a_request_on_which_releases_disagree_is_left_to_etcd() {
 
 #[test]
 fn directories_of_etcdctl_backup_are_imported() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut old = Node::start(etcd(&dir));
-    ask(&old, "PUT", "a?value=kept");
+    query(&old, "PUT", "a?value=kept");
     old.etcdctl().ok(&["put", "b", "1"]);
     old.terminate();
     for (flag, v3_keys) in [("--with-v3=false", ""), ("--with-v3", "b\n1\n")] {
@@ -244,16 +252,16 @@ fn directories_of_etcdctl_backup_are_imported() {
                 .status
                 .success()
         );
-        let (done, said) = import(&backup, &config, &[]);
-        assert!(done, "{said}");
+        let (done, printed) = import(&backup, &config, &[]);
+        assert!(done, "{printed}");
         let new = Node::start(config);
-        assert!(ask(&new, "GET", "a").text().contains("kept"));
+        assert!(query(&new, "GET", "a").text().contains("kept"));
         assert_eq!(new.etcdctl().ok(&["get", "b"]), v3_keys);
     }
 }
 
 #[test]
-fn a_source_in_a_temporary_folder_of_the_import_is_not_deleted() {
+fn a_source_in_a_temporary_directory_of_the_import_is_not_deleted() {
     let dir = TestDir::new();
     let mut old = Node::start(Config::new(binary(), dir.path()));
     old.terminate();
@@ -264,8 +272,8 @@ fn a_source_in_a_temporary_folder_of_the_import_is_not_deleted() {
         config.data_dir().with_added_extension("importing"),
     ] {
         fs::rename(old.config.data_dir(), &source).unwrap();
-        let (done, said) = import(&source, &config, &[]);
-        assert!(!done && said.contains("temporary files"), "{said}");
+        let (done, printed) = import(&source, &config, &[]);
+        assert!(!done && printed.contains("temporary files"), "{printed}");
         fs::rename(&source, old.config.data_dir()).unwrap();
     }
     old.restart();

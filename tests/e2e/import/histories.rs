@@ -1,6 +1,8 @@
-//! After a generated history, the import equals what etcd serves after a restart. With corrupt files it may also refuse.
+//! After a generated history, the import equals what etcd serves after a restart. With corrupt files it may also
+//! refuse.
 //!
-//! `QUORATE_IMPORT_HISTORIES` is the number of histories for each version, and `QUORATE_SEED` the seed of the first one.
+//! `QUORATE_IMPORT_HISTORIES` is the number of histories for each version, and `QUORATE_SEED` the seed of the first
+//! one.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -121,14 +123,17 @@ fn config(etcd: &Binary, dir: &Path, takes_snapshots: bool, requests: &mut Reque
     chosen.chain(always).fold(Config::new(etcd.clone(), dir), Config::flag)
 }
 
-/// What a member serves that was imported from `old`, or the refusal.
+/// The data of a member that was imported from `old`, or the refusal.
 fn imported(old: &Node) -> Result<Vec<String>, String> {
     let dir = TestDir::new();
     let config = Config::new(binary(), dir.path());
-    let (done, said) = import(&old.config.data_dir(), &config, &[]);
+    let (done, printed) = import(&old.config.data_dir(), &config, &[]);
     if !done {
-        assert!(said.starts_with("Error: ") && !config.data_dir().exists(), "{said}");
-        return Err(said);
+        assert!(
+            printed.starts_with("Error: ") && !config.data_dir().exists(),
+            "{printed}"
+        );
+        return Err(printed);
     }
     Ok(served(&Node::start(config), old.config.binary.is_34()))
 }
@@ -164,9 +169,9 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
-/// The last file in a folder whose name ends like this.
-pub fn newest(folder: &Path, ending: &str) -> Option<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+/// The last file in a directory whose name ends like this.
+pub fn newest(directory: &Path, ending: &str) -> Option<PathBuf> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     paths.filter(|path| path.to_str().unwrap().ends_with(ending)).max()
 }
 
@@ -197,7 +202,8 @@ fn corrupt(data_dir: &Path, requests: &mut Requests) {
     done.unwrap();
 }
 
-/// The meta pages and the long values. A change elsewhere can hit root's password, and lock the test out of both servers.
+/// The meta pages and the long values. A change elsewhere can hit root's password, and lock the test out of both
+/// servers.
 fn places_in_database(bytes: &[u8]) -> Vec<usize> {
     let meta = (0..8192).filter(|at| bytes[*at] != 0);
     let values = (0..bytes.len() - 64)

@@ -12,7 +12,7 @@ use quorate_types::proto::etcdserverpb::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::ask;
+use super::query;
 use super::served::{PASSWORDS, as_root, call, log_in};
 
 const KEYS: [&str; 6] = ["a/1", "a/2", "a/3", "b/1", "b/2", "c"];
@@ -263,8 +263,8 @@ impl Requests {
     fn v2(&mut self, node: &Node) {
         let (key, value) = (self.pick(&KEYS), self.random.random::<u16>());
         match self.random.random_range(0..5) {
-            0 => drop(ask(node, "DELETE", key)),
-            1 => drop(ask(node, "POST", &format!("queue?value={value}"))),
+            0 => drop(query(node, "DELETE", key)),
+            1 => drop(query(node, "POST", &format!("queue?value={value}"))),
             // etcd refuses the peer URL when it applies the entry, so the v2 index stays.
             2 => send(
                 &as_root(node),
@@ -274,7 +274,7 @@ impl Requests {
                     is_learner: true,
                 },
             ),
-            _ => drop(ask(node, "PUT", &format!("{key}?value={value}"))),
+            _ => drop(query(node, "PUT", &format!("{key}?value={value}"))),
         }
     }
 }

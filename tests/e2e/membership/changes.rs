@@ -4,29 +4,30 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Etcdctl, latency, ports};
+use quorate_kit::{Cluster, Etcdctl, latency, ports, requires};
 
-use super::{SOON, assert_has, assert_quiet, ctl, hex, listed, of, put};
-use crate::turn;
+use super::{WAIT_TIMEOUT, assert_has, assert_quiet, ctl, hex, listed, of, put};
+use crate::concurrency;
 
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 const FEW: &str = "etcdserver: re-configuration failed due to not enough started members";
 
 fn fails_with(ctl: &Etcdctl, arguments: &[&str], text: &str) {
-    let said = ctl.fails(arguments);
-    assert!(said.contains(text), "{arguments:?}: {said}");
+    let printed = ctl.fails(arguments);
+    assert!(printed.contains(text), "{arguments:?}: {printed}");
 }
 
 /// Asserts that a put is not acknowledged within a second.
 fn assert_no_quorum(cluster: &Cluster, member: usize) {
-    let said = ctl(cluster, member).call(&["--command-timeout=1s", "put", "a", "never"]);
-    assert!(!said.ok, "{said:?}");
+    let printed = ctl(cluster, member).call(&["--command-timeout=1s", "put", "a", "never"]);
+    assert!(!printed.ok, "{printed:?}");
 }
 
 /// An added voter counts in the quorum only after its process has started, published itself and caught up.
 #[test]
 fn one_member_grows_by_one_that_starts_later() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(1).start();
     put(&cluster, 0, "a", "1");
     let begun = Instant::now();
@@ -51,7 +52,7 @@ fn one_member_grows_by_one_that_starts_later() {
     assert_has(&cluster, second, "a", "3");
     put(&cluster, second, "a", "4");
     // From now on the second member counts in the quorum.
-    until("the second to vote", SOON, || {
+    until("the second to vote", WAIT_TIMEOUT, || {
         cluster[0].log().contains("AddVoterIds").then_some(())
     });
     cluster.wait_equal();
@@ -66,7 +67,8 @@ fn one_member_grows_by_one_that_starts_later() {
 
 #[test]
 fn a_voter_that_never_starts_is_not_counted() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).start();
     let leader = cluster.wait_leader();
     let others: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
@@ -108,7 +110,8 @@ fn a_voter_that_never_starts_is_not_counted() {
 
 #[test]
 fn a_learner_serves_what_etcds_learners_serve_and_is_promoted_when_it_has_the_log() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(1).start();
     put(&cluster, 0, "a", "1");
     let learner = cluster.try_add(true).unwrap();
@@ -124,9 +127,9 @@ fn a_learner_serves_what_etcds_learners_serve_and_is_promoted_when_it_has_the_lo
     );
     cluster[learner].relaunch();
     let own = ctl(&cluster, learner);
-    until("the learner to serve", SOON, || {
-        let said = own.call(&["get", "a", "--consistency=s", "--print-value-only"]);
-        (said.out == "1\n").then_some(())
+    until("the learner to serve", WAIT_TIMEOUT, || {
+        let printed = own.call(&["get", "a", "--consistency=s", "--print-value-only"]);
+        (printed.out == "1\n").then_some(())
     });
     let refused = "etcdserver: rpc not supported for learner";
     fails_with(&own, &["get", "a"], refused);
@@ -137,22 +140,22 @@ fn a_learner_serves_what_etcds_learners_serve_and_is_promoted_when_it_has_the_lo
     cluster[learner].pause();
     put(&cluster, 0, "a", "2");
     cluster[learner].resume();
-    until("the learner to have the log", SOON, || {
-        let said = ctl(&cluster, 0).call(&promote);
-        assert!(said.ok || said.err.contains(early), "{}", said.err);
-        said.ok.then_some(())
+    until("the learner to have the log", WAIT_TIMEOUT, || {
+        let printed = ctl(&cluster, 0).call(&promote);
+        assert!(printed.ok || printed.err.contains(early), "{}", printed.err);
+        printed.ok.then_some(())
     });
     fails_with(
         &ctl(&cluster, 0),
         &promote,
         "etcdserver: can only promote a learner member",
     );
-    until("the new voter to serve writes", SOON, || {
+    until("the new voter to serve writes", WAIT_TIMEOUT, || {
         own.call(&["put", "a", "3"]).ok.then_some(())
     });
     assert_has(&cluster, 0, "a", "3");
     cluster.wait_equal();
-    until("the second to vote", SOON, || {
+    until("the second to vote", WAIT_TIMEOUT, || {
         cluster[0].log().contains("AddVoterIds").then_some(())
     });
     cluster[0].pause();
@@ -163,14 +166,15 @@ fn a_learner_serves_what_etcds_learners_serve_and_is_promoted_when_it_has_the_lo
 /// Members dial a peer's new URL as soon as it is in the member table, and find a member that has moved.
 #[test]
 fn peer_urls_are_updated_while_members_run() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).start();
     let leader = cluster.wait_leader();
     let moved = (leader + 1) % 3;
     let id = hex(cluster.member_id(moved));
     let update = |cluster: &Cluster, url: &str| {
-        let said = ctl(cluster, leader).ok(&["member", "update", &id, &format!("--peer-urls={url}")]);
-        assert!(said.contains("updated in cluster"), "{said}");
+        let printed = ctl(cluster, leader).ok(&["member", "update", &id, &format!("--peer-urls={url}")]);
+        assert!(printed.contains("updated in cluster"), "{printed}");
     };
     let taken = cluster[leader].config.advertised_peer_url();
     let clash = ["member", "update", &id, &format!("--peer-urls={taken}")];
@@ -203,19 +207,20 @@ fn peer_urls_are_updated_while_members_run() {
 }
 
 /// Asserts that a removed member exits by itself with code 0, and logs the reason as a warning.
-fn assert_ends_removed(cluster: &mut Cluster, member: usize) {
-    let status = cluster[member].wait_end(SOON);
+fn assert_exits_removed(cluster: &mut Cluster, member: usize) {
+    let status = cluster[member].wait_exit(WAIT_TIMEOUT);
     assert_eq!(status.code(), Some(0), "{}", cluster[member].tail());
-    let said = super::logged(&cluster[member], &["warn"]);
+    let printed = super::logged(&cluster[member], &["warn"]);
     let text = "this member has been removed from the cluster; stopping";
-    assert!(said.iter().any(|(msg, _)| msg == text), "{said:#?}");
+    assert!(printed.iter().any(|(msg, _)| msg == text), "{printed:#?}");
     assert_quiet(&cluster[member]);
 }
 
 /// A removed member exits, and is still removed after restarts of all members (etcd#20967).
 #[test]
-fn a_removed_member_ends_and_stays_removed() {
-    let _turn = turn::shared();
+fn a_removed_member_exits_and_stays_removed() {
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(5).flag("--strict-reconfig-check=false").start();
     let leader = cluster.wait_leader();
     let (follower, dead) = ((leader + 1) % 5, (leader + 2) % 5);
@@ -223,7 +228,7 @@ fn a_removed_member_ends_and_stays_removed() {
     cluster[dead].kill();
     cluster.remove(dead);
     cluster.remove(follower);
-    assert_ends_removed(&mut cluster, follower);
+    assert_exits_removed(&mut cluster, follower);
     // A leader that is removed transfers leadership first.
     let begun = Instant::now();
     cluster.remove(leader);
@@ -239,12 +244,12 @@ fn a_removed_member_ends_and_stays_removed() {
             .log()
             .contains("this leader is removed from the cluster; transferring leadership")
     );
-    assert_ends_removed(&mut cluster, leader);
+    assert_exits_removed(&mut cluster, leader);
     cluster.wait_leader();
     // Each later start ends too, also that of the member which was down and learns of its removal from the others.
     for member in [leader, follower, dead] {
         cluster[member].relaunch();
-        assert_ends_removed(&mut cluster, member);
+        assert_exits_removed(&mut cluster, member);
     }
     for member in left.iter().copied() {
         cluster[member].kill();
@@ -261,7 +266,7 @@ fn a_removed_member_ends_and_stays_removed() {
     }
     for member in [leader, dead] {
         cluster[member].relaunch();
-        assert_ends_removed(&mut cluster, member);
+        assert_exits_removed(&mut cluster, member);
     }
     // Another member can be added.
     let third = cluster.grow();
@@ -272,14 +277,15 @@ fn a_removed_member_ends_and_stays_removed() {
 /// If one of two members is removed, the leader or the follower, the other one is a quorum by itself.
 #[test]
 fn two_become_one() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     for leader_goes in [false, true] {
         let mut cluster = of(2).flag("--strict-reconfig-check=false").start();
         let leader = cluster.wait_leader();
         let gone = if leader_goes { leader } else { 1 - leader };
         put(&cluster, gone, "a", "1");
         cluster.remove(gone);
-        let status = cluster[gone].wait_end(SOON);
+        let status = cluster[gone].wait_exit(WAIT_TIMEOUT);
         assert_eq!(status.code(), Some(0));
         let left = 1 - gone;
         put(&cluster, left, "a", "2");
@@ -294,7 +300,8 @@ fn two_become_one() {
 /// raft makes them one at a time.
 #[test]
 fn changes_in_quick_succession_are_all_made() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(1).flag("--strict-reconfig-check=false").start();
     let added: Vec<usize> = (0..4).map(|_| cluster.try_add(false).unwrap()).collect();
     for member in &added {
@@ -313,7 +320,7 @@ fn changes_in_quick_succession_are_all_made() {
         cluster.remove(member);
     }
     for member in [1, 2, 3] {
-        assert_eq!(cluster[member].wait_end(SOON).code(), Some(0));
+        assert_eq!(cluster[member].wait_exit(WAIT_TIMEOUT).code(), Some(0));
     }
     put(&cluster, 4, "a", "2");
     cluster.wait_leader();

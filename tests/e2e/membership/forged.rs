@@ -1,5 +1,5 @@
 //! A peer with a valid certificate sends forged requests. Each gets an error or a closed connection. No member panics,
-//! no acknowledged write is lost, and the cluster goes on serving.
+//! no acknowledged write is lost, and the cluster continues serving.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use prost::Message;
 use quorate_kit::background::wait_for;
 use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::rpc::{Bidi, Rpc};
-use quorate_kit::{Cluster, Load};
+use quorate_kit::{Cluster, Load, requires};
 use quorate_types::proto::quorate::peer::{
     Answer, Append, Entry, Forward, Hello, InSync, LogId, Ping, ReadIndex, Request, SnapshotAnswer, SnapshotHead,
     SnapshotPart, Transfer, Vote, VoteRequest, answer, refused::Reason, request::Body, snapshot_answer, snapshot_part,
 };
 
 use super::{assert_quiet, of};
-use crate::turn;
+use crate::concurrency;
 
 const LINK: &str = "/quorate.peer.Peer/Link";
 const SNAPSHOT: &str = "/quorate.peer.Peer/Snapshot";
@@ -46,23 +46,23 @@ impl Forger {
         };
         let link = peers.bidi_bytes(LINK, checked(&first)).await.unwrap();
         let mut liar = Self { link, number: 1 };
-        match liar.answer().await {
+        match liar.response().await {
             Some(answer::Body::Welcome(_)) => Ok(liar),
             other => Err(other.expect("a hello is answered")),
         }
     }
 
-    /// The next answer, or `None` if the connection was closed.
-    async fn answer(&mut self) -> Option<answer::Body> {
+    /// The next response, or `None` if the connection was closed.
+    async fn response(&mut self) -> Option<answer::Body> {
         match self.link.next::<Answer>(LIMIT).await {
-            Ok(Some(answer)) => answer.body,
+            Ok(Some(response)) => response.body,
             Ok(None) => None,
             Err(status) if quorate_kit::rpc::is_timeout(&status) => panic!("no answer and no end"),
             Err(_) => None,
         }
     }
 
-    async fn ask(&mut self, body: Body) -> Option<answer::Body> {
+    async fn query(&mut self, body: Body) -> Option<answer::Body> {
         self.number += 1;
         let request = Request {
             number: self.number,
@@ -72,12 +72,12 @@ impl Forger {
         if !self.link.send_bytes(checked(&request)).await {
             return None;
         }
-        self.answer().await
+        self.response().await
     }
 }
 
-fn is_refused(answer: Option<&answer::Body>) -> bool {
-    matches!(answer, None | Some(answer::Body::Refused(_)))
+fn is_refused(response: Option<&answer::Body>) -> bool {
+    matches!(response, None | Some(answer::Body::Refused(_)))
 }
 
 /// The hello that the forger sends, and the peer port of the member that it attacks.
@@ -128,7 +128,7 @@ fn incarnation(cluster: &Cluster, member: usize) -> u64 {
 /// With mutual TLS, a forger with a valid certificate takes the place of a member that is down.
 #[test]
 fn a_peer_that_lies_is_refused_and_nothing_is_lost() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = of(3).with_peer_tls().start();
     let leader = cluster.wait_leader();
     let (down, asked) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -208,11 +208,11 @@ async fn assert_grants_nothing(lie: &ForgedIdentity, stranger: &mut Forger) {
         last: Some(id(lie.term, lie.last + 1)),
         transfer: false,
     };
-    match stranger.ask(Body::PreVote(asks)).await {
+    match stranger.query(Body::PreVote(asks)).await {
         Some(answer::Body::PreVote(vote)) => assert!(!vote.granted, "there is a leader: {vote:?}"),
         other => panic!("a pre-vote is answered {other:?}"),
     }
-    match stranger.ask(Body::ReadIndex(ReadIndex::default())).await {
+    match stranger.query(Body::ReadIndex(ReadIndex::default())).await {
         Some(answer::Body::ReadIndex(read)) => assert_eq!(read.index, 0),
         other => panic!("a read is answered {other:?}"),
     }
@@ -307,8 +307,8 @@ async fn links(lie: &ForgedIdentity) {
         let mut liar = Forger::connect(&lie.peers, &lie.hello)
             .await
             .expect("a known member is let in");
-        let answer = liar.ask(forged).await;
-        assert!(is_refused(answer.as_ref()), "{shown} is answered {answer:?}");
+        let response = liar.query(forged).await;
+        assert!(is_refused(response.as_ref()), "{shown} is answered {response:?}");
     }
     // Entries that contradict committed ones, from a leader of an old term and of the current one.
     for (term, index) in [(1, 1), (1, 2), (term, 1)] {
@@ -317,14 +317,14 @@ async fn links(lie: &ForgedIdentity) {
             .expect("a known member is let in");
         let entries = vec![entry(term, index, &[0])];
         let prev = (index > 1).then(|| id(1, index - 1));
-        let answer = liar.ask(append(term, prev, entries, Some(id(term, index)))).await;
-        let stored = matches!(&answer, Some(answer::Body::Append(answer)) if matches!(
-            answer.result,
+        let response = liar.query(append(term, prev, entries, Some(id(term, index)))).await;
+        let stored = matches!(&response, Some(answer::Body::Append(response)) if matches!(
+            response.result,
             Some(quorate_types::proto::quorate::peer::append_answer::Result::Stored(true))
         ));
-        assert!(!stored, "{term}/{index}: {answer:?}");
+        assert!(!stored, "{term}/{index}: {response:?}");
     }
-    // Harmless requests are answered.
+    // Harmless requests are served.
     let mut liar = Forger::connect(&lie.peers, &lie.hello)
         .await
         .expect("a known member is let in");
@@ -335,8 +335,8 @@ async fn links(lie: &ForgedIdentity) {
         Body::PreVote(asks(vote(term, own, false), None)),
     ] {
         let shown = format!("{honest:?}");
-        let answer = liar.ask(honest).await;
-        assert!(!is_refused(answer.as_ref()), "{shown}: {answer:?}");
+        let response = liar.query(honest).await;
+        assert!(!is_refused(response.as_ref()), "{shown}: {response:?}");
     }
     if lie.address.port() != 0 {
         lengths(lie).await;
@@ -392,20 +392,21 @@ async fn snapshots(lie: &ForgedIdentity) {
         stream
             .send_bytes(checked(&part(snapshot_part::Body::End(pieces * 4096))))
             .await;
-        let answer = stream.next::<SnapshotAnswer>(LIMIT).await;
-        let refused = match &answer {
-            Ok(Some(answer)) => matches!(answer.body, Some(snapshot_answer::Body::Refused(_))),
+        let response = stream.next::<SnapshotAnswer>(LIMIT).await;
+        let refused = match &response {
+            Ok(Some(response)) => matches!(response.body, Some(snapshot_answer::Body::Refused(_))),
             Ok(None) => true,
             Err(status) => !quorate_kit::rpc::is_timeout(status),
         };
-        assert!(refused, "{shown}: {answer:?}");
+        assert!(refused, "{shown}: {response:?}");
     }
 }
 
 /// On a peer port without TLS, frames that announce up to 4 GiB make the member allocate next to nothing (etcd#22145).
 #[test]
 fn a_forged_length_is_refused_before_anything_is_kept() {
-    let _turn = turn::shared();
+    requires!(Etcd34, Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = of(1).start();
     let address = SocketAddr::from(([127, 0, 0, 1], cluster[0].config.peer_port));
     let before = cluster[0].resident_bytes();

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 
-use super::{SOON, assert_has, assert_quiet, listed, of, put};
+use super::{WAIT_TIMEOUT, assert_has, assert_quiet, listed, of, put};
+use crate::concurrency;
 use crate::support::TestDir;
-use crate::turn;
 
 /// A normal start and stop leaves no record at level error, which etcd's test suite demands too.
 #[test]
 fn three_to_seven_that_start_together_serve_and_stop_without_an_error() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     for size in [3, 5, 7] {
         let mut cluster = of(size).start();
         cluster.wait_leader();
@@ -36,10 +37,11 @@ fn three_to_seven_that_start_together_serve_and_stop_without_an_error() {
 /// The first member serves no client before there is a quorum. The last one joins a cluster that already serves.
 #[test]
 fn members_that_start_seconds_apart_found_one_cluster() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).prepare();
     cluster[0].relaunch();
-    until("the first to wait for the others", SOON, || {
+    until("the first to wait for the others", WAIT_TIMEOUT, || {
         cluster[0].log().contains("no leader is reachable yet").then_some(())
     });
     cluster[1].relaunch();
@@ -61,7 +63,8 @@ fn members_that_start_seconds_apart_found_one_cluster() {
 /// identity, a log, a vote, or its row in the member table. In each case it completes its start.
 #[test]
 fn a_founder_killed_while_founding_founds_on() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     for delay_ms in [5, 60, 150, 400, 700] {
         let mut cluster = of(3).launch();
         std::thread::sleep(Duration::from_millis(delay_ms));
@@ -83,7 +86,8 @@ fn a_founder_killed_while_founding_founds_on() {
 /// A restart ignores the bootstrap flags, because they apply only to a member without data.
 #[test]
 fn a_restart_ignores_what_founded_the_cluster() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).start();
     put(&cluster, 0, "a", "1");
     let before = listed(&cluster.etcdctl());
@@ -106,7 +110,8 @@ fn a_restart_ignores_what_founded_the_cluster() {
 
 #[test]
 fn ids_are_those_that_etcd_gives_for_the_same_flags() {
-    let _turn = turn::shared();
+    requires!(Etcd34, Etcd37);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).flag("--initial-cluster-token=of-its-own").start();
     let ours = listed(&cluster.etcdctl());
     let own = format!("{:x}", cluster.status(0).unwrap().header.unwrap().cluster_id);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_kit::load::Running;
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Load};
+use quorate_kit::{Cluster, Load, requires};
 
-use super::{SOON, assert_quiet, ctl, hex, of};
-use crate::turn;
+use super::{WAIT_TIMEOUT, assert_quiet, ctl, hex, of};
+use crate::concurrency;
 
 /// Number of acknowledged requests to wait for between two steps.
 const BETWEEN: u64 = 60;
@@ -33,14 +33,14 @@ fn add(cluster: &mut Cluster) -> usize {
 fn remove(cluster: &mut Cluster, member: usize) {
     let id = hex(cluster.member_id(member));
     let other = cluster.members().into_iter().find(|other| *other != member).unwrap();
-    until("the cluster to remove a member", SOON, || {
-        let said = ctl(cluster, other).call(&["member", "remove", &id]);
-        let unhealthy = said.err.contains("etcdserver: unhealthy cluster");
-        assert!(said.ok || unhealthy, "{}", said.err);
-        said.ok.then_some(())
+    until("the cluster to remove a member", WAIT_TIMEOUT, || {
+        let printed = ctl(cluster, other).call(&["member", "remove", &id]);
+        let unhealthy = printed.err.contains("etcdserver: unhealthy cluster");
+        assert!(printed.ok || unhealthy, "{}", printed.err);
+        printed.ok.then_some(())
     });
     cluster.forget(member);
-    assert_eq!(cluster[member].wait_end(SOON).code(), Some(0));
+    assert_eq!(cluster[member].wait_exit(WAIT_TIMEOUT).code(), Some(0));
 }
 
 fn step(cluster: &mut Cluster, load: &mut Running, crash: bool) {
@@ -76,7 +76,7 @@ fn grow_and_shrink(mut cluster: Cluster, crash: bool) {
     record.check();
     println!(
         "answered {}, failed {}, unknown {}, longest pause {:?}",
-        record.answered(),
+        record.responded(),
         record.failed(),
         record.unknown(),
         record.longest_pause()
@@ -89,14 +89,16 @@ fn grow_and_shrink(mut cluster: Cluster, crash: bool) {
 /// With etcd's strict checks, the cluster accepts the next member only after the last one has been connected for 5 s.
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_to_one_under_load() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     grow_and_shrink(of(1).start(), false);
 }
 
 /// The leader is killed after every step. Strict checks are off, because the test would wait for them after every kill.
 #[test]
 fn growth_survives_the_crash_of_the_leader_after_every_step() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     grow_and_shrink(of(1).flag("--strict-reconfig-check=false").start(), true);
 }
 
@@ -125,7 +127,8 @@ fn write_until_purged(cluster: &mut Cluster, load: &Running) {
 /// each other (etcd#18055).
 #[test]
 fn snapshots_bring_new_and_lagging_members_up_under_load() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = short_log(3);
     // With a short timeout, clients of a paused member soon try another one.
     let mut load = load(&cluster).timeout(Duration::from_millis(800)).start();
@@ -136,7 +139,7 @@ fn snapshots_bring_new_and_lagging_members_up_under_load() {
     let learner = cluster.add_learner();
     let id = hex(cluster.member_id(learner));
     cluster[learner].relaunch();
-    until("the learner to be promoted", SOON, || {
+    until("the learner to be promoted", WAIT_TIMEOUT, || {
         ctl(&cluster, 0).call(&["member", "promote", &id]).ok.then_some(())
     });
     cluster[learner].wait_ready();
@@ -162,7 +165,7 @@ fn snapshots_bring_new_and_lagging_members_up_under_load() {
     std::thread::sleep(Duration::from_secs(10));
     write_until_purged(&mut cluster, &load);
     cluster[away].restart();
-    until("the restarted member to get a snapshot", SOON, || {
+    until("the restarted member to get a snapshot", WAIT_TIMEOUT, || {
         (count(&cluster, away, "applied snapshot") > 0).then_some(())
     });
     let record = load.finish();

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_kit::http::{Answer, Exchange, request};
+use quorate_kit::http::{Exchange, Response, request};
 use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
-use quorate_kit::{Cluster, Node, Rpc};
+use quorate_kit::{Cluster, Node, Rpc, requires};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::{self as pb, request_op::Request};
 
 use super::{Limited, count};
+use crate::concurrency;
 use crate::support::{self, COMPACT, DELETE, TXN, TestNode, metric};
-use crate::turn;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const V2_BYTES: &str = r#"quorate_state_memory_bytes{part="v2_keys"}"#;
 
 fn start() -> (Limited, TestNode) {
@@ -34,18 +34,21 @@ fn kill_and_restart(limited: &Limited, node: &mut Node) {
     limited.check(node);
 }
 
-fn ask(at: SocketAddr, method: &str, target: &str) -> Answer {
+fn query(at: SocketAddr, method: &str, target: &str) -> Response {
     request(at, method, &format!("/v2/keys{target}"), &[], b"").unwrap()
 }
 
-fn set(at: SocketAddr, path: &str, bytes: usize) -> Answer {
+fn set(at: SocketAddr, path: &str, bytes: usize) -> Response {
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
     let body = format!("noValueOnSuccess=true&value={}", "v".repeat(bytes));
     request(at, "PUT", &format!("/v2/keys{path}"), &form, body.as_bytes()).unwrap()
 }
 
 fn listed(at: SocketAddr) -> usize {
-    ask(at, "GET", "/?recursive=true").text().matches(r#""value":"#).count()
+    query(at, "GET", "/?recursive=true")
+        .text()
+        .matches(r#""value":"#)
+        .count()
 }
 
 /// Creates keys with parallel writers until each of them is refused. Returns the number of keys.
@@ -53,16 +56,16 @@ fn fill_v2(at: SocketAddr, suffix: &str, bytes: usize) -> usize {
     const WRITERS: usize = 16;
     let next = AtomicUsize::new(0);
     let write = || loop {
-        let answer = set(
+        let response = set(
             at,
             &format!("/dir/{}{suffix}", next.fetch_add(1, Ordering::Relaxed)),
             bytes,
         );
-        if answer.status != 201 {
+        if response.status != 201 {
             assert!(
-                answer.status == 507 && answer.text().contains("delete keys or raise"),
+                response.status == 507 && response.text().contains("delete keys or raise"),
                 "{}",
-                answer.text()
+                response.text()
             );
             return;
         }
@@ -73,9 +76,10 @@ fn fill_v2(at: SocketAddr, suffix: &str, bytes: usize) -> usize {
 
 #[test]
 fn rewrites_of_a_v2_key_shorten_the_history_only_if_they_are_large() {
+    requires!(Procfs);
     let (limited, mut own) = start();
     let at = own.node.address();
-    let since = |index: u64| ask(at, "GET", &format!("/a?wait=true&waitIndex={index}")).text();
+    let since = |index: u64| query(at, "GET", &format!("/a?wait=true&waitIndex={index}")).text();
     (0..1000).for_each(|_| assert!(set(at, "/a", 1000).status < 300));
     assert!(since(1).contains(r#""modifiedIndex":1,"#));
     let mut silent = Exchange::begin(at, b"GET /v2/keys/a?wait=true&stream=true HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -88,6 +92,7 @@ fn rewrites_of_a_v2_key_shorten_the_history_only_if_they_are_large() {
 
 #[test]
 fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
+    requires!(Procfs);
     let (limited, mut own) = start();
     let at = own.node.address();
     assert_eq!(set(at, &format!("/{}", "n".repeat(460)).repeat(128), 1).status, 400);
@@ -98,7 +103,7 @@ fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
         assert_eq!(set(at, &format!("/dir/0{suffix}"), bytes).status, 200);
         kill_and_restart(&limited, &mut own.node);
         assert_eq!((listed(at), metric(&own.node, V2_BYTES)), (keys, used));
-        assert_eq!(ask(at, "DELETE", "/dir?recursive=true").status, 200);
+        assert_eq!(query(at, "DELETE", "/dir?recursive=true").status, 200);
         kill_and_restart(&limited, &mut own.node);
         assert_eq!(metric(&own.node, V2_BYTES), 0.0);
     }
@@ -106,6 +111,7 @@ fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
 
 #[test]
 fn v2_keys_above_the_quota_open_whole() {
+    requires!(Procfs);
     let Some(last_release) = require(tools::LastRelease) else {
         return;
     };
@@ -123,16 +129,17 @@ fn v2_keys_above_the_quota_open_whole() {
     assert_eq!(listed(at), 300);
     assert_eq!(set(at, "/new", 1).status, 507);
     assert_eq!(set(at, "/0", 100_000).status, 200);
-    assert_eq!(ask(at, "DELETE", "/1").status, 200);
+    assert_eq!(query(at, "DELETE", "/1").status, 200);
     limited.check(&mut own.node);
 }
 
 #[test]
 fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
+    requires!(Procfs);
     let Some(last_release) = require(tools::LastRelease) else {
         return;
     };
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let limited = Limited::to_mib(64);
     let mut cluster = Cluster::of(&support::binary())
         .members(3)
@@ -144,7 +151,7 @@ fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
     cluster[1].config.binary = last_release;
     cluster.start_all();
     let (small, large) = (cluster[0].address(), cluster[1].address());
-    until("the v2 API", SOON, || {
+    until("the v2 API", WAIT_TIMEOUT, || {
         (set(small, "/last", 1).status < 300).then_some(())
     });
     let keys = fill_v2(small, "", 50_000) + 1;
@@ -156,7 +163,7 @@ fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
     }
     cluster[0].restart();
     assert_eq!(cluster[0].log().matches("restarting to load it").count(), 1);
-    let last = |at| ask(at, "GET", "/last?quorum=true").text();
+    let last = |at| query(at, "GET", "/last?quorum=true").text();
     assert_eq!((last(small), listed(small)), (last(large), keys));
     // The start compares the checksums with the peers.
     kill_and_restart(&limited, &mut cluster[0]);
@@ -191,6 +198,7 @@ fn scattered(number: u32) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_index_restarts_and_shrinks_by_deletes_and_compaction() {
+    requires!(Procfs);
     for (padding, at_least) in [(100, 100_000), (4000, 3000)] {
         let (limited, mut own) = start();
         let keys = fill_v3(&own.node.rpc(), 0, |number| scattered(number) + &"k".repeat(padding)).await;
@@ -228,6 +236,7 @@ async fn a_full_index_restarts_and_shrinks_by_deletes_and_compaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_fills_the_member_can_end() {
+    requires!(Procfs);
     let (limited, mut own) = start();
     let rpc = own.node.rpc();
     let grant = pb::LeaseGrantRequest { id: 1, ttl: 600 };
@@ -244,6 +253,7 @@ async fn a_lease_that_fills_the_member_can_end() {
 
 #[test]
 fn roles_count_towards_the_quota() {
+    requires!(Procfs);
     let (limited, mut own) = start();
     let at = own.node.address();
     let role = |call: &str, field: &str, number: usize| {

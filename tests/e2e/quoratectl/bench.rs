@@ -2,11 +2,14 @@
 
 use std::fs;
 
+use quorate_kit::requires;
+
 use super::{fails, ok};
 use crate::support::start;
 
 #[test]
 fn every_workload_is_measured() {
+    requires!(Etcd34);
     let own = start();
     let endpoints = format!("--endpoints={}", own.node.config.client_url());
     let pid = format!("--pid={}", own.node.pid().as_raw_nonzero());

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate_kit::tools::{self, require};
+use quorate_kit::requires;
 use quorate_kit::wait::until;
 
 use super::{ok, printed, program};
@@ -190,7 +190,7 @@ fn a_failed_reload_is_retried_until_it_succeeds() {
 
 #[test]
 fn mode_and_owner_are_applied_to_equal_content() {
-    let Some(()) = require(tools::Root) else { return };
+    requires!(Root);
     let site = Fixture(start());
     site.write("out", "x");
     for (options, expected) in [("mode='0600'\nuid=-1", (0o600, 0)), ("mode=''\nuid=7", (0o600, 7))] {
@@ -203,7 +203,7 @@ fn mode_and_owner_are_applied_to_equal_content() {
 
 #[test]
 fn a_mounted_file_is_overwritten() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let site = Fixture(start());
     site.configure("new", "");
     site.write("out", "");

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::path::Path;
 
-use quorate_kit::tools::{self, require};
+use quorate_kit::requires;
 
 use super::offline::filled;
 use super::repair::{all_paths, file, flag, restore, zero_first_block};
@@ -29,7 +29,7 @@ fn assert_owner(path: &Path, owner: (u32, u32)) {
 
 #[test]
 fn offline_commands_keep_the_owner() {
-    let Some(()) = require(tools::Root) else { return };
+    requires!(Root, Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     node.terminate();
@@ -65,7 +65,7 @@ fn offline_commands_keep_the_owner() {
 
 #[test]
 fn new_files_go_to_the_owner_of_the_destination_or_else_of_the_source() {
-    let Some(()) = require(tools::Root) else { return };
+    requires!(Root, Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let snapshot = dir.path().join("snapshot.db");

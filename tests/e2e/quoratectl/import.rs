@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 use rustix::process::Signal;
 
 use super::{fails, ok, printed, program};
@@ -21,6 +21,7 @@ pub fn pair(dir: &TestDir) -> (Node, Node) {
 /// Clients write to the old cluster until the end, and nothing of that is missing.
 #[test]
 fn keys_of_a_running_etcd_are_copied_while_clients_write() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
     let (ctl, new_ctl) = (old.etcdctl(), new.etcdctl());
@@ -82,6 +83,7 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
 
 #[test]
 fn keys_of_the_v2_api_are_copied_to_both_apis() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
     let v2 = format!("--endpoints={}", old.config.client_url());

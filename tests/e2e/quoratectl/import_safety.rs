@@ -6,7 +6,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
 use super::import::pair;
 use super::{call, fails, ok, program};
@@ -82,6 +82,7 @@ impl Drop for Following {
 
 #[test]
 fn a_repeated_import_deletes_only_what_the_interrupted_one_wrote() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
     v3(&old, "put gone 1");
@@ -115,6 +116,7 @@ fn a_repeated_import_deletes_only_what_the_interrupted_one_wrote() {
 
 #[test]
 fn writes_beside_the_prefix_and_a_restart_do_not_stop_an_import() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (old, mut new) = pair(&dir);
     let line = import(&old, &new, "--prefix=/app/");
@@ -136,6 +138,7 @@ fn writes_beside_the_prefix_and_a_restart_do_not_stop_an_import() {
 
 #[test]
 fn a_following_import_changes_no_key_of_a_client() {
+    requires!(Etcd34);
     type Api = fn(&Node, &str) -> String;
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
@@ -162,6 +165,7 @@ fn a_following_import_changes_no_key_of_a_client() {
 
 #[test]
 fn a_following_v2_import_changes_its_own_keys() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
     for mode in ["--v2", "--v2-to-v3"] {
@@ -245,6 +249,7 @@ fn replace_deletes_nothing_before_all_checks_have_passed() {
 
 #[test]
 fn v2_keys_are_not_imported_onto_themselves() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (etcd, quorate) = pair(&dir);
     for node in [&etcd, &quorate] {
@@ -268,6 +273,7 @@ fn v2_keys_are_not_imported_onto_themselves() {
 
 #[test]
 fn snapshot_commands_name_v2_data_and_corruption() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let (etcd, quorate) = pair(&dir);
     let path = dir.path().join("backup.db");

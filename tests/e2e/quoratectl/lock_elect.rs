@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
+use quorate_kit::requires;
 use quorate_kit::wait::until;
 
 use super::{call, program};
@@ -13,6 +14,7 @@ use crate::support::start;
 /// Both programs take turns: in each step, a counter is read, and written a little later.
 #[test]
 fn a_lock_excludes_callers_of_etcdctl() {
+    requires!(Etcd34);
     let own = start();
     let counter = own.dir.path().join("counter");
     fs::write(&counter, "0").unwrap();
@@ -40,6 +42,7 @@ fn a_lock_excludes_callers_of_etcdctl() {
 
 #[test]
 fn a_candidate_leads_when_the_leader_has_exited() {
+    requires!(Etcd34);
     let own = start();
     let endpoints = format!("--endpoints={}", own.node.config.client_url());
     let campaign = |name: &str| {

@@ -123,7 +123,7 @@ fn every_command_names_a_tls_failure() {
 
 #[test]
 fn members_are_listed_and_changed_by_name() {
-    let _turn = TestDir::new();
+    let _permit = TestDir::new();
     let mut cluster = Cluster::of(&binary()).members(3).start();
     let endpoints = format!("--endpoints={}", cluster.endpoints());
     let names = [0, 1, 2].map(|member| cluster[member].config.name.clone());

@@ -4,13 +4,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
 use super::program;
 use crate::support::{TestDir, binary, start};
 
 #[test]
 fn a_mirror_follows_its_source() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let source = start();
     let mut config = Config::new(binary(), dir.path());

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_kit::{Config, Node};
+use quorate_kit::{Config, Node, requires};
 
 use super::{fails, ok};
 use crate::support::{TestDir, binary};
@@ -36,6 +36,7 @@ pub fn corrupt(file: &Path, text: &str) {
 
 #[test]
 fn an_intact_directory_is_only_read() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let data_dir = node.config.data_dir();
@@ -71,6 +72,7 @@ fn an_intact_directory_is_only_read() {
 
 #[test]
 fn a_member_starts_again_after_a_repair() {
+    requires!(Etcd34);
     for what in ["boot", "store"] {
         let dir = TestDir::new();
         let mut node = filled(dir.path());
@@ -105,6 +107,7 @@ fn a_member_starts_again_after_a_repair() {
 /// The user must accept the loss of writes. The store has all but the last ones.
 #[test]
 fn a_corrupt_log_is_replaced_only_with_accept_loss() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let log = node.config.data_dir().join("member/wal/0000000000000001.wal");
@@ -129,6 +132,7 @@ fn a_corrupt_log_is_replaced_only_with_accept_loss() {
 /// `backup` of the v2 API, and `import` of a member that was killed.
 #[test]
 fn a_stopped_member_can_be_copied() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let v2 = format!("--endpoints={}", node.config.client_url());

@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_kit::tools::{self, require};
-use quorate_kit::{Cluster, Config, Node};
+use quorate_kit::{Cluster, Config, Node, requires};
 
 use super::offline::{VALUE, corrupt, filled, keys};
 use super::{fails, ok, program};
+use crate::concurrency;
 use crate::support::{TestDir, binary};
-use crate::turn;
 
 const FIRST_SEGMENT: &str = "wal/0000000000000001.wal";
 
@@ -64,7 +64,7 @@ fn assert_refused(node: &mut Node) -> String {
     let checked = fails(&["check", &flag(node)]);
     assert!(checked.contains("fault: "), "{checked}");
     node.relaunch();
-    assert_eq!(node.wait_end(Duration::from_secs(30)).code(), Some(1), "{checked}");
+    assert_eq!(node.wait_exit(Duration::from_secs(30)).code(), Some(1), "{checked}");
     checked
 }
 
@@ -90,6 +90,7 @@ pub fn restore(snapshot: &Path, config: &Config) -> String {
 /// All faults hit one directory, so each repair also meets what the earlier ones left.
 #[test]
 fn a_sole_member_is_recovered_from_any_corruption_of_log_and_identity() {
+    requires!(Etcd34);
     let (dir, other) = (TestDir::new(), TestDir::new());
     let mut stranger = Node::start(Config::new(binary(), other.path()));
     stranger.terminate();
@@ -147,6 +148,7 @@ fn stop_with_store_before(node: &mut Node, writes: impl FnOnce(&Node)) {
 
 #[test]
 fn entries_that_the_store_lacks_are_kept_up_to_the_first_gap() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let mut expected = String::new();
@@ -176,6 +178,7 @@ fn entries_that_the_store_lacks_are_kept_up_to_the_first_gap() {
 
 #[test]
 fn a_repair_that_is_killed_at_any_step_can_be_repeated() {
+    requires!(Etcd34);
     let Some(strace) = require(tools::program("strace")) else {
         return;
     };
@@ -220,6 +223,7 @@ fn a_repair_that_is_killed_at_any_step_can_be_repeated() {
 
 #[test]
 fn a_founder_whose_cluster_has_grown_is_not_taken_for_a_sole_member() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     stop_with_store_before(&mut node, |node| {
@@ -238,10 +242,10 @@ fn a_founder_whose_cluster_has_grown_is_not_taken_for_a_sole_member() {
 
 #[test]
 fn a_removed_member_does_not_get_the_identity_of_the_remaining_one() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(2).start();
     cluster.remove(1);
-    cluster[1].wait_end(quorate_kit::cluster::LIMIT);
+    cluster[1].wait_exit(quorate_kit::cluster::LIMIT);
     cluster[0].terminate();
     // A member may exit before it applies its removal. This is the store of one that has applied it.
     fs::copy(file(&cluster[0], "store.redb"), file(&cluster[1], "store.redb")).unwrap();
@@ -253,6 +257,7 @@ fn a_removed_member_does_not_get_the_identity_of_the_remaining_one() {
 
 #[test]
 fn a_store_of_another_incarnation_or_cluster_is_refused_and_kept() {
+    requires!(Etcd34);
     let (dir, other) = (TestDir::new(), TestDir::new());
     let [(mut node, earlier), (_, foreign)] = [&dir, &other].map(|dir| {
         let mut node = Node::start(Config::new(binary(), dir.path()));
@@ -276,6 +281,7 @@ fn a_store_of_another_incarnation_or_cluster_is_refused_and_kept() {
 
 #[test]
 fn a_restored_member_does_not_start_without_its_store() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     let snapshot = dir.path().join("snapshot.db");

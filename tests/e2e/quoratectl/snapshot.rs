@@ -1,13 +1,15 @@
 //! `snapshot save` writes its file atomically.
 
 use std::fs;
-use std::io::BufRead;
+
+use quorate_kit::requires;
 
 use super::{call, ok};
 use crate::support::start;
 
 #[test]
 fn a_snapshot_is_saved_atomically() {
+    requires!(Etcd34);
     let own = start();
     own.node.etcdctl().ok(&["put", "a", "1"]);
     let endpoints = format!("--endpoints={}", own.node.config.client_url());

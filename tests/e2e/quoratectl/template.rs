@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
+use quorate_kit::requires;
 use quorate_kit::wait::until;
 
 use super::{ok, program};
@@ -12,6 +13,7 @@ use crate::support::start;
 
 #[test]
 fn files_follow_their_keys() {
+    requires!(Etcd34);
     let own = start();
     let ctl = own.node.etcdctl();
     ctl.ok(&["put", "/app/servers/a", "10.0.0.1"]);
@@ -67,6 +69,7 @@ fn files_follow_their_keys() {
 
 #[test]
 fn the_directory_of_confd_is_understood() {
+    requires!(Etcd34);
     let own = start();
     own.node.etcdctl().ok(&["put", "/prod/name", "shop"]);
     let dir = own.dir.path().join("confd");

@@ -8,10 +8,11 @@ use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use quorate_kit::requires;
 use quorate_kit::wait::until;
 use rand::prelude::*;
 
-use super::site::{SOON, Site, quoratectl, succeeds};
+use super::site::{Site, WAIT_TIMEOUT, quoratectl, succeeds};
 use crate::support::from_env;
 
 const ALL: [usize; 3] = [0, 1, 2];
@@ -32,6 +33,7 @@ struct Drill {
 
 #[test]
 fn chained_recoveries_lose_nothing() {
+    requires!(Etcd34);
     let seed = from_env("QUORATE_SEED", 1);
     let mut drill = Drill {
         site: Site::new(3, "new"),
@@ -61,7 +63,7 @@ fn chained_recoveries_lose_nothing() {
 
 impl Drill {
     fn force(&mut self, [survivor, old, lost]: [usize; 3]) {
-        self.go_on_alone(survivor);
+        self.continue_alone(survivor);
         self.old_member_returns(old, &[survivor]);
         self.site.replace(lost, survivor);
         self.old_member_returns(old, &[survivor, lost]);
@@ -93,7 +95,7 @@ impl Drill {
     }
 
     fn repair(&mut self, [survivor, old, lost]: [usize; 3]) {
-        self.go_on_alone(survivor);
+        self.continue_alone(survivor);
         self.site.stop(&[survivor]);
         let dir = self.site.data_dir(survivor);
         match self.random.random_range(0..3) {
@@ -149,7 +151,7 @@ impl Drill {
         self.site.nodes.kill_all();
     }
 
-    fn go_on_alone(&mut self, survivor: usize) {
+    fn continue_alone(&mut self, survivor: usize) {
         self.lose_power(survivor);
         self.site.set_force(survivor, true);
         for _ in 0..self.random.random_range(0..=2) {
@@ -189,7 +191,7 @@ impl Drill {
     fn old_member_returns(&mut self, old: usize, serving: &[usize]) {
         let site = &mut self.site;
         site.launch(&[old]);
-        until("the old member to be refused", SOON, || {
+        until("the old member to be refused", WAIT_TIMEOUT, || {
             site.report(old)["reasons"]
                 .to_string()
                 .contains("no link to member")

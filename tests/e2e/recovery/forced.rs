@@ -1,15 +1,16 @@
 //! A cluster that has lost its majority for good.
 
-use quorate_kit::Cluster;
 use quorate_kit::wait::until;
+use quorate_kit::{Cluster, requires};
 
-use super::site::{OTHER_LINEAGE, SOON, Site, quoratectl};
+use super::site::{OTHER_LINEAGE, Site, WAIT_TIMEOUT, quoratectl};
+use crate::concurrency;
 use crate::support::binary;
-use crate::turn;
 
 #[test]
-fn one_of_three_goes_on_alone_and_grows_again() {
-    let _turn = turn::shared();
+fn one_of_three_continues_alone_and_grows_again() {
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&binary()).members(3).start();
     for number in 0..50 {
         cluster.etcdctl().ok(&["put", &format!("key/{number}"), "value"]);
@@ -35,7 +36,7 @@ fn one_of_three_goes_on_alone_and_grows_again() {
     let new = &mut cluster[lost[0]];
     let url = new.config.peer_url();
     let name = new.config.name.clone();
-    until("the new member to be accepted", SOON, || {
+    until("the new member to be accepted", WAIT_TIMEOUT, || {
         ctl.call(&["member", "add", &name, &format!("--peer-urls={url}")])
             .ok
             .then_some(())
@@ -67,10 +68,11 @@ fn one_of_three_goes_on_alone_and_grows_again() {
 
 #[test]
 fn a_member_without_data_can_not_be_forced() {
+    requires!(Etcd34);
     let dir = crate::support::TestDir::new();
     let config = quorate_kit::Config::new(binary(), dir.path()).flag("--force-new-cluster");
     let mut node = quorate_kit::Node::launch(config);
-    assert_eq!(node.wait_end(SOON).code(), Some(1));
+    assert_eq!(node.wait_exit(WAIT_TIMEOUT).code(), Some(1));
     assert!(
         node.log()
             .contains("--force-new-cluster needs the data of a member that has served")
@@ -81,6 +83,7 @@ fn a_member_without_data_can_not_be_forced() {
 /// The first kill comes before the store's first commit, and the flag stays between the disasters.
 #[test]
 fn each_disaster_can_be_forced_and_begins_a_lineage() {
+    requires!(Etcd34);
     let mut site = Site::new(2, "new");
     site.set_force(0, true);
     for _ in 0..2 {
@@ -99,6 +102,7 @@ fn each_disaster_can_be_forced_and_begins_a_lineage() {
 
 #[test]
 fn the_flag_is_refused_while_a_quorum_responds() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "auto");
     site.stop(&[2]);
     site.write(0);
@@ -114,7 +118,8 @@ fn the_flag_is_refused_while_a_quorum_responds() {
 }
 
 #[test]
-fn with_shared_flags_only_the_best_survivor_goes_on() {
+fn with_shared_flags_only_the_best_survivor_continues() {
+    requires!(Etcd34);
     let mut site = Site::new(5, "auto");
     site.stop(&[0]);
     site.write(1);
@@ -134,6 +139,7 @@ fn with_shared_flags_only_the_best_survivor_goes_on() {
 
 #[test]
 fn a_majority_that_returns_keeps_its_writes() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "auto");
     site.stop(&[0]);
     site.write(1);
@@ -155,12 +161,13 @@ fn a_majority_that_returns_keeps_its_writes() {
 
 #[test]
 fn an_interrupted_forced_start_is_finished_without_the_flag() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.nodes.kill_all();
     site.set_force(0, true);
     site.launch(&[0]);
     let identity = site.data_dir(0).join("member/identity.json");
-    until("the new lineage", SOON, || {
+    until("the new lineage", WAIT_TIMEOUT, || {
         std::fs::read_to_string(&identity)
             .unwrap()
             .contains("forked_from")

@@ -1,5 +1,6 @@
 //! Members of the last release know no lineage. They work beside present ones, and can't end those after a recovery.
 
+use quorate_kit::requires;
 use quorate_kit::tools::{self, require};
 
 use super::site::{OTHER_LINEAGE, Site};
@@ -7,6 +8,7 @@ use crate::support::binary;
 
 #[test]
 fn members_go_back_and_forth_between_the_releases() {
+    requires!(Etcd34);
     let Some(old) = require(tools::LastRelease) else { return };
     for (first, second) in [(&old, &binary()), (&binary(), &old)] {
         let mut site = Site::of(first, 3, "auto");
@@ -24,6 +26,7 @@ fn members_go_back_and_forth_between_the_releases() {
 
 #[test]
 fn a_member_of_the_last_release_neither_ends_nor_is_ended_after_a_recovery() {
+    requires!(Etcd34);
     let Some(old) = require(tools::LastRelease) else { return };
     let mut site = Site::of(&old, 3, "new");
     let snapshot = site.snapshot(0);

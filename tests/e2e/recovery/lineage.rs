@@ -1,10 +1,13 @@
 //! Members with equal ids and different histories refuse each other, and none of them ends or loses its data.
 
+use quorate_kit::requires;
+
 use super::site::{OTHER_LINEAGE, Site};
 
 /// The second round restores the same snapshot again, so that only the lineage tells the clusters apart.
 #[test]
 fn an_old_member_does_not_disturb_a_restored_cluster() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     let (snapshot, saved) = (site.snapshot(0), site.keys.clone());
     for _ in 0..2 {
@@ -28,6 +31,7 @@ fn an_old_member_does_not_disturb_a_restored_cluster() {
 
 #[test]
 fn a_founder_with_another_snapshot_or_with_none_does_not_serve() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     let older = site.snapshot(0);
     site.write(0);
@@ -48,6 +52,7 @@ fn a_founder_with_another_snapshot_or_with_none_does_not_serve() {
 
 #[test]
 fn two_clusters_of_the_same_flags_stay_apart() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.nodes.kill_all();
     (0..2).for_each(|member| site.nodes[member].wipe());
@@ -61,6 +66,7 @@ fn two_clusters_of_the_same_flags_stay_apart() {
 
 #[test]
 fn a_restored_member_keeps_its_data_although_the_old_cluster_has_removed_its_id() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "auto");
     let snapshot = site.snapshot(0);
     site.stop(&[0]);

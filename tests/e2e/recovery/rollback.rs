@@ -1,11 +1,13 @@
 //! A member on an older copy of its disk does not serve.
 
+use quorate_kit::requires;
 use quorate_kit::wait::until;
 
-use super::site::{OTHER_LINEAGE, SOON, Site};
+use super::site::{OTHER_LINEAGE, Site, WAIT_TIMEOUT};
 
 #[test]
 fn a_forgotten_start_ends_the_member_until_it_is_forced() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.check(&[0]);
     site.stop(&[0]);
@@ -34,6 +36,7 @@ fn a_forgotten_start_ends_the_member_until_it_is_forced() {
 
 #[test]
 fn forgotten_entries_make_an_auto_member_wait_for_its_replacement() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "auto");
     let leader = site.nodes.wait_leader();
     let follower = (leader + 1) % 3;
@@ -44,7 +47,11 @@ fn forgotten_entries_make_an_auto_member_wait_for_its_replacement() {
     site.nodes[follower].kill();
     site.roll_back(follower, &copy);
     site.launch(&[follower]);
-    let reaches = |site: &Site, state| until(state, SOON, || (site.report(follower)["state"] == state).then_some(()));
+    let reaches = |site: &Site, state| {
+        until(state, WAIT_TIMEOUT, || {
+            (site.report(follower)["state"] == state).then_some(())
+        })
+    };
     reaches(&site, "damaged");
     let report = site.report(follower);
     assert!(report["reasons"].to_string().contains("rolled back"), "{report}");
@@ -57,6 +64,7 @@ fn forgotten_entries_make_an_auto_member_wait_for_its_replacement() {
 
 #[test]
 fn a_majority_that_serves_from_old_copies_and_its_witness_stay_apart() {
+    requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.stop(&[0, 1, 2]);
     let (copies, saved) = ([0, 1].map(|member| site.copy_disk(member)), site.keys.clone());

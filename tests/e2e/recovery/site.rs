@@ -10,10 +10,10 @@ use quorate_kit::wait::until;
 use quorate_kit::{Binary, Cluster, http};
 use serde_json::Value;
 
+use crate::concurrency::{self, Permit};
 use crate::support::binary;
-use crate::turn::{self, Turn};
 
-pub const SOON: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub const FORCE: &str = "--force-new-cluster";
 pub const OTHER_LINEAGE: &str = "are of different lineages";
 
@@ -24,7 +24,7 @@ pub struct Site {
     /// Makes keys and file names unique.
     counter: usize,
     founders: String,
-    _turn: Turn,
+    _permit: Permit,
 }
 
 impl Site {
@@ -34,7 +34,7 @@ impl Site {
     }
 
     pub fn of(binary: &Binary, size: usize, state: &str) -> Self {
-        let _turn = turn::shared();
+        let _permit = concurrency::shared();
         let options = Cluster::of(binary).members(size).heartbeat_ms(50).election_ms(500);
         let mut nodes = options.flag("--strict-reconfig-check=false").prepare();
         (0..size).for_each(|member| nodes[member].config.initial_cluster_state = state.to_owned());
@@ -45,7 +45,7 @@ impl Site {
             keys: BTreeMap::new(),
             counter: 0,
             founders,
-            _turn,
+            _permit,
         };
         site.write(0);
         site
@@ -103,23 +103,23 @@ impl Site {
     }
 
     pub fn report(&self, member: usize) -> Value {
-        let response = until("the member's report", SOON, || {
+        let response = until("the member's report", WAIT_TIMEOUT, || {
             http::get(self.nodes[member].address(), "/quorate/member").ok()
         });
         serde_json::from_slice(&response.body).unwrap()
     }
 
     pub fn wait_log(&mut self, member: usize, text: &str) {
-        until(&format!("member {member} to log {text:?}"), SOON, || {
+        until(&format!("member {member} to log {text:?}"), WAIT_TIMEOUT, || {
             self.nodes[member].assert_alive();
             self.nodes[member].log().contains(text).then_some(())
         });
     }
 
-    /// Waits until the member ends because its disk was rolled back.
+    /// Waits until the member exits because its disk was rolled back.
     pub fn assert_ends_as_rolled_back(&mut self, member: usize) {
         let node = &mut self.nodes[member];
-        assert_eq!(node.wait_end(SOON).code(), Some(1), "{}", node.tail());
+        assert_eq!(node.wait_exit(WAIT_TIMEOUT).code(), Some(1), "{}", node.tail());
         let log = node.log();
         assert!(
             log.contains("was rolled back to an older copy, so") && !log.contains("ready to serve"),
@@ -140,7 +140,7 @@ impl Site {
         }
         node.wipe();
         // The id follows from the URL and the second, so a quick repetition is refused.
-        until("the cluster to add the member", SOON, || {
+        until("the cluster to add the member", WAIT_TIMEOUT, || {
             ctl.call(&["member", "add", &node.config.name, &format!("--peer-urls={url}")])
                 .ok
                 .then_some(())
@@ -151,7 +151,7 @@ impl Site {
         // Leadership moves only to a voter, and the new member gets its vote a moment after it has begun to serve.
         let id = self.report(member)["memberId"].as_str().unwrap().to_owned();
         let running = self.nodes.running();
-        until("the member to vote", SOON, || {
+        until("the member to vote", WAIT_TIMEOUT, || {
             let moves = |other: &usize| self.nodes[*other].etcdctl().call(&["move-leader", &id]).ok;
             running.iter().any(moves).then_some(())
         });

@@ -4,7 +4,7 @@ use quorate_kit::Node;
 use quorate_kit::tls::{Material, Pair};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer, KeyPair};
 
-use super::rights::{LIMIT, next, watch};
+use super::permissions::{LIMIT, next, watch};
 use super::*;
 use crate::support::{TestDir, config};
 
@@ -87,7 +87,7 @@ fn monitoring_needs_a_certificate_but_no_user() {
 }
 
 #[test]
-fn a_permitted_watch_goes_on_when_users_have_to_log_in() {
+fn a_permitted_watch_continues_when_users_have_to_log_in() {
     let site = Site::start();
     let alice = site.client(&["alice".into()]);
     let [(permitted, _), (mut forbidden, _)] = ["a", "x"].map(|key| watch(&alice, key, ""));

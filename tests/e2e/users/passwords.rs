@@ -8,7 +8,7 @@ use quorate_kit::{http, latency};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::*;
-use crate::turn;
+use crate::concurrency;
 
 /// The files below a directory that contain one of the words.
 fn files_with(dir: &Path, words: &[&str], found: &mut Vec<String>) {
@@ -113,7 +113,7 @@ fn correct_parallel_logins_succeed_after_a_restart() {
 
 const PER_SECOND: u32 = 1000;
 
-/// Sends requests at a fixed rate from several addresses, whether they are answered or not.
+/// Sends requests at a fixed rate from several addresses, whether they are served or not.
 async fn send(url: String, make: impl Fn(u32) -> pb::AuthenticateRequest, path: &'static str) {
     let clients: Vec<_> = (2..10)
         .map(|host| Rpc::from_address(&url, IpAddr::V4(Ipv4Addr::new(127, 0, 0, host))))
@@ -130,7 +130,7 @@ async fn send(url: String, make: impl Fn(u32) -> pb::AuthenticateRequest, path: 
 /// In etcd, 500 wrong logins a second stopped all writes for half a minute.
 #[test]
 fn puts_and_valid_logins_succeed_during_a_flood_of_bad_logins() {
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     // The default cost of a hash.
     let test = start_with(|config| config);
     let rpc = test.node.rpc();
@@ -160,9 +160,9 @@ fn puts_and_valid_logins_succeed_during_a_flood_of_bad_logins() {
                 name: format!("user{user}"),
                 password: "right".into(),
             };
-            let answer: Result<pb::AuthenticateResponse, _> =
+            let response: Result<pb::AuthenticateResponse, _> =
                 rpc.unary("/etcdserverpb.Auth/Authenticate", &request).await;
-            answer.unwrap();
+            response.unwrap();
             let took = began.elapsed();
             latency::record("valid login during a flood of bad logins", took, Duration::from_secs(2));
         }

@@ -83,7 +83,7 @@ fn a_certificate_names_its_user() {
     assert_eq!(refusal(get(&client, "a")), DENIED);
     add_user(&root, "client", "").unwrap();
     assert_eq!(refusal(get(&client, "a")), DENIED);
-    hold_role(&root, "client", "some").unwrap();
+    grant_role(&root, "client", "some").unwrap();
     assert_eq!(refusal(get(&client, "a")), "");
     assert_eq!(refusal(put(&client, "x")), DENIED);
     // A token counts more than the certificate, even if it is void.
@@ -98,8 +98,8 @@ fn a_certificate_names_its_user() {
     request
         .metadata_mut()
         .insert("grpcgateway-accept", "application/json".parse().unwrap());
-    let answer = wait_for(async move { client.unary_request(RANGE, request).await });
-    assert_eq!(refusal(answer), EMPTY);
+    let response = wait_for(async move { client.unary_request(RANGE, request).await });
+    assert_eq!(refusal(response), EMPTY);
 }
 
 pub(super) fn key_files(dir: &Path) -> [String; 2] {

@@ -1,7 +1,7 @@
 //! The v2 API while v3 users have to log in. `tests/compat/v2/users.rs` compares the users of the v2 API itself.
 
 use quorate_kit::Node;
-use quorate_kit::http::{Answer, request};
+use quorate_kit::http::{Response, request};
 
 use super::*;
 
@@ -10,7 +10,7 @@ pub(super) const ROOT: &str = "cm9vdDpzZWNyZXQ="; // root:secret
 const ALICE: &str = "YWxpY2U6YQ=="; // alice:a
 const WRONG: &str = "cm9vdDp3cm9uZw=="; // root:wrong
 
-fn call(node: &Node, user: Option<&str>, method: &str, path: &str, body: &str) -> Answer {
+fn call(node: &Node, user: Option<&str>, method: &str, path: &str, body: &str) -> Response {
     let authorization = user.map(|user| format!("Basic {user}"));
     let mut headers: Vec<_> = authorization
         .iter()
@@ -22,7 +22,7 @@ fn call(node: &Node, user: Option<&str>, method: &str, path: &str, body: &str) -
     request(node.address(), method, path, &headers, body.as_bytes()).unwrap()
 }
 
-/// Otherwise the v2 API would be a way around the rights of v3.
+/// Otherwise the v2 API would be a way around the permissions of v3.
 #[test]
 fn only_roots_password_opens_the_v2_api_while_v3_users_log_in() {
     let test = start();

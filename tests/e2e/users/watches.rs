@@ -1,13 +1,14 @@
 //! Watches that began before users had to log in.
 
-use quorate_kit::{binary as programs, tools};
+use quorate_kit::{binary as programs, requires, tools};
 
-use super::rights::{LIMIT, watch};
+use super::permissions::{LIMIT, watch};
 use super::*;
 
 /// The watches are idle across a compaction, so they can't resume at their last event.
 #[test]
 fn clients_with_a_password_resume_their_watches() {
+    requires!(Etcd34);
     let Some(etcd37) = tools::require(tools::Etcd37) else {
         return;
     };

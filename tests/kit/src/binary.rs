@@ -8,7 +8,7 @@ use crate::tools::{self, Etcd34, Etcd37};
 /// The environment variable with the path of the server under test. With a real etcd there, a suite checks its own
 /// expectations. By default it tests the node that was just built.
 const UNDER_TEST: &str = "QUORATE_UNDER_TEST";
-/// The environment variable with the folder of the programs that have the features of a release.
+/// The environment variable with the directory of the programs that have the features of a release.
 const BINARIES: &str = "QUORATE_BINARIES";
 
 /// A server program and the etcd version that it reports.
@@ -73,11 +73,11 @@ impl Version {
 /// The program that a test runs in place of `built`, which is the caller's `env!("CARGO_BIN_EXE_…")`.
 ///
 /// Cargo gives `built` the features of all dev-dependencies. So `tests/run` builds the programs separately, and names
-/// their folder in the environment. A plain `cargo test` runs `built`.
+/// their directory in the environment. A plain `cargo test` runs `built`.
 pub fn program(built: &str) -> PathBuf {
     let built = Path::new(built);
     match std::env::var_os(BINARIES) {
-        Some(folder) => Path::new(&folder).join(built.file_name().unwrap()),
+        Some(directory) => Path::new(&directory).join(built.file_name().unwrap()),
         None => built.to_owned(),
     }
 }

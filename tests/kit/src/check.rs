@@ -1,13 +1,13 @@
 //! Checks that a recorded history is linearizable: one store that performs one operation after the other could have
-//! given all the answers.
+//! given all the responses.
 //!
 //! These are pure functions without processes, sockets or clocks, so that simulations and tests of real processes use
 //! the same checks.
 //!
-//! - [`history`]: the recorded operations, with the times of their calls and answers, and the events of watchers
-//! - [`revisions`]: quick checks of the revisions in the answers. Each change has its own revision, revisions follow
+//! - [`history`]: the recorded operations, with the times of their calls and responses, and the events of watchers
+//! - [`revisions`]: quick checks of the revisions in the responses. Each change has its own revision, revisions follow
 //!   real time, and a read returns what the key held at its revision.
-//! - [`linear`]: searches for an order of all operations on a key that explains every answer, with the algorithm of
+//! - [`linear`]: searches for an order of all operations on a key that explains every response, with the algorithm of
 //!   Wing and Gong and Lowe's cache of visited states
 //! - [`watch`]: checks that watchers got every event once and in order
 //!
@@ -21,7 +21,7 @@ pub mod revisions;
 mod sample;
 pub mod watch;
 
-pub use history::{Answer, Change, Event, History, Kv, Op, Outcome, Previous, Request, Time};
+pub use history::{Change, Event, History, Kv, Op, Outcome, Previous, Request, Response, Time};
 pub use watch::{Batch, Keys, Truth, Watcher};
 
 /// Describes why no correct store can have produced the history.

@@ -2,7 +2,7 @@
 //!
 //! etcd's client (`clientv3`) uses its endpoints in turn and skips those that it cannot connect to. It retries
 //!
-//! - reads, as long as the answer is `Unavailable`. It tries at most 100 times, and pauses each time it has tried a
+//! - reads, as long as the response is `Unavailable`. It tries at most 100 times, and pauses each time it has tried a
 //!   majority of the endpoints.
 //! - writes, but only if the server certainly did not process the request: it was not sent, or a closing connection
 //!   refused it. After any other failure the write may have been applied, so the caller gets the error.
@@ -139,7 +139,7 @@ impl Client {
         let mut attempt = 1;
         loop {
             let status = match self.attempt(path, request, retry).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(status) => status,
             };
             if retry != Retry::IfUnavailable || !is_unavailable(&status) || attempt == ATTEMPTS {
@@ -165,7 +165,7 @@ impl Client {
                 Err(status) if retry != Retry::Never && was_not_processed(&status) && tried < self.len() => {
                     tried += 1;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -262,7 +262,7 @@ mod tests {
         assert!(certainly_not_applied(&status));
     }
 
-    /// Starts a server that reads each request and then closes the connection without an answer. Returns its port and
+    /// Starts a server that reads each request and then closes the connection without a response. Returns its port and
     /// the number of requests that it got.
     async fn hangs_up() -> (u16, Arc<AtomicU32>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -16,10 +16,10 @@
 //! Members are numbered from 0 in the order in which they were added. A number is never used again, even after its
 //! member is removed. `cluster[n]` is the [`Node`] with the methods that kill, pause, stop, wipe and restart it.
 
-mod ask;
 mod change;
+mod directory;
 mod options;
-mod place;
+mod status;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::{Index, IndexMut};
@@ -32,8 +32,8 @@ use crate::node::{Config, Node};
 use crate::tls::Material;
 use crate::{Binary, Etcdctl, Rpc, ports};
 
+use directory::ClusterDir;
 pub use options::Options;
-use place::ClusterDir;
 
 /// The test fails when something that the cluster does by itself, such as an election or catching up, takes longer.
 pub const LIMIT: Duration = Duration::from_secs(30);
@@ -51,7 +51,7 @@ pub struct Cluster {
     removed: BTreeSet<usize>,
     /// The connections for status requests to members, kept for reuse.
     connections: HashMap<usize, Rpc>,
-    /// Of a user with the role `root`, if users have to log in.
+    /// The token of a user with the role `root`, if authentication is enabled.
     token: Option<String>,
     place: ClusterDir,
 }

@@ -45,7 +45,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // fails only if the process has ended already
+        let _ = self.child.kill(); // fails only if the process has exited already
         let _ = self.child.wait();
     }
 }
@@ -106,16 +106,20 @@ impl Etcdctl {
             // Fails if etcdctl ends before it has read everything, which is no fault.
             let _ = std::io::Write::write_all(&mut stdin, input.as_bytes());
         });
-        let said = finish(child, arguments);
+        let printed = finish(child, arguments);
         writer.join().unwrap();
-        said
+        printed
     }
 
     /// Runs a call that must succeed, and returns its standard output.
     pub fn ok(&self, arguments: &[&str]) -> String {
-        let said = self.call(arguments);
-        assert!(said.ok, "etcdctl {arguments:?} failed: {}{}", said.out, said.err);
-        said.out
+        let printed = self.call(arguments);
+        assert!(
+            printed.ok,
+            "etcdctl {arguments:?} failed: {}{}",
+            printed.out, printed.err
+        );
+        printed.out
     }
 
     /// Runs a call with `-w json` that must succeed, and returns its output.
@@ -128,9 +132,13 @@ impl Etcdctl {
 
     /// Runs a call that must fail, and returns its error output.
     pub fn fails(&self, arguments: &[&str]) -> String {
-        let said = self.call(arguments);
-        assert!(!said.ok, "etcdctl {arguments:?} should fail, but printed: {}", said.out);
-        said.err
+        let printed = self.call(arguments);
+        assert!(
+            !printed.ok,
+            "etcdctl {arguments:?} should fail, but printed: {}",
+            printed.out
+        );
+        printed.err
     }
 
     /// Starts a call that keeps running, such as `watch` or `lease keep-alive`.

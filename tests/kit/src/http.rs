@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.1 client that shows answers byte for byte, without a library that interprets them.
+//! A minimal HTTP/1.1 client that shows responses byte for byte, without a library that interprets them.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,15 +6,15 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One answer. Its header names are in lower case.
+/// One response. Its header names are in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers
             .iter()
@@ -27,18 +27,18 @@ impl Answer {
     }
 }
 
-pub fn get(address: SocketAddr, path: &str) -> std::io::Result<Answer> {
+pub fn get(address: SocketAddr, path: &str) -> std::io::Result<Response> {
     request(address, "GET", path, &[], b"")
 }
 
-/// Sends one request on a new connection and reads the answer to its end.
+/// Sends one request on a new connection and reads the response to its end.
 pub fn request(
     address: SocketAddr,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> std::io::Result<Answer> {
+) -> std::io::Result<Response> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\n");
     if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
         head.push_str(&format!("Host: {address}\r\n"));
@@ -65,11 +65,11 @@ pub fn request(
     })
 }
 
-/// A request whose body is sent in parts, and whose answer is read while it comes.
+/// A request whose body is sent in parts, and whose response is read while it comes.
 #[derive(Debug)]
 pub struct Exchange {
     stream: BufReader<TcpStream>,
-    /// What has come of the answer's body and was not read as a line.
+    /// The received part of the body that was not yet read as a line.
     rest: Vec<u8>,
 }
 
@@ -111,7 +111,7 @@ impl Exchange {
         self.write(b"0\r\n\r\n");
     }
 
-    /// Reads the status and the headers of the answer, as text.
+    /// Reads the status and the headers of the response, as text.
     pub fn head(&mut self) -> (u16, String) {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -123,7 +123,7 @@ impl Exchange {
         (head[9..12].parse().unwrap(), head)
     }
 
-    /// The next line of the answer's body, or `None` at its end.
+    /// The next line of the response's body, or `None` at its end.
     pub fn line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
@@ -152,7 +152,7 @@ impl Exchange {
     }
 }
 
-fn parse(raw: &[u8]) -> Option<Answer> {
+fn parse(raw: &[u8]) -> Option<Response> {
     let end = raw.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = std::str::from_utf8(&raw[..end]).ok()?;
     let mut lines = head.split("\r\n");
@@ -166,7 +166,7 @@ fn parse(raw: &[u8]) -> Option<Answer> {
         .iter()
         .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
     let body = if chunked { dechunk(rest)? } else { rest.to_vec() };
-    Some(Answer { status, headers, body })
+    Some(Response { status, headers, body })
 }
 
 fn dechunk(mut rest: &[u8]) -> Option<Vec<u8>> {

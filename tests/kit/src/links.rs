@@ -10,8 +10,8 @@
 //! port, so the proxy looks up once per connection which process opened it ([`owner`]).
 //!
 //! A fault applies to an *ordered* pair of members, on connections that either of them dialled. A cut from 0 to 1 stops
-//! the requests on connections that 0 dialled, and the answers on connections that 1 dialled. The proxy forwards bytes
-//! without reading them, so it works with TLS as well. Only bit flips change bytes.
+//! the requests on connections that 0 dialled, and the responses on connections that 1 dialled. The proxy forwards
+//! bytes without reading them, so it works with TLS as well. Only bit flips change bytes.
 //!
 //! A cut delays bytes and loses none, as TCP does: the proxy sends them when the link heals, if both ends still hold
 //! the connection open. While a link is cut, a new connection hangs, and the close of an old one is not passed on.

@@ -14,10 +14,10 @@
 //!
 //! The clients put, get, compare-and-swap and delete keys under a prefix that no other load uses. Each client has one
 //! request in flight at a time, and uses a single member unless it retries, so that every member serves some clients.
-//! A *reference watcher* gets every change of these keys. [`crate::check`] compares its events with the answers that
+//! A *reference watcher* gets every change of these keys. [`crate::check`] compares its events with the responses that
 //! the clients got, and with the events of the other watchers.
 
-mod act;
+mod requests;
 mod watching;
 
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
-use crate::check::{self, Answer, History, Keys, Kv, Op, Outcome, Request, Truth, Watcher};
+use crate::check::{self, History, Keys, Kv, Op, Outcome, Request, Response, Truth, Watcher};
 use crate::client::Client;
 use crate::node::Config;
 use crate::tls::{ClientFiles, Material};
@@ -42,10 +42,11 @@ pub use watching::Watching;
 
 /// The environment variable with the seed of loads for which the test sets none.
 const SEED: &str = "QUORATE_SEED";
-/// How long a healthy cluster may take to answer the first and last requests, and to send lagging watchers all events.
-const END_LIMIT: Duration = Duration::from_secs(30);
+/// How long a healthy cluster may take to respond to the first and last requests, and to send lagging watchers all
+/// events.
+const END_TIMEOUT: Duration = Duration::from_secs(30);
 /// An address that no longer exists refuses no connection, so clients soon try another member.
-const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause after a failed request, so that a client of a dead member does not retry in a busy loop.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
@@ -53,7 +54,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     pub url: String,
-    /// What the clients need for TLS, if the member uses it.
+    /// The clients' certificates, if the member uses TLS.
     pub tls: Option<ClientFiles>,
 }
 
@@ -130,7 +131,7 @@ impl Endpoint {
     /// A new connection.
     pub fn rpc(&self) -> Rpc {
         match &self.tls {
-            Some(files) => Rpc::with_client_files(&self.url, files, CONNECT_LIMIT),
+            Some(files) => Rpc::with_client_files(&self.url, files, CONNECT_TIMEOUT),
             None => Rpc::new(&self.url),
         }
     }
@@ -182,13 +183,13 @@ impl Load {
         self
     }
 
-    /// How long each client waits between an answer and the next request.
+    /// How long each client waits between a response and the next request.
     pub fn thinking(mut self, think: Duration) -> Self {
         self.think = think;
         self
     }
 
-    /// How long a client waits for an answer. The outcome of a write is unknown after that.
+    /// How long a client waits for a response. The outcome of a write is unknown after that.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -218,7 +219,7 @@ impl Load {
         let prefix = format!("load/{:x}-{unique:x}/", self.seed);
         let keys = Keys::prefix(prefix.clone());
         let all = self.client(0);
-        let revision = until_async("a member to answer a read", END_LIMIT, || async {
+        let revision = until_async("a member to answer a read", END_TIMEOUT, || async {
             let range = RangeRequest {
                 key: keys.first.clone(),
                 ..RangeRequest::default()
@@ -289,15 +290,15 @@ impl Load {
 }
 
 impl Running {
-    /// The number of requests that were answered successfully so far.
+    /// The number of requests that were served successfully so far.
     pub fn acknowledged(&self) -> u64 {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Waits until `more` further requests are answered successfully.
+    /// Waits until `more` further requests are served successfully.
     pub fn wait_acknowledged(&self, more: u64) {
         let enough = self.acknowledged() + more;
-        until(&format!("{more} more answers"), END_LIMIT, || {
+        until(&format!("{more} more answers"), END_TIMEOUT, || {
             (self.acknowledged() >= enough).then_some(())
         });
     }
@@ -349,7 +350,7 @@ impl Running {
                 last.perform(key, Request::Get { serializable: false }).await;
             }
             // One last write. Once a watcher has its event, it has all earlier events too.
-            let deadline = Instant::now() + END_LIMIT;
+            let deadline = Instant::now() + END_TIMEOUT;
             loop {
                 let value = last.new_value();
                 if let Outcome::Done(revision, _) = last.perform(0, Request::Put(value)).await {
@@ -357,15 +358,15 @@ impl Running {
                 }
                 assert!(
                     Instant::now() < deadline,
-                    "the last write of the load was not acknowledged within {END_LIMIT:?}"
+                    "the last write of the load was not acknowledged within {END_TIMEOUT:?}"
                 );
             }
         });
-        let reference = self.reference.wait_until(end, END_LIMIT);
+        let reference = self.reference.wait_until(end, END_TIMEOUT);
         let watchers = self
             .watchers
             .iter()
-            .map(|watcher| watcher.wait_until(end, END_LIMIT))
+            .map(|watcher| watcher.wait_until(end, END_TIMEOUT))
             .collect();
         let recorded = std::mem::take(&mut *lock(&self.shared.recorded));
         Record {
@@ -392,8 +393,8 @@ impl Record {
     /// When the history is not possible with a correct store. It is then written to the cluster's directory.
     pub fn check(&self) {
         let truth = Truth::from_watcher(&self.reference);
-        let judged = truth.and_then(|truth| check::all(&self.history, Some(&truth), &self.watchers));
-        if let Err(violation) = judged {
+        let verified = truth.and_then(|truth| check::all(&self.history, Some(&truth), &self.watchers));
+        if let Err(violation) = verified {
             let path = self.dir.join("history.txt");
             let written = std::fs::write(&path, self.text());
             panic!(
@@ -402,12 +403,12 @@ impl Record {
                 path.display()
             );
         }
-        assert!(self.answered() > 0, "no request succeeded: {:?}", self.errors.first());
+        assert!(self.responded() > 0, "no request succeeded: {:?}", self.errors.first());
     }
 
-    pub fn answered(&self) -> usize {
-        let answered = |op: &&Op| matches!(op.outcome, Outcome::Done(..));
-        self.history.ops.iter().filter(answered).count()
+    pub fn responded(&self) -> usize {
+        let responded = |op: &&Op| matches!(op.outcome, Outcome::Done(..));
+        self.history.ops.iter().filter(responded).count()
     }
 
     /// The number of operations that certainly changed nothing.
@@ -493,13 +494,13 @@ impl Worker {
     async fn perform(&mut self, number: usize, request: Request) -> Outcome {
         let key = Bytes::from(format!("{}{number}", self.shared.prefix));
         let called = self.shared.now();
-        let done = act::perform(&self.client, &key, &request).await;
+        let done = requests::perform(&self.client, &key, &request).await;
         let returned = self.shared.now();
         let outcome = match &done {
-            Ok((revision, answer)) => {
+            Ok((revision, response)) => {
                 self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
-                self.known[number] = known(*revision, answer);
-                Outcome::Done(*revision, answer.clone())
+                self.known[number] = known(*revision, response);
+                Outcome::Done(*revision, response.clone())
             }
             Err(status) if crate::client::certainly_not_applied(status) || matches!(request, Request::Get { .. }) => {
                 Outcome::Failed
@@ -523,12 +524,12 @@ impl Worker {
     }
 }
 
-/// The key's modification revision after this answer, as far as the client knows.
-fn known(revision: i64, answer: &Answer) -> Option<i64> {
-    match answer {
-        Answer::Got(found) | Answer::NotSwapped(found) => found.as_ref().map(|kv: &Kv| kv.mod_revision),
-        Answer::Put(_) | Answer::Swapped => Some(revision),
-        Answer::Deleted(_) | Answer::NotDeleted => None,
+/// The key's modification revision after this response, as far as the client knows.
+fn known(revision: i64, response: &Response) -> Option<i64> {
+    match response {
+        Response::Got(found) | Response::NotSwapped(found) => found.as_ref().map(|kv: &Kv| kv.mod_revision),
+        Response::Put(_) | Response::Swapped => Some(revision),
+        Response::Deleted(_) | Response::NotDeleted => None,
     }
 }
 

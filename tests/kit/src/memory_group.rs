@@ -21,7 +21,7 @@ pub struct MemoryGroup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
     One,
-    Two,
+    Sides,
 }
 
 impl MemoryGroup {
@@ -37,10 +37,10 @@ impl MemoryGroup {
         fs::create_dir(&group.dir).map_err(|error| format!("make {}: {error}", group.dir.display()))?;
         let limit = match version {
             Version::One => "memory.limit_in_bytes",
-            Version::Two => "memory.max",
+            Version::Sides => "memory.max",
         };
         group.write(limit, bytes)?;
-        if version == Version::Two {
+        if version == Version::Sides {
             // Ignore an error, because the file is missing if the kernel has no swap accounting.
             let _ = group.write("memory.swap.max", 0);
         }
@@ -63,7 +63,7 @@ impl MemoryGroup {
     pub fn kills(&self) -> u64 {
         let file = match self.version {
             Version::One => "memory.oom_control",
-            Version::Two => "memory.events",
+            Version::Sides => "memory.events",
         };
         let text = fs::read_to_string(self.dir.join(file)).unwrap();
         let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
@@ -108,5 +108,5 @@ fn parent() -> Result<(PathBuf, Version), String> {
     let group = above
         .find(hands_down)
         .ok_or("no parent control group enables the memory controller for its children")?;
-    Ok((group.to_owned(), Version::Two))
+    Ok((group.to_owned(), Version::Sides))
 }

@@ -23,8 +23,8 @@ use crate::wait::until;
 use crate::{Etcdctl, Rpc, http, ports, reaper};
 
 /// Ends a test that would otherwise hang. A start, including the election, is far quicker.
-const START_LIMIT: Duration = Duration::from_secs(30);
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const TAIL_BYTES: u64 = 6_000;
 /// The log messages that report readiness: etcd 3.7's, then those of 3.4's JSON logger and of its text logger.
 const READY: [&str; 3] = [
@@ -301,20 +301,20 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// Waits until the log says that the node is ready and `/health` answers 200.
+    /// Waits until the log says that the node is ready and `/health` returns 200.
     pub fn wait_ready(&mut self) {
         let name = self.config.name.clone();
         if self.config.stderr == Stderr::File {
-            until(&format!("{name} to log that it is ready"), START_LIMIT, || {
+            until(&format!("{name} to log that it is ready"), START_TIMEOUT, || {
                 self.assert_alive();
                 let log = self.log();
                 READY.iter().any(|line| log.contains(line)).then_some(())
             });
         }
-        self.wait_healthy(START_LIMIT);
+        self.wait_healthy(START_TIMEOUT);
     }
 
-    /// Waits until `/health` answers 200. Returns at once if the node serves it on no plaintext port.
+    /// Waits until `/health` returns 200. Returns at once if the node serves it on no plaintext port.
     pub fn wait_healthy(&mut self, limit: Duration) {
         let address = match (self.config.metrics_port, &self.config.tls) {
             (Some(port), _) => loopback(port),
@@ -325,13 +325,13 @@ impl Node {
             self.assert_alive();
             http::get(address, "/health")
                 .ok()
-                .filter(|answer| answer.status == 200)
+                .filter(|response| response.status == 200)
                 .map(|_| ())
         });
     }
 
     /// # Panics
-    /// When the process has ended, or one of its threads or tasks has panicked.
+    /// When the process has exited, or one of its threads or tasks has panicked.
     pub fn assert_alive(&mut self) {
         self.assert_no_panic();
         if let Some(status) = self.poll() {
@@ -357,7 +357,7 @@ impl Node {
         }
     }
 
-    /// The exit status, if the process has ended without [`Self::kill`].
+    /// The exit status, if the process has exited without [`Self::kill`].
     pub fn poll(&mut self) -> Option<ExitStatus> {
         self.child.as_mut().and_then(|child| child.try_wait().unwrap())
     }
@@ -366,7 +366,7 @@ impl Node {
         self.child.is_some() && self.poll().is_none()
     }
 
-    /// Sends SIGKILL and waits for the process to end.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Panics
     /// When the process has logged a panic.
@@ -377,13 +377,13 @@ impl Node {
 
     fn end(&mut self) {
         if let Some(mut child) = self.child.take() {
-            let _ = child.kill(); // fails only if the process has ended already
+            let _ = child.kill(); // fails only if the process has exited already
             child.wait().unwrap();
-            self.mark_ended();
+            self.mark_exited();
         }
     }
 
-    fn mark_ended(&mut self) {
+    fn mark_exited(&mut self) {
         self.running_pid.ended();
         self.paused.store(false, Ordering::Relaxed);
     }
@@ -397,18 +397,18 @@ impl Node {
     pub fn stop_with(&mut self, signal: Signal) -> (ExitStatus, Duration) {
         let asked = Instant::now();
         self.signal(signal);
-        let status = self.wait_end(STOP_LIMIT);
+        let status = self.wait_exit(STOP_TIMEOUT);
         (status, asked.elapsed())
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits by itself.
     ///
     /// # Panics
     /// When it still runs after `limit`, or has logged a panic.
-    pub fn wait_end(&mut self, limit: Duration) -> ExitStatus {
+    pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
         let status = until(&format!("{} to end", self.config.name), limit, || self.poll());
         self.child = None;
-        self.mark_ended();
+        self.mark_exited();
         self.assert_no_panic();
         status
     }
@@ -426,7 +426,7 @@ impl Node {
             let stat = std::fs::read_to_string(thread.path().join("stat"));
             stat.is_ok_and(|stat| [") R ", ") S ", ") D "].iter().any(|state| stat.contains(state)))
         };
-        until("all threads to stop", START_LIMIT, || {
+        until("all threads to stop", START_TIMEOUT, || {
             (!std::fs::read_dir(&threads).into_iter().flatten().flatten().any(runs)).then_some(())
         });
     }
@@ -629,9 +629,9 @@ mod tests {
             r#"{"level":"panic","msg":"panicked","error":"index out of bounds"}"#,
             "thread main panicked at src/bin/quorate.rs:5:9:",
         ] {
-            for (which, ask) in asks.into_iter().enumerate() {
+            for (which, query) in asks.into_iter().enumerate() {
                 let (node, _dir) = logging(line);
-                let failed = catch_unwind(AssertUnwindSafe(|| ask(node))).unwrap_err();
+                let failed = catch_unwind(AssertUnwindSafe(|| query(node))).unwrap_err();
                 let text = failed.downcast_ref::<String>().map_or("", String::as_str);
                 assert!(text.contains("logged a panic"), "{which}: {text:?}");
             }

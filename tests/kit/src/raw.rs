@@ -1,4 +1,4 @@
-//! An HTTP/2 client that lets the test choose every frame, for malformed bodies, unread answers and reset streams.
+//! An HTTP/2 client that lets the test choose every frame, for malformed bodies, unread responses and reset streams.
 
 use std::net::SocketAddr;
 
@@ -66,13 +66,13 @@ impl Raw {
         })
     }
 
-    /// Sends a request with exactly `body` as its body, and reads the answer to its end.
+    /// Sends a request with exactly `body` as its body, and reads the response to its end.
     pub async fn call(&mut self, path: &str, body: Bytes) -> Result<Ended, h2::Error> {
-        let (answer, _) = self.start(path, body, true).await?;
-        finish(answer).await
+        let (response, _) = self.start(path, body, true).await?;
+        finish(response).await
     }
 
-    /// Sends a request, whose body may continue unless `end` is set. The caller reads the answer.
+    /// Sends a request, whose body may continue unless `end` is set. The caller reads the response.
     pub async fn start(
         &mut self,
         path: &str,
@@ -84,9 +84,9 @@ impl Raw {
         let headers = request.headers_mut();
         headers.insert("content-type", HeaderValue::from_static("application/grpc"));
         headers.insert("te", HeaderValue::from_static("trailers"));
-        let (answer, mut stream) = self.send.send_request(request, false)?;
+        let (response, mut stream) = self.send.send_request(request, false)?;
         stream.send_data(body, end)?;
-        Ok((answer, stream))
+        Ok((response, stream))
     }
 
     /// Opens a stream and resets it at once.
@@ -103,15 +103,15 @@ impl Drop for Raw {
     }
 }
 
-/// Reads an answer to its end, and releases the flow-control window for each part that it has read.
-pub async fn finish(answer: ResponseFuture) -> Result<Ended, h2::Error> {
-    let answer = answer.await?;
+/// Reads a response to its end, and releases the flow-control window for each part that it has read.
+pub async fn finish(response: ResponseFuture) -> Result<Ended, h2::Error> {
+    let response = response.await?;
     let mut ended = Ended {
-        http_status: answer.status().as_u16(),
+        http_status: response.status().as_u16(),
         ..Ended::default()
     };
-    note_status(&mut ended, answer.headers());
-    let mut body: RecvStream = answer.into_body();
+    note_status(&mut ended, response.headers());
+    let mut body: RecvStream = response.into_body();
     while let Some(data) = body.data().await {
         let data = data?;
         ended.body_bytes += data.len() as u64;

@@ -2,7 +2,8 @@
 //!
 //! When a test fails, `Drop` stops its servers. But no code runs after SIGKILL, which a CI job sends at its time limit.
 //! So a small shell script reads the ids of running servers from a pipe that only this process writes. The kernel
-//! closes the pipe when this process ends for any reason. The script then kills all servers that are still on its list.
+//! closes the pipe when this process exits for any reason. The script then kills all servers that are still on its
+//! list.
 
 use std::io::Write;
 use std::process::{ChildStdin, Command, Stdio};

@@ -1,4 +1,4 @@
-//! A gRPC client that sends any message or any bytes, and shows every byte, status and trailer of the answer.
+//! A gRPC client that sends any message or any bytes, and shows every byte, status and trailer of the response.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status, Streaming};
 use crate::background;
 use crate::tls::{ClientFiles, Material, TlsDialler};
 
-/// How long a call waits for its answer. After that it returns an error that [`is_timeout`] recognises.
+/// How long a call waits for its response. After that it returns an error that [`is_timeout`] recognises.
 pub const LIMIT: Duration = Duration::from_secs(20);
 
 /// One HTTP/2 connection.
@@ -31,7 +31,7 @@ pub struct Rpc {
 #[derive(Debug)]
 pub struct Bidi {
     send: Option<mpsc::Sender<Bytes>>,
-    answers: Streaming<Bytes>,
+    responses: Streaming<Bytes>,
 }
 
 impl Rpc {
@@ -97,23 +97,23 @@ impl Rpc {
 
     /// Sends one request to a `path` such as `/etcdserverpb.KV/Range`.
     pub async fn unary<A: Message + Default>(&self, path: &str, request: &impl Message) -> Result<A, Status> {
-        let answer = self.unary_bytes(path, request.encode_to_vec().into()).await?;
-        decode(path, answer)
+        let response = self.unary_bytes(path, request.encode_to_vec().into()).await?;
+        decode(path, response)
     }
 
     pub async fn unary_bytes(&self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         let mut client = self.ready().await?;
         let call = client.unary(self.request(request), path_of(path), BytesCodec);
-        let answer = tokio::time::timeout(LIMIT, call).await.map_err(|_| too_late(path))?;
-        answer.map(tonic::Response::into_inner)
+        let response = tokio::time::timeout(LIMIT, call).await.map_err(|_| too_late(path))?;
+        response.map(tonic::Response::into_inner)
     }
 
     /// Like [`Self::unary_bytes`], for requests with metadata.
     pub async fn unary_request(&self, path: &str, request: Request<Bytes>) -> Result<Bytes, Status> {
         let mut client = self.ready().await?;
         let call = client.unary(request, path_of(path), BytesCodec);
-        let answer = tokio::time::timeout(LIMIT, call).await.map_err(|_| too_late(path))?;
-        answer.map(tonic::Response::into_inner)
+        let response = tokio::time::timeout(LIMIT, call).await.map_err(|_| too_late(path))?;
+        response.map(tonic::Response::into_inner)
     }
 
     /// Reads a server stream to its end and returns all its messages, or the error that it ended with.
@@ -121,20 +121,20 @@ impl Rpc {
         let mut client = self.ready().await?;
         let request = self.request(Bytes::from(request.encode_to_vec()));
         let call = async {
-            let mut answers = client
+            let mut responses = client
                 .server_streaming(request, path_of(path), BytesCodec)
                 .await?
                 .into_inner();
             let mut all = Vec::new();
-            while let Some(answer) = answers.message().await? {
-                all.push(decode(path, answer)?);
+            while let Some(response) = responses.message().await? {
+                all.push(decode(path, response)?);
             }
             Ok(all)
         };
         tokio::time::timeout(LIMIT, call).await.map_err(|_| too_late(path))?
     }
 
-    /// Opens a server stream. The caller reads the answers, or leaves them unread to fill the window.
+    /// Opens a server stream. The caller reads the responses, or leaves them unread to fill the window.
     pub async fn server_stream(&self, path: &str, request: Bytes) -> Result<Streaming<Bytes>, Status> {
         let mut client = self.ready().await?;
         Ok(client
@@ -157,13 +157,13 @@ impl Rpc {
             .map_err(|_| Status::internal("the request queue is closed"))?;
         let outgoing = stream::poll_fn(move |context| requests.poll_recv(context));
         let call = client.streaming(self.request(outgoing), path_of(path), BytesCodec);
-        let answers = tokio::time::timeout(LIMIT, call)
+        let responses = tokio::time::timeout(LIMIT, call)
             .await
             .map_err(|_| too_late(path))??
             .into_inner();
         Ok(Bidi {
             send: Some(send),
-            answers,
+            responses,
         })
     }
 
@@ -198,14 +198,14 @@ impl Bidi {
         self.send = None;
     }
 
-    /// The next answer, or `None` if the stream has ended with OK. Any other end is an error, and so is silence for
+    /// The next response, or `None` if the stream has ended with OK. Any other end is an error, and so is silence for
     /// `limit`.
     pub async fn next<A: Message + Default>(&mut self, limit: Duration) -> Result<Option<A>, Status> {
-        match tokio::time::timeout(limit, self.answers.message()).await {
+        match tokio::time::timeout(limit, self.responses.message()).await {
             Err(_) => Err(too_late("stream")),
             Ok(Err(status)) => Err(status),
             Ok(Ok(None)) => Ok(None),
-            Ok(Ok(Some(answer))) => decode("stream", answer).map(Some),
+            Ok(Ok(Some(response))) => decode("stream", response).map(Some),
         }
     }
 }
@@ -226,18 +226,18 @@ fn runtime() -> Option<tokio::runtime::EnterGuard<'static>> {
     }
 }
 
-/// The error for a call that got no answer in time. No server sends this text.
+/// The error for a call that got no response in time. No server sends this text.
 fn too_late(what: &str) -> Status {
     Status::new(Code::Cancelled, format!("test gave up waiting: {what}"))
 }
 
-/// Whether `status` means that no answer came in time, so that the kit stopped waiting.
+/// Whether `status` means that no response came in time, so that the kit stopped waiting.
 pub fn is_timeout(status: &Status) -> bool {
     status.message().starts_with("test gave up waiting")
 }
 
-fn decode<A: Message + Default>(path: &str, answer: Bytes) -> Result<A, Status> {
-    A::decode(answer).map_err(|error| Status::internal(format!("test cannot decode the answer to {path}: {error}")))
+fn decode<A: Message + Default>(path: &str, response: Bytes) -> Result<A, Status> {
+    A::decode(response).map_err(|error| Status::internal(format!("test cannot decode the answer to {path}: {error}")))
 }
 
 fn path_of(path: &str) -> PathAndQuery {

@@ -62,7 +62,7 @@ impl Material {
     }
 }
 
-/// What a client needs to connect to a server.
+/// The files that a client needs to connect to a server.
 #[derive(Clone, Debug)]
 pub struct ClientFiles {
     /// The authority of the server's certificate.

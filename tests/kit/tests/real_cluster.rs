@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::Options;
-use quorate_kit::{Binary, Cluster, Load};
+use quorate_kit::{Binary, Cluster, Load, requires};
 
 /// Three members that elect a new leader in about a second.
 fn three() -> Options {
@@ -23,18 +23,19 @@ fn put(cluster: &mut Cluster, key: &'static str, value: &'static str) -> i64 {
 
 fn put_through(cluster: &Cluster, members: &[usize], key: &'static str, value: &'static str) -> i64 {
     let client = cluster.client_of(members);
-    let answer = wait_for(async move { client.put(key, value).await.unwrap() });
-    answer.header.unwrap().revision
+    let response = wait_for(async move { client.put(key, value).await.unwrap() });
+    response.header.unwrap().revision
 }
 
 fn get_through(cluster: &Cluster, member: usize, key: &'static str) -> String {
     let client = cluster.client_of(&[member]);
-    let answer = wait_for(async move { client.get(key).await.unwrap() });
-    String::from_utf8(answer.kvs[0].value.to_vec()).unwrap()
+    let response = wait_for(async move { client.get(key).await.unwrap() });
+    String::from_utf8(response.kvs[0].value.to_vec()).unwrap()
 }
 
 #[test]
 fn another_member_leads_when_the_leader_is_killed_or_paused() {
+    requires!(Etcd34);
     let mut cluster = three().start();
     let first = cluster.wait_leader();
     cluster[first].kill();
@@ -56,13 +57,14 @@ fn another_member_leads_when_the_leader_is_killed_or_paused() {
 
 #[test]
 fn links_cut_one_way_and_delay_under_mutual_tls() {
+    requires!(Etcd34, Procfs);
     let mut cluster = three().with_links().with_client_tls().with_peer_tls().start();
     let leader = cluster.wait_leader();
     let written = put(&mut cluster, "a", "1");
     assert_eq!(cluster.wait_equal(), written);
     let followers: Vec<usize> = (0..3).filter(|member| *member != leader).collect();
 
-    // A write waits for a follower's answer, and so for the delay in both directions.
+    // A write waits for a follower's response, and so for the delay in both directions.
     cluster.links().delay_all(Duration::from_millis(60), Duration::ZERO);
     let began = Instant::now();
     put_through(&cluster, &[leader], "a", "2");
@@ -87,6 +89,7 @@ fn links_cut_one_way_and_delay_under_mutual_tls() {
 
 #[test]
 fn one_member_becomes_three_and_one_of_them_leaves() {
+    requires!(Etcd34, Procfs);
     let mut cluster = Cluster::of(&Binary::etcd34()).with_links().start();
     put(&mut cluster, "a", "1");
     let second = cluster.grow();
@@ -95,7 +98,7 @@ fn one_member_becomes_three_and_one_of_them_leaves() {
     assert_eq!(get_through(&cluster, third, "a"), "1");
     cluster.wait_leader();
     cluster.remove(second);
-    let status = cluster[second].wait_end(quorate_kit::cluster::LIMIT);
+    let status = cluster[second].wait_exit(quorate_kit::cluster::LIMIT);
     assert!(status.success(), "a removed member must exit with code 0: {status}");
     assert_eq!(cluster.members(), [0, third]);
     put(&mut cluster, "a", "2");
@@ -104,6 +107,7 @@ fn one_member_becomes_three_and_one_of_them_leaves() {
 
 #[test]
 fn a_load_over_the_death_of_the_leader_is_linearizable() {
+    requires!(Etcd34);
     let mut cluster = three().with_client_tls().start();
     let load = Load::on(&cluster).clients(12).watchers(3).start();
     load.wait_acknowledged(500);
@@ -131,6 +135,7 @@ fn a_load_over_the_death_of_the_leader_is_linearizable() {
 /// A client that retries continues with the other members. So no read fails, and only writes that were in flight do.
 #[test]
 fn a_retrying_load_hardly_notices_that_a_follower_dies() {
+    requires!(Etcd34);
     let mut cluster = three().start();
     let leader = cluster.wait_leader();
     let follower = (leader + 1) % 3;

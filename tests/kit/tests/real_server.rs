@@ -4,7 +4,7 @@
 use std::os::unix::process::ExitStatusExt;
 
 use quorate_kit::tls::Material;
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 
 fn debian() -> Binary {
     Binary::etcd34()
@@ -12,6 +12,7 @@ fn debian() -> Binary {
 
 #[test]
 fn a_node_keeps_its_data_over_kill_and_restart() {
+    requires!(Etcd34);
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::start(Config::new(debian(), dir.path()));
     assert_eq!(node.etcdctl().ok(&["put", "a", "1"]), "OK\n");
@@ -25,6 +26,7 @@ fn a_node_keeps_its_data_over_kill_and_restart() {
 
 #[test]
 fn mutual_tls_lets_the_client_in_and_the_stranger_out() {
+    requires!(Etcd34);
     let dir = tempfile::tempdir().unwrap();
     let material = Material::create(&dir.path().join("tls"));
     let mut config = Config::new(debian(), dir.path());

@@ -3,7 +3,7 @@
 use crate::machine::{ELECTION, Instance};
 use crate::world::{SeenRevision, World};
 use bytes::Bytes;
-use quorate_kit::check::{Answer, Kv, Op, Outcome, Previous, Request};
+use quorate_kit::check::{Kv, Op, Outcome, Previous, Request, Response};
 use quorate_raft::{Node, ProposeError};
 use quorate_store::command::{Command, Reply};
 use quorate_types::proto::etcdserverpb as pb;
@@ -207,7 +207,7 @@ impl Client {
                 };
                 return match world.range(member, time_limit, range).await {
                     CallResult::Done((revision, kvs)) => {
-                        Some(Outcome::Done(revision, Answer::Got(kvs.first().map(kv))))
+                        Some(Outcome::Done(revision, Response::Got(kvs.first().map(kv))))
                     }
                     CallResult::Unknown => Some(Outcome::Unknown),
                     CallResult::Down => None,
@@ -241,12 +241,12 @@ impl Client {
             CallResult::Down => return None,
         };
         let response = match reply {
-            Ok(Reply::Put(put)) => Answer::Put(previous(put.prev_kv.as_ref())),
-            Ok(Reply::DeleteRange(deleted)) if deleted.deleted == 0 => Answer::NotDeleted,
-            Ok(Reply::DeleteRange(deleted)) => Answer::Deleted(previous(deleted.prev_kvs.first())),
-            Ok(Reply::Txn(txn)) if txn.succeeded => Answer::Swapped,
+            Ok(Reply::Put(put)) => Response::Put(previous(put.prev_kv.as_ref())),
+            Ok(Reply::DeleteRange(deleted)) if deleted.deleted == 0 => Response::NotDeleted,
+            Ok(Reply::DeleteRange(deleted)) => Response::Deleted(previous(deleted.prev_kvs.first())),
+            Ok(Reply::Txn(txn)) if txn.succeeded => Response::Swapped,
             Ok(Reply::Txn(txn)) => match txn.responses.first().and_then(|first| first.response.as_ref()) {
-                Some(TxnResult::ResponseRange(found)) => Answer::NotSwapped(found.kvs.first().map(kv)),
+                Some(TxnResult::ResponseRange(found)) => Response::NotSwapped(found.kvs.first().map(kv)),
                 _ => return self.invalid_request(&txn),
             },
             other => return self.invalid_request(&other),

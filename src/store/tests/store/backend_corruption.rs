@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 
-use quorate_store::backend::{Change, Error, Observer};
+use quorate_store::backend::{Change, Error};
 use quorate_store::testing::{MemDisk, Op, Replay, Rng, Survives};
 
 use crate::kit::backend_model::{State, Writer, open};

@@ -1,6 +1,5 @@
 //! Leases across terms and restarts.
 
-use prost::Message;
 use quorate_store::command::Reply;
 use quorate_store::event::EventKind;
 use quorate_types::{LeaseId, Revision};

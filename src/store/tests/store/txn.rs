@@ -1,7 +1,6 @@
 //! Transactions: events, isolation, compares and the limit of their responses.
 
 use bytes::Bytes;
-use prost::Message;
 use quorate_store::backend::Applied;
 use quorate_store::command::{Command, Outcome, Reply};
 use quorate_store::{Options, Origin};

@@ -209,7 +209,7 @@ pub fn finish(load: Running) -> String {
     record.check();
     format!(
         "{} requests answered, {} failed, longest time without a write {} ms",
-        record.answered(),
+        record.responded(),
         record.failed() + record.unknown(),
         record.longest_pause().as_millis()
     )

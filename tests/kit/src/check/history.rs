@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::Violation;
 
 /// A point in time. The recorder chooses the unit, because only the order matters. One operation precedes another if it
-/// was answered strictly before the other was called.
+/// was served strictly before the other was called.
 pub type Time = u64;
 
 /// All operations of all clients, in no particular order.
@@ -24,7 +24,7 @@ pub struct Op {
     pub client: usize,
     pub key: Bytes,
     pub called: Time,
-    /// When the client got the answer, or gave up waiting for it.
+    /// When the client got the response, or gave up waiting for it.
     pub returned: Time,
     pub request: Request,
     pub outcome: Outcome,
@@ -43,8 +43,8 @@ pub enum Request {
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The revision in the answer's header, and the answer.
-    Done(i64, Answer),
+    /// The revision in the response's header, and the response.
+    Done(i64, Response),
     /// The operation was certainly not applied and never will be.
     Failed,
     /// The operation may have been applied, may still be applied later, or never.
@@ -52,7 +52,7 @@ pub enum Outcome {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Got(Option<Kv>),
     Put(Previous),
     Swapped,
@@ -63,7 +63,7 @@ pub enum Answer {
     NotDeleted,
 }
 
-/// What the key held before a write, if the client asked for it.
+/// The key's value before a write, if the client asked for it.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Previous {
     NotAsked,
@@ -95,10 +95,10 @@ pub enum Change {
 }
 
 impl Op {
-    /// The revision of this operation's change, if its answer confirms one.
+    /// The revision of this operation's change, if its response confirms one.
     pub fn changed_at(&self) -> Option<i64> {
         match &self.outcome {
-            Outcome::Done(revision, Answer::Put(_) | Answer::Swapped | Answer::Deleted(_)) => Some(*revision),
+            Outcome::Done(revision, Response::Put(_) | Response::Swapped | Response::Deleted(_)) => Some(*revision),
             _ => None,
         }
     }
@@ -111,16 +111,18 @@ impl Op {
         }
     }
 
-    /// What the key held according to this operation's answer, and the newest revision to which that applies.
+    /// The key's value according to this operation's response, and the newest revision to which that applies.
     pub fn saw(&self) -> Option<(&Option<Kv>, i64)> {
-        let Outcome::Done(revision, answer) = &self.outcome else {
+        let Outcome::Done(revision, response) = &self.outcome else {
             return None;
         };
-        match answer {
-            Answer::Got(found) | Answer::NotSwapped(found) => Some((found, *revision)),
-            Answer::NotDeleted => Some((&None, *revision)),
-            Answer::Put(Previous::Was(found)) | Answer::Deleted(Previous::Was(found)) => Some((found, revision - 1)),
-            Answer::Put(Previous::NotAsked) | Answer::Deleted(Previous::NotAsked) | Answer::Swapped => None,
+        match response {
+            Response::Got(found) | Response::NotSwapped(found) => Some((found, *revision)),
+            Response::NotDeleted => Some((&None, *revision)),
+            Response::Put(Previous::Was(found)) | Response::Deleted(Previous::Was(found)) => {
+                Some((found, revision - 1))
+            }
+            Response::Put(Previous::NotAsked) | Response::Deleted(Previous::NotAsked) | Response::Swapped => None,
         }
     }
 
@@ -129,7 +131,7 @@ impl Op {
     }
 }
 
-/// Checks each operation by itself: its times, that its answer fits the request, and that its value is unique.
+/// Checks each operation by itself: its times, that its response fits the request, and that its value is unique.
 pub(super) fn check_shape(history: &History) -> Result<(), Violation> {
     let mut written = std::collections::HashMap::new();
     for op in &history.ops {
@@ -138,10 +140,10 @@ pub(super) fn check_shape(history: &History) -> Result<(), Violation> {
         }
         let fits = match (&op.request, &op.outcome) {
             (_, Outcome::Failed | Outcome::Unknown) => true,
-            (Request::Get { .. }, Outcome::Done(_, Answer::Got(_)))
-            | (Request::Put(_), Outcome::Done(_, Answer::Put(_)))
-            | (Request::Swap(..), Outcome::Done(_, Answer::Swapped | Answer::NotSwapped(_)))
-            | (Request::Delete, Outcome::Done(_, Answer::Deleted(_) | Answer::NotDeleted)) => true,
+            (Request::Get { .. }, Outcome::Done(_, Response::Got(_)))
+            | (Request::Put(_), Outcome::Done(_, Response::Put(_)))
+            | (Request::Swap(..), Outcome::Done(_, Response::Swapped | Response::NotSwapped(_)))
+            | (Request::Delete, Outcome::Done(_, Response::Deleted(_) | Response::NotDeleted)) => true,
             (Request::Get { .. } | Request::Put(_) | Request::Swap(..) | Request::Delete, Outcome::Done(..)) => false,
         };
         if !fits {
@@ -172,12 +174,12 @@ impl fmt::Debug for Op {
         match &self.outcome {
             Outcome::Failed => write!(f, " -> failed"),
             Outcome::Unknown => write!(f, " -> unknown"),
-            Outcome::Done(revision, answer) => write!(f, " -> {answer:?} @{revision}"),
+            Outcome::Done(revision, response) => write!(f, " -> {response:?} @{revision}"),
         }
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Got(found) => write!(f, "{}", Shown(found)),

@@ -1,18 +1,18 @@
-//! Searches for an order of all operations on a key in which each takes effect between its call and its answer, and
-//! every answer is right.
+//! Searches for an order of all operations on a key in which each takes effect between its call and its response, and
+//! every response is right.
 //!
 //! This is the algorithm of Wing and Gong. It looks at the operations that may come next, which are those that were
-//! called before any remaining one was answered. It applies one that the key's state allows, and repeats that. If none
+//! called before any remaining one was served. It applies one that the key's state allows, and repeats that. If none
 //! is possible, it undoes the last choice. With Lowe's improvement it remembers each combination of operations done and
 //! state that it has reached, so that it never searches from there twice. Each key is searched separately, because keys
 //! are independent of each other.
 //!
 //! Revisions leave the search few choices. Changes with a known revision happen in the order of their revisions. An
-//! answer with revision R comes after all changes up to R and before all later ones. Only the places of operations with
-//! an unknown outcome are open.
+//! response with revision R comes after all changes up to R and before all later ones. Only the places of operations
+//! with an unknown outcome are open.
 //!
 //! If a client or watcher saw the value of such an operation, it certainly happened, at the revision that was seen, and
-//! the search treats it as a change that was never answered. Without a [`Truth`] the others are *loose*: each may
+//! the search treats it as a change that got no response. Without a [`Truth`] the others are *loose*: each may
 //! happen at any time after its call, or never. A few of them cost little. With hundreds on one key the search may
 //! reach its step limit, which it reports as a violation.
 
@@ -20,7 +20,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 
-use super::history::{Answer, Change, History, Kv, Op, Outcome, Previous, Request, Time, check_shape};
+use super::history::{Change, History, Kv, Op, Outcome, Previous, Request, Response, Time, check_shape};
 use super::{Truth, Violation};
 
 /// Checks all operations except serializable reads, which may return old data.
@@ -54,20 +54,20 @@ struct Register<'a> {
 #[derive(Clone)]
 struct Item<'a> {
     called: Time,
-    /// `None` if it was never answered.
+    /// `None` if it got no response.
     returned: Option<Time>,
     before: Before<'a>,
     effect: Effect,
-    /// What it wrote, if a client or watcher saw that. The version tells how many writes came before, including unseen
-    /// ones.
+    /// The written value, if a client or watcher saw that. The version tells how many writes came before, including
+    /// unseen ones.
     wrote: Option<&'a Kv>,
-    /// The revision of the change. For an operation that changes nothing, the revision of its answer.
+    /// The revision of the change. For an operation that changes nothing, the revision of its response.
     revision: i64,
     /// `None` for a deletion of which only the event is known.
     op: Option<&'a Op>,
 }
 
-/// What the key must hold before an operation.
+/// The value that the key must have before an operation.
 #[derive(Clone, Copy)]
 enum Before<'a> {
     Whatever,
@@ -133,13 +133,13 @@ impl<'a> Register<'a> {
                 Outcome::Failed => {}
                 // A serializable read may be old. Here it only counts for the values that were seen.
                 Outcome::Done(..) if op.is_serializable() => {}
-                Outcome::Done(revision, answer) => {
-                    let item = register.answered(op, *revision, answer)?;
+                Outcome::Done(revision, response) => {
+                    let item = register.responded(op, *revision, response)?;
                     let wrote = op.value().and_then(|value| seen.get(value).copied());
                     register.items.push(Item { wrote, ..item });
                 }
                 Outcome::Unknown => match op.value().and_then(|value| seen.get(value)) {
-                    Some(kv) => register.items.push(register.unanswered(op, kv)),
+                    Some(kv) => register.items.push(register.without_response(op, kv)),
                     None if matches!(op.request, Request::Get { .. }) => {}
                     // The truth has no event with its value. So it never happened, or it is one of the deletions that
                     // are added below.
@@ -165,8 +165,8 @@ impl<'a> Register<'a> {
         Ok(register)
     }
 
-    /// Narrows the time between call and answer of each item by means of the revisions, which leaves the search fewer
-    /// choices. An item takes effect after the call of every change with a lower revision, and before the answer of
+    /// Narrows the time between call and response of each item by means of the revisions, which leaves the search fewer
+    /// choices. An item takes effect after the call of every change with a lower revision, and before the response of
     /// every change with a higher one.
     fn narrow(&mut self) {
         let mut in_turn: Vec<usize> = (0..self.items.len()).collect();
@@ -193,28 +193,30 @@ impl<'a> Register<'a> {
         }
     }
 
-    fn answered(&self, op: &'a Op, revision: i64, answer: &'a Answer) -> Result<Item<'a>, Violation> {
+    fn responded(&self, op: &'a Op, revision: i64, response: &'a Response) -> Result<Item<'a>, Violation> {
         let put = Effect::Put(self.number(op));
-        let (before, effect) = match (answer, &op.request) {
-            (Answer::Got(found), _) => (Before::This(found), Effect::None),
-            (Answer::Put(Previous::NotAsked), _) => (Before::Whatever, put),
-            (Answer::Put(Previous::Was(found)), _) => (Before::This(found), put),
-            (Answer::Swapped, Request::Swap(expected, _)) => (Before::At(*expected), put),
-            (Answer::NotSwapped(found), Request::Swap(expected, _)) => {
+        let (before, effect) = match (response, &op.request) {
+            (Response::Got(found), _) => (Before::This(found), Effect::None),
+            (Response::Put(Previous::NotAsked), _) => (Before::Whatever, put),
+            (Response::Put(Previous::Was(found)), _) => (Before::This(found), put),
+            (Response::Swapped, Request::Swap(expected, _)) => (Before::At(*expected), put),
+            (Response::NotSwapped(found), Request::Swap(expected, _)) => {
                 if found.as_ref().map(|kv| kv.mod_revision) == *expected {
                     return Err(self.wrong(&format!("should have been swapped: {op:?}")));
                 }
                 (Before::This(found), Effect::None)
             }
-            (Answer::Swapped | Answer::NotSwapped(_), _) => return Err(self.wrong("was swapped by another request")),
-            (Answer::Deleted(Previous::NotAsked), _) => (Before::Something, Effect::Delete),
-            (Answer::Deleted(Previous::Was(found)), _) => {
+            (Response::Swapped | Response::NotSwapped(_), _) => {
+                return Err(self.wrong("was swapped by another request"));
+            }
+            (Response::Deleted(Previous::NotAsked), _) => (Before::Something, Effect::Delete),
+            (Response::Deleted(Previous::Was(found)), _) => {
                 if found.is_none() {
                     return Err(self.wrong(&format!("was deleted although it was absent: {op:?}")));
                 }
                 (Before::This(found), Effect::Delete)
             }
-            (Answer::NotDeleted, _) => (Before::This(&None), Effect::None),
+            (Response::NotDeleted, _) => (Before::This(&None), Effect::None),
         };
         Ok(Item {
             called: op.called,
@@ -227,8 +229,8 @@ impl<'a> Register<'a> {
         })
     }
 
-    /// A write without an answer whose value a client or watcher saw.
-    fn unanswered(&self, op: &'a Op, wrote: &'a Kv) -> Item<'a> {
+    /// A write without a response whose value a client or watcher saw.
+    fn without_response(&self, op: &'a Op, wrote: &'a Kv) -> Item<'a> {
         Item {
             called: op.called,
             returned: None,
@@ -243,7 +245,7 @@ impl<'a> Register<'a> {
         }
     }
 
-    /// Adds the deletions in `truth` that no answer confirms. Each came from one of the deletions with an unknown
+    /// Adds the deletions in `truth` that no response confirms. Each came from one of the deletions with an unknown
     /// outcome, but the event does not tell from which. So each may have happened at any time after the first of their
     /// calls.
     fn add_deletions_of_unknown_origin(&mut self, ops: &[&'a Op], truth: &Truth) {

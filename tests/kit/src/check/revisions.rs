@@ -1,6 +1,6 @@
-//! Checks the revisions in the answers, for each operation and against real time. Except for sorting this takes linear
-//! time, so it covers the whole history. It includes what the search of [`super::linear`] leaves out: the order of
-//! operations on different keys, and serializable reads.
+//! Checks the revisions in the responses, for each operation and against real time. Except for sorting this takes
+//! linear time, so it covers the whole history. It includes what the search of [`super::linear`] leaves out: the order
+//! of operations on different keys, and serializable reads.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,12 +12,12 @@ use super::{Truth, Violation};
 /// Checks these rules:
 ///
 /// - No two acknowledged changes have the same revision.
-/// - If an operation was called after another one was answered, its revision is not lower. If it changed something, its
+/// - If an operation was called after another one was served, its revision is not lower. If it changed something, its
 ///   revision is higher. Serializable reads are exempt.
 /// - A value that was read was written to that key, at that revision, by an operation that had been called by then and
-///   did not fail. No acknowledged change lies between the write and the revision of the answer.
+///   did not fail. No acknowledged change lies between the write and the revision of the response.
 /// - With `truth`: each acknowledged change has its event, each event has an operation that may have caused it, and
-///   each read, even a serializable one, returned what the key held at the revision of its answer.
+///   each read, even a serializable one, returned what the key held at the revision of its response.
 pub fn check(history: &History, truth: Option<&Truth>) -> Result<(), Violation> {
     check_shape(history)?;
     let writes = Writes::of(history)?;
@@ -121,17 +121,17 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Checks that no operation has a lower revision than one that was answered before its call.
+/// Checks that no operation has a lower revision than one that was served before its call.
 fn real_time(history: &History) -> Result<(), Violation> {
     let ordered = |op: &&Op| matches!(op.outcome, Outcome::Done(..)) && !op.is_serializable();
     let mut by_call: Vec<&Op> = history.ops.iter().filter(ordered).collect();
     let mut by_return = by_call.clone();
     by_call.sort_by_key(|op| op.called);
     by_return.sort_by_key(|op| op.returned);
-    let mut answered = by_return.into_iter().peekable();
+    let mut responded = by_return.into_iter().peekable();
     let mut newest: Option<(i64, &Op)> = None;
     for op in by_call {
-        while let Some(before) = answered.next_if(|before| before.returned < op.called) {
+        while let Some(before) = responded.next_if(|before| before.returned < op.called) {
             let Outcome::Done(revision, _) = before.outcome else {
                 continue;
             };
@@ -234,27 +234,27 @@ fn may_have_put(op: &Op, event: &Event, kv: &Kv) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::{Answer, Keys, Previous, Time};
+    use crate::check::{Keys, Previous, Response, Time};
 
-    fn op(key: &'static str, called: Time, request: Request, revision: i64, answer: Answer) -> Op {
+    fn op(key: &'static str, called: Time, request: Request, revision: i64, response: Response) -> Op {
         Op {
             client: 0,
             key: key.into(),
             called,
             returned: called + 1,
             request,
-            outcome: Outcome::Done(revision, answer),
+            outcome: Outcome::Done(revision, response),
         }
     }
 
     fn put(key: &'static str, called: Time, value: &'static str, revision: i64) -> Op {
-        let answer = Answer::Put(Previous::NotAsked);
-        op(key, called, Request::Put(value.into()), revision, answer)
+        let response = Response::Put(Previous::NotAsked);
+        op(key, called, Request::Put(value.into()), revision, response)
     }
 
     fn get(key: &'static str, called: Time, serializable: bool, revision: i64, found: Option<Kv>) -> Op {
         let request = Request::Get { serializable };
-        op(key, called, request, revision, Answer::Got(found))
+        op(key, called, request, revision, Response::Got(found))
     }
 
     fn kv(value: &'static str, mod_revision: i64, create_revision: i64, version: i64) -> Kv {
@@ -275,7 +275,7 @@ mod tests {
         }
     }
 
-    fn judge(ops: &[&Op], events: Option<Vec<Event>>) -> Result<(), Violation> {
+    fn verify(ops: &[&Op], events: Option<Vec<Event>>) -> Result<(), Violation> {
         let ops = ops.iter().map(|op| (*op).clone()).collect();
         let truth = events.map(|events| Truth::new(Keys::prefix("k"), events).unwrap());
         check(&History { ops }, truth.as_ref())
@@ -284,13 +284,13 @@ mod tests {
     #[test]
     fn revisions_of_different_keys_follow_real_time() {
         let first = put("k1", 0, "a", 5);
-        judge(&[&first, &put("k2", 10, "b", 6)], None).unwrap();
-        judge(&[&first, &put("k2", 10, "b", 4)], None).unwrap_err();
-        judge(&[&first, &put("k2", 10, "b", 5)], None).unwrap_err();
+        verify(&[&first, &put("k2", 10, "b", 6)], None).unwrap();
+        verify(&[&first, &put("k2", 10, "b", 4)], None).unwrap_err();
+        verify(&[&first, &put("k2", 10, "b", 5)], None).unwrap_err();
         // Operations that overlap may have any order.
-        judge(&[&first, &put("k2", 1, "b", 4)], None).unwrap();
-        judge(&[&first, &get("k2", 10, false, 5, None)], None).unwrap();
-        judge(&[&first, &get("k2", 10, false, 4, None)], None).unwrap_err();
+        verify(&[&first, &put("k2", 1, "b", 4)], None).unwrap();
+        verify(&[&first, &get("k2", 10, false, 5, None)], None).unwrap();
+        verify(&[&first, &get("k2", 10, false, 4, None)], None).unwrap_err();
     }
 
     #[test]
@@ -299,7 +299,7 @@ mod tests {
         let events = vec![told("k", kv("a", 2, 2, 1)), told("k", kv("b", 3, 2, 2))];
         let read = |revision, found| {
             let read = get("k", 20, true, revision, Some(found));
-            judge(&[&first, &second, &read], Some(events.clone()))
+            verify(&[&first, &second, &read], Some(events.clone()))
         };
         read(2, kv("a", 2, 2, 1)).unwrap();
         read(3, kv("b", 3, 2, 2)).unwrap();
@@ -312,28 +312,28 @@ mod tests {
     fn events_and_acknowledged_writes_are_the_same() {
         let (first, second) = (put("k", 0, "a", 2), put("k", 10, "b", 3));
         let events = vec![told("k", kv("a", 2, 2, 1)), told("k", kv("b", 3, 2, 2))];
-        judge(&[&first, &second], Some(events.clone())).unwrap();
-        judge(&[&first, &second], Some(events[..1].to_vec())).unwrap_err();
-        judge(&[&first], Some(events.clone())).unwrap_err();
+        verify(&[&first, &second], Some(events.clone())).unwrap();
+        verify(&[&first, &second], Some(events[..1].to_vec())).unwrap_err();
+        verify(&[&first], Some(events.clone())).unwrap_err();
         let unknown = Op {
             outcome: Outcome::Unknown,
             ..second.clone()
         };
-        judge(&[&first, &unknown], Some(events.clone())).unwrap();
+        verify(&[&first, &unknown], Some(events.clone())).unwrap();
         let failed = Op {
             outcome: Outcome::Failed,
             ..second
         };
-        judge(&[&first, &failed], Some(events)).unwrap_err();
+        verify(&[&first, &failed], Some(events)).unwrap_err();
     }
 
     #[test]
     fn what_is_read_was_written_there() {
         let first = put("k", 0, "a", 2);
-        judge(&[&first, &get("k", 5, false, 2, Some(kv("a", 2, 2, 1)))], None).unwrap();
-        judge(&[&first, &get("k", 5, false, 2, Some(kv("x", 2, 2, 1)))], None).unwrap_err();
-        judge(&[&first, &get("k2", 5, false, 2, Some(kv("a", 2, 2, 1)))], None).unwrap_err();
-        judge(&[&first, &get("k", 5, false, 3, Some(kv("a", 3, 2, 2)))], None).unwrap_err();
-        judge(&[&first, &get("k", 5, false, 2, None)], None).unwrap_err();
+        verify(&[&first, &get("k", 5, false, 2, Some(kv("a", 2, 2, 1)))], None).unwrap();
+        verify(&[&first, &get("k", 5, false, 2, Some(kv("x", 2, 2, 1)))], None).unwrap_err();
+        verify(&[&first, &get("k2", 5, false, 2, Some(kv("a", 2, 2, 1)))], None).unwrap_err();
+        verify(&[&first, &get("k", 5, false, 3, Some(kv("a", 3, 2, 2)))], None).unwrap_err();
+        verify(&[&first, &get("k", 5, false, 2, None)], None).unwrap_err();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{Answer, Change, Event, History, Keys, Kv, Op, Outcome, Previous, Request, Time, Truth};
+use super::{Change, Event, History, Keys, Kv, Op, Outcome, Previous, Request, Response, Time, Truth};
 
 /// The next operation of one client.
 #[derive(Clone, Debug)]
@@ -13,9 +13,10 @@ pub(super) struct Plan {
     client: usize,
     key: usize,
     kind: Kind,
-    /// The times from the client's last answer to this call, from the call to its effect, and from there to the answer.
+    /// The times from the client's last response to this call, from the call to its effect, and from there to the
+    /// response.
     ticks: [Time; 3],
-    fate: Fate,
+    delivery: Delivery,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,12 +31,12 @@ enum Kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Answered,
+enum Delivery {
+    Responded,
     Failed,
-    /// Applied, but not answered.
+    /// Applied, but without a response.
     Happened,
-    /// Applied long after the client gave up waiting, and not answered.
+    /// Applied long after the client gave up waiting, without a response.
     HappenedLate,
     Lost,
 }
@@ -60,21 +61,21 @@ pub(super) fn plans(most: usize, certain: bool) -> impl Strategy<Value = Vec<Pla
         1 => Just(Kind::SwapAbsent),
         2 => Just(Kind::Delete),
     ];
-    let fate = prop_oneof![
-        12 => Just(Fate::Answered),
-        1 => Just(Fate::Failed),
-        1 => Just(Fate::Happened),
-        1 => Just(Fate::HappenedLate),
-        1 => Just(Fate::Lost),
+    let delivery = prop_oneof![
+        12 => Just(Delivery::Responded),
+        1 => Just(Delivery::Failed),
+        1 => Just(Delivery::Happened),
+        1 => Just(Delivery::HappenedLate),
+        1 => Just(Delivery::Lost),
     ];
-    let plan = (0..6usize, 0..2usize, kind, prop::array::uniform3(0..6u64), fate);
+    let plan = (0..6usize, 0..2usize, kind, prop::array::uniform3(0..6u64), delivery);
     prop::collection::vec(plan, 1..most).prop_map(move |plans| {
-        let plans = plans.into_iter().map(|(client, key, kind, ticks, fate)| Plan {
+        let plans = plans.into_iter().map(|(client, key, kind, ticks, delivery)| Plan {
             client,
             key,
             kind,
             ticks,
-            fate: if certain { Fate::Answered } else { fate },
+            delivery: if certain { Delivery::Responded } else { delivery },
         });
         plans.collect()
     })
@@ -92,10 +93,10 @@ pub(super) fn carry_out(plans: &[Plan], bug: Bug) -> (History, Vec<Event>) {
         let effect = called + plan.ticks[1];
         let returned = effect + plan.ticks[2];
         *client = returned + 1;
-        match plan.fate {
-            Fate::HappenedLate => effects.insert((returned + 30, number), number),
-            Fate::Failed | Fate::Lost => None,
-            Fate::Answered | Fate::Happened => effects.insert((effect, number), number),
+        match plan.delivery {
+            Delivery::HappenedLate => effects.insert((returned + 30, number), number),
+            Delivery::Failed | Delivery::Lost => None,
+            Delivery::Responded | Delivery::Happened => effects.insert((effect, number), number),
         };
         if bug == Bug::Repeats(number) {
             effects.insert((returned + 5, number), number);
@@ -114,8 +115,8 @@ pub(super) fn carry_out(plans: &[Plan], bug: Bug) -> (History, Vec<Event>) {
                 Kind::SwapCurrent | Kind::SwapAbsent => Request::Swap(None, value),
                 Kind::Delete => Request::Delete,
             },
-            outcome: match plan.fate {
-                Fate::Failed => Outcome::Failed,
+            outcome: match plan.delivery {
+                Delivery::Failed => Outcome::Failed,
                 _ => Outcome::Unknown,
             },
         });
@@ -131,17 +132,17 @@ pub(super) fn carry_out(plans: &[Plan], bug: Bug) -> (History, Vec<Event>) {
             *expected = store.held.get(&op.key).map(|kv| kv.mod_revision);
         }
         let before = store.held.get(&op.key).cloned();
-        let answer = store.apply(op, matches!(plan.kind, Kind::PutAndTell | Kind::Delete));
+        let response = store.apply(op, matches!(plan.kind, Kind::PutAndTell | Kind::Delete));
         let revision = store.revision;
-        if bug == Bug::Loses(number) && op_changes(&answer) {
+        if bug == Bug::Loses(number) && op_changes(&response) {
             store.events.pop();
             match before {
                 Some(kv) => store.held.insert(op.key.clone(), kv),
                 None => store.held.remove(&op.key),
             };
         }
-        if plan.fate == Fate::Answered && op.outcome == Outcome::Unknown {
-            op.outcome = Outcome::Done(revision, answer);
+        if plan.delivery == Delivery::Responded && op.outcome == Outcome::Unknown {
+            op.outcome = Outcome::Done(revision, response);
         }
     }
     (History { ops }, store.events)
@@ -151,8 +152,8 @@ pub(super) fn truth(events: Vec<Event>) -> Truth {
     Truth::new(Keys::prefix("k/"), events).unwrap()
 }
 
-fn op_changes(answer: &Answer) -> bool {
-    matches!(answer, Answer::Put(_) | Answer::Swapped | Answer::Deleted(_))
+fn op_changes(response: &Response) -> bool {
+    matches!(response, Response::Put(_) | Response::Swapped | Response::Deleted(_))
 }
 
 struct Store {
@@ -162,7 +163,7 @@ struct Store {
 }
 
 impl Store {
-    fn apply(&mut self, op: &Op, tells: bool) -> Answer {
+    fn apply(&mut self, op: &Op, tells: bool) -> Response {
         let found = self.held.get(&op.key).cloned();
         let previous = if tells {
             Previous::Was(found.clone())
@@ -170,24 +171,24 @@ impl Store {
             Previous::NotAsked
         };
         match &op.request {
-            Request::Get { .. } => Answer::Got(found),
+            Request::Get { .. } => Response::Got(found),
             Request::Put(value) => {
                 self.put(op, value);
-                Answer::Put(previous)
+                Response::Put(previous)
             }
             Request::Swap(expected, value) => {
                 if found.as_ref().map(|kv| kv.mod_revision) != *expected {
-                    return Answer::NotSwapped(found);
+                    return Response::NotSwapped(found);
                 }
                 self.put(op, value);
-                Answer::Swapped
+                Response::Swapped
             }
-            Request::Delete if found.is_none() => Answer::NotDeleted,
+            Request::Delete if found.is_none() => Response::NotDeleted,
             Request::Delete => {
                 self.revision += 1;
                 self.held.remove(&op.key);
                 self.tell(op, Change::Delete, found);
-                Answer::Deleted(previous)
+                Response::Deleted(previous)
             }
         }
     }

@@ -122,7 +122,7 @@ impl Truth {
             .map(|place| &self.events[*place])
     }
 
-    /// What `key` held at `revision`.
+    /// The value of `key` at `revision`.
     pub fn at(&self, key: &[u8], revision: i64) -> Option<&Kv> {
         self.last_until(key, revision).and_then(held)
     }

@@ -50,10 +50,10 @@ impl Cluster {
             peer_ur_ls: vec![url.clone()],
             is_learner: learner,
         };
-        let answer: MemberAddResponse = self.call("/etcdserverpb.Cluster/MemberAdd", request)?;
-        // Build `--initial-cluster` as `etcdctl member add` prints it. The answer has no name for the new member yet.
+        let response: MemberAddResponse = self.call("/etcdserverpb.Cluster/MemberAdd", request)?;
+        // Build `--initial-cluster` as `etcdctl member add` prints it. The response has no name for the new member yet.
         let mut all = Vec::new();
-        for member in &answer.members {
+        for member in &response.members {
             let name = match member.peer_ur_ls.contains(&url) {
                 true => &config.name,
                 false => &member.name,
@@ -118,8 +118,8 @@ impl Cluster {
     }
 }
 
-fn accepted<T>(answer: Result<T, Status>) -> Option<T> {
-    match answer {
+fn accepted<T>(response: Result<T, Status>) -> Option<T> {
+    match response {
         Ok(value) => Some(value),
         Err(status) if RETRYABLE_ERRORS.contains(&status.message()) => None,
         Err(status) => panic!("the cluster refuses the membership change: {status}"),

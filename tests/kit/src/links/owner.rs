@@ -60,7 +60,7 @@ fn in_table(port: u16) -> String {
 
 fn holds(pid: i32, socket: &str) -> bool {
     let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else {
-        return false; // the process has ended
+        return false; // the process has exited
     };
     descriptors
         .flatten()

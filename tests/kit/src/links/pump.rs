@@ -31,7 +31,7 @@ pub(super) enum End {
 
 /// Bytes that were read from the source and not yet written to the sink.
 #[derive(Default)]
-struct Underway {
+struct InFlight {
     /// Each part with the time at which it may be written.
     parts: VecDeque<(Instant, Bytes)>,
     bytes: usize,
@@ -46,7 +46,7 @@ pub(super) async fn pump(
     mut line: watch::Receiver<LinkSettings>,
     resets: u64,
 ) -> End {
-    let mut underway = Underway::default();
+    let mut in_flight = InFlight::default();
     let mut buffer = BytesMut::new();
     let mut ended = false;
     let mut not_before = Instant::now();
@@ -56,16 +56,16 @@ pub(super) async fn pump(
         if fault.refuse || now_line.resets != resets {
             return End::Reset;
         }
-        if ended && underway.parts.is_empty() && !fault.cut {
+        if ended && in_flight.parts.is_empty() && !fault.cut {
             return match sink.shutdown().await {
                 Ok(()) => End::Finished,
                 Err(_) => End::SinkFailed,
             };
         }
-        let due = underway.parts.front().map(|(due, _)| (*due).max(not_before));
+        let due = in_flight.parts.front().map(|(due, _)| (*due).max(not_before));
         let now = Instant::now();
         let writes = !fault.cut && due.is_some_and(|due| due <= now);
-        let reads = !fault.cut && !ended && underway.bytes < UNDERWAY_BYTES;
+        let reads = !fault.cut && !ended && in_flight.bytes < UNDERWAY_BYTES;
         tokio::select! {
             biased;
             changed = line.changed() => if changed.is_err() { return End::Reset },
@@ -73,7 +73,7 @@ pub(super) async fn pump(
                 if ready.is_err() {
                     return End::SinkFailed;
                 }
-                let Some((_, part)) = underway.parts.front_mut() else { continue };
+                let Some((_, part)) = in_flight.parts.front_mut() else { continue };
                 let allowed = match pair.admit(part.len(), fault.bytes_per_s) {
                     Ok(allowed) => allowed,
                     Err(later) => { not_before = later; continue }
@@ -81,7 +81,7 @@ pub(super) async fn pump(
                 match sink.try_write(&part[..allowed]) {
                     Ok(written) => {
                         pair.carried.fetch_add(written as u64, Ordering::Relaxed);
-                        underway.passed(written);
+                        in_flight.passed(written);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     Err(_) => return End::SinkFailed,
@@ -103,7 +103,7 @@ pub(super) async fn pump(
                             let bit = rand::random_range(0..part.len() * 8);
                             part[bit / 8] ^= 1 << (bit % 8);
                         }
-                        underway.sent(part.freeze(), fault);
+                        in_flight.sent(part.freeze(), fault);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     Err(_) => return End::SourceFailed,
@@ -114,7 +114,7 @@ pub(super) async fn pump(
     }
 }
 
-impl Underway {
+impl InFlight {
     fn sent(&mut self, part: Bytes, fault: Fault) {
         let jitter = fault.jitter.mul_f64(rand::random());
         let mut due = Instant::now();

@@ -10,7 +10,7 @@ use super::*;
 use crate::wait::until_async;
 
 /// The limit for bytes that must arrive. They normally take far less.
-const SOON: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes that have not arrived after this time count as held back.
 const NEVER: Duration = Duration::from_millis(150);
 
@@ -38,45 +38,48 @@ impl Pairing {
     /// A new connection: the socket of member 0, which dialled, and the socket of member 1.
     async fn connect(&self) -> (TcpStream, TcpStream) {
         let dialled = self.dial().await;
-        let (accepted, _) = timeout(SOON, self.listener.accept()).await.unwrap().unwrap();
+        let (accepted, _) = timeout(WAIT_TIMEOUT, self.listener.accept()).await.unwrap().unwrap();
         (dialled, accepted)
     }
 }
 
-async fn say(stream: &mut TcpStream, text: &str) {
+async fn run_command(stream: &mut TcpStream, text: &str) {
     stream.write_all(text.as_bytes()).await.unwrap();
 }
 
-async fn hears(stream: &mut TcpStream, text: &str) {
-    let mut heard = vec![0; text.len()];
-    timeout(SOON, stream.read_exact(&mut heard)).await.unwrap().unwrap();
-    assert_eq!(heard, text.as_bytes());
+async fn receives(stream: &mut TcpStream, text: &str) {
+    let mut received = vec![0; text.len()];
+    timeout(WAIT_TIMEOUT, stream.read_exact(&mut received))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(received, text.as_bytes());
 }
 
 /// Checks that neither bytes nor the end of the connection arrive.
-async fn hears_nothing(stream: &mut TcpStream) {
-    let heard = timeout(NEVER, stream.read_u8()).await;
-    assert!(heard.is_err(), "{heard:?} came through");
+async fn receives_nothing(stream: &mut TcpStream) {
+    let received = timeout(NEVER, stream.read_u8()).await;
+    assert!(received.is_err(), "{received:?} came through");
 }
 
 async fn is_closed(stream: &mut TcpStream) {
-    let heard = timeout(SOON, stream.read_u8()).await.unwrap();
-    assert!(heard.is_err(), "{heard:?} came through");
+    let received = timeout(WAIT_TIMEOUT, stream.read_u8()).await.unwrap();
+    assert!(received.is_err(), "{received:?} came through");
 }
 
 #[tokio::test]
 async fn bytes_pass_both_ways_and_are_counted() {
     let pairing = Pairing::new().await;
     let (mut zero, mut one) = pairing.connect().await;
-    say(&mut zero, "request").await;
-    hears(&mut one, "request").await;
-    say(&mut one, "answer").await;
-    hears(&mut zero, "answer").await;
+    run_command(&mut zero, "request").await;
+    receives(&mut one, "request").await;
+    run_command(&mut one, "answer").await;
+    receives(&mut zero, "answer").await;
     let counted = || async {
         let carried = [(0, 1), (1, 0)].map(|(from, to)| pairing.links.carried_bytes(from, to));
         (carried == [7, 6]).then_some(())
     };
-    until_async("what passed to be counted", SOON, counted).await;
+    until_async("what passed to be counted", WAIT_TIMEOUT, counted).await;
     drop(zero);
     is_closed(&mut one).await;
 }
@@ -85,38 +88,38 @@ async fn bytes_pass_both_ways_and_are_counted() {
 async fn a_cut_stops_one_way_until_it_heals() {
     let pairing = Pairing::new().await;
     let (mut zero, mut one) = pairing.connect().await;
-    say(&mut zero, "before").await;
-    hears(&mut one, "before").await;
+    run_command(&mut zero, "before").await;
+    receives(&mut one, "before").await;
     pairing.links.cut(0, 1);
-    say(&mut zero, "held").await;
-    hears_nothing(&mut one).await;
-    say(&mut one, "back").await;
-    hears(&mut zero, "back").await;
+    run_command(&mut zero, "held").await;
+    receives_nothing(&mut one).await;
+    run_command(&mut one, "back").await;
+    receives(&mut zero, "back").await;
     pairing.links.heal(0, 1);
-    hears(&mut one, "held").await;
+    receives(&mut one, "held").await;
     pairing.links.cut(1, 0);
-    say(&mut one, "held too").await;
-    hears_nothing(&mut zero).await;
-    say(&mut zero, "there").await;
-    hears(&mut one, "there").await;
+    run_command(&mut one, "held too").await;
+    receives_nothing(&mut zero).await;
+    run_command(&mut zero, "there").await;
+    receives(&mut one, "there").await;
 }
 
 /// Shutting the port of member 0 does not disturb the connection that it dialled. Shutting that of member 1 does.
 #[tokio::test]
-async fn a_shut_port_stops_what_comes_in_by_it_and_the_answers() {
+async fn a_shut_port_stops_what_comes_in_by_it_and_the_responses() {
     let pairing = Pairing::new().await;
     let (mut zero, mut one) = pairing.connect().await;
     pairing.links.shut(0);
-    say(&mut zero, "request").await;
-    hears(&mut one, "request").await;
+    run_command(&mut zero, "request").await;
+    receives(&mut one, "request").await;
     pairing.links.shut(1);
-    say(&mut zero, "held").await;
-    hears_nothing(&mut one).await;
-    say(&mut one, "held too").await;
-    hears_nothing(&mut zero).await;
+    run_command(&mut zero, "held").await;
+    receives_nothing(&mut one).await;
+    run_command(&mut one, "held too").await;
+    receives_nothing(&mut zero).await;
     pairing.links.heal_all();
-    hears(&mut one, "held").await;
-    hears(&mut zero, "held too").await;
+    receives(&mut one, "held").await;
+    receives(&mut zero, "held too").await;
 }
 
 #[tokio::test]
@@ -125,7 +128,7 @@ async fn an_end_beyond_a_cut_is_not_heard() {
     let (zero, mut one) = pairing.connect().await;
     pairing.links.cut(0, 1);
     drop(zero);
-    hears_nothing(&mut one).await;
+    receives_nothing(&mut one).await;
     pairing.links.heal(0, 1);
     is_closed(&mut one).await;
 }
@@ -135,12 +138,12 @@ async fn a_connection_dialled_into_a_cut_hangs() {
     let pairing = Pairing::new().await;
     pairing.links.cut(0, 1);
     let mut zero = pairing.dial().await;
-    say(&mut zero, "hello").await;
+    run_command(&mut zero, "hello").await;
     assert!(timeout(NEVER, pairing.listener.accept()).await.is_err());
-    hears_nothing(&mut zero).await;
+    receives_nothing(&mut zero).await;
     pairing.links.heal(0, 1);
-    let (mut one, _) = timeout(SOON, pairing.listener.accept()).await.unwrap().unwrap();
-    hears(&mut one, "hello").await;
+    let (mut one, _) = timeout(WAIT_TIMEOUT, pairing.listener.accept()).await.unwrap().unwrap();
+    receives(&mut one, "hello").await;
 }
 
 #[tokio::test]
@@ -151,8 +154,8 @@ async fn a_reset_closes_what_is_there_and_a_refusal_what_comes() {
     is_closed(&mut zero).await;
     is_closed(&mut one).await;
     let (mut zero, mut one) = pairing.connect().await;
-    say(&mut zero, "again").await;
-    hears(&mut one, "again").await;
+    run_command(&mut zero, "again").await;
+    receives(&mut one, "again").await;
     pairing.links.refuse(0, 1);
     is_closed(&mut zero).await;
     is_closed(&mut one).await;
@@ -163,7 +166,7 @@ async fn a_reset_closes_what_is_there_and_a_refusal_what_comes() {
 }
 
 #[tokio::test]
-async fn nobody_listening_is_a_closed_connection() {
+async fn a_closed_port_is_a_closed_connection() {
     let pairing = Pairing::new().await;
     let Pairing { listener, port, links } = pairing;
     drop(listener);
@@ -179,9 +182,12 @@ async fn a_flip_is_of_one_bit() {
     pairing.links.flip_all(1);
     for _ in 0..5 {
         zero.write_all(&[0; 32]).await.unwrap();
-        let mut heard = [0_u8; 32];
-        timeout(SOON, one.read_exact(&mut heard)).await.unwrap().unwrap();
-        assert_eq!(heard.iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
+        let mut received = [0_u8; 32];
+        timeout(WAIT_TIMEOUT, one.read_exact(&mut received))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(received.iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
     }
 }
 
@@ -193,13 +199,13 @@ async fn delay_is_one_way_and_keeps_the_order() {
     pairing.links.delay(0, 1, delay, Duration::from_millis(20));
     let began = Instant::now();
     for part in ["a", "b", "c", "d"] {
-        say(&mut zero, part).await;
+        run_command(&mut zero, part).await;
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    say(&mut one, "back").await;
-    hears(&mut zero, "back").await;
+    run_command(&mut one, "back").await;
+    receives(&mut zero, "back").await;
     let back = began.elapsed();
-    hears(&mut one, "abcd").await;
+    receives(&mut one, "abcd").await;
     let forth = began.elapsed();
     assert!(back < delay && delay <= forth, "{back:?} back, {forth:?} forth");
 }
@@ -213,10 +219,10 @@ async fn a_rate_holds_for_all_connections_together() {
     let began = Instant::now();
     let bytes = "x".repeat(60_000);
     tokio::join!(
-        say(&mut zero, &bytes),
-        say(&mut zero_too, &bytes),
-        hears(&mut one, &bytes),
-        hears(&mut one_too, &bytes)
+        run_command(&mut zero, &bytes),
+        run_command(&mut zero_too, &bytes),
+        receives(&mut one, &bytes),
+        receives(&mut one_too, &bytes)
     );
     let took = began.elapsed();
     // 120,000 bytes at 400,000/s take 300 ms, but the first 4,000 bytes pass without a wait.
@@ -232,7 +238,7 @@ async fn other_processes_pass_whatever_is_cut() {
     links.put_before(0, ports::free(), RunningPid::default());
     links.isolate(1);
     let mut outside = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    say(&mut outside, "hello").await;
-    let (mut one, _) = timeout(SOON, listener.accept()).await.unwrap().unwrap();
-    hears(&mut one, "hello").await;
+    run_command(&mut outside, "hello").await;
+    let (mut one, _) = timeout(WAIT_TIMEOUT, listener.accept()).await.unwrap().unwrap();
+    receives(&mut one, "hello").await;
 }

@@ -8,16 +8,17 @@ use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, Watch
 use quorate_types::proto::mvccpb;
 use tokio::task::JoinHandle;
 
-use super::{act, lock};
+use super::{lock, requests};
 use crate::background;
 use crate::check::{Batch, Change, Event, Keys, Previous, Watcher};
 use crate::client::{Client, WATCH};
 use crate::wait::until;
 
-/// How long a member may take to open a watch. The kernel accepts connections for a paused member, which never answers.
-const OPEN_LIMIT: Duration = Duration::from_secs(2);
+/// How long a member may take to open a watch. The kernel accepts connections for a paused member, which never
+/// responses.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without a response the watch is opened at another member, because this one may be cut off.
-const SILENCE_LIMIT: Duration = Duration::from_secs(10);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A running watcher. It stops when this is dropped.
@@ -104,16 +105,16 @@ async fn one_stream(client: &Client, log: &Mutex<Log>) -> Interrupted {
     let request = WatchRequest {
         request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
     };
-    let opened = tokio::time::timeout(OPEN_LIMIT, client.next().bidi(WATCH, &request)).await;
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, client.next().bidi(WATCH, &request)).await;
     let Ok(Ok(mut stream)) = opened else {
         return Interrupted::Broken;
     };
-    let mut limit = OPEN_LIMIT; // applies until the member confirms the watch
+    let mut limit = OPEN_TIMEOUT; // applies until the member confirms the watch
     loop {
         let Ok(Some(response)) = stream.next::<WatchResponse>(limit).await else {
             return Interrupted::Broken;
         };
-        limit = SILENCE_LIMIT;
+        limit = SILENCE_TIMEOUT;
         if response.compact_revision != 0 {
             return Interrupted::Ended(format!("revisions up to {} were compacted", response.compact_revision));
         }
@@ -136,7 +137,7 @@ fn event(event: mvccpb::Event) -> Option<Event> {
     let deletes = event.r#type == i32::from(mvccpb::event::EventType::Delete);
     let new = event.kv?;
     let previous = match event.prev_kv {
-        Some(previous) => Previous::Was(Some(act::kv(previous))),
+        Some(previous) => Previous::Was(Some(requests::kv(previous))),
         // The previous value may have been compacted, so its absence proves nothing.
         None if deletes || new.version != 1 => Previous::NotAsked,
         None => Previous::Was(None),
@@ -146,7 +147,7 @@ fn event(event: mvccpb::Event) -> Option<Event> {
         key: new.key.clone(),
         change: match deletes {
             true => Change::Delete,
-            false => Change::Put(act::kv(new)),
+            false => Change::Put(requests::kv(new)),
         },
         previous,
     })

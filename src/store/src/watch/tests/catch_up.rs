@@ -1,6 +1,6 @@
 //! Watchers that read history: across compactions, snapshots and gaps.
 
-use super::super::{History, Options};
+use super::super::Options;
 use super::world::{World, delete, put, revision, revisions, watch};
 use quorate_types::error::watch_cancel;
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;

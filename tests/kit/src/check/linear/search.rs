@@ -13,20 +13,20 @@ const STEPS_MAX: usize = 3_000_000;
 /// The number of operations that a message shows at most.
 const SHOWN: usize = 12;
 
-/// The calls and answers of all items in the order of time, as a doubly linked list. The search unlinks an item when it
-/// applies it.
+/// The calls and responses of all items in the order of time, as a doubly linked list. The search unlinks an item when
+/// it applies it.
 struct Timeline {
     entries: Vec<Entry>,
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// The index in `entries` of each item's call, and of its answer.
+    /// The index in `entries` of each item's call, and of its response.
     call_of: Vec<usize>,
     return_of: Vec<usize>,
 }
 
 #[derive(Clone, Copy)]
 struct Entry {
-    /// `None` for an answer that never came.
+    /// `None` for a response that never came.
     time: Option<Time>,
     item: usize,
     is_call: bool,
@@ -94,11 +94,11 @@ impl Register<'_> {
                 cursor = timeline.next[HEAD];
                 continue;
             }
-            // No item that was called before this answer can be next, unless a loose operation happened first.
+            // No item that was called before this response can be next, unless a loose operation happened first.
             if loose_from == 0 && done >= furthest.done {
                 let mut stuck = timeline.calls_until(cursor);
                 if !stuck.contains(&entry.item) {
-                    stuck.push(entry.item); // `narrow` moved its call behind its answer, so it can never be next
+                    stuck.push(entry.item); // `narrow` moved its call behind its response, so it can never be next
                 }
                 furthest = Furthest { done, state, stuck };
             }
@@ -216,8 +216,8 @@ impl Timeline {
                 });
             }
         }
-        // A call and an answer at the same time count as overlapping, so calls come first. Answers that never came are
-        // last.
+        // A call and a response at the same time count as overlapping, so calls come first. Responses that never came
+        // are last.
         entries.sort_by_key(|entry| (entry.time.is_none(), entry.time, !entry.is_call));
         let end = Entry {
             time: None,

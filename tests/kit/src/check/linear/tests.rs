@@ -24,7 +24,7 @@ fn put(value: &'static str) -> Request {
 }
 
 fn put_done(revision: i64) -> Outcome {
-    Outcome::Done(revision, Answer::Put(Previous::NotAsked))
+    Outcome::Done(revision, Response::Put(Previous::NotAsked))
 }
 
 fn kv(value: &'static str, mod_revision: i64, create_revision: i64, version: i64) -> Option<Kv> {
@@ -37,10 +37,10 @@ fn kv(value: &'static str, mod_revision: i64, create_revision: i64, version: i64
 }
 
 fn got(revision: i64, found: Option<Kv>) -> Outcome {
-    Outcome::Done(revision, Answer::Got(found))
+    Outcome::Done(revision, Response::Got(found))
 }
 
-fn judge(ops: Vec<Op>) -> Result<(), Violation> {
+fn verify(ops: Vec<Op>) -> Result<(), Violation> {
     check(&History { ops }, None)
 }
 
@@ -50,23 +50,23 @@ fn a_write_of_unknown_fate_may_come_late_or_never() {
     let unknown = op(2, 3, put("b"), Outcome::Unknown);
     let old = |called| op(called, called + 1, GET, got(2, kv("a", 2, 2, 1)));
     let new = |called| op(called, called + 1, GET, got(3, kv("b", 3, 2, 2)));
-    judge(vec![first.clone(), unknown.clone()]).unwrap();
-    judge(vec![first.clone(), unknown.clone(), old(4)]).unwrap();
-    judge(vec![first.clone(), unknown.clone(), old(10), new(20)]).unwrap();
+    verify(vec![first.clone(), unknown.clone()]).unwrap();
+    verify(vec![first.clone(), unknown.clone(), old(4)]).unwrap();
+    verify(vec![first.clone(), unknown.clone(), old(10), new(20)]).unwrap();
     // A value that was seen cannot disappear again.
-    judge(vec![first.clone(), unknown.clone(), new(10), old(20)]).unwrap_err();
+    verify(vec![first.clone(), unknown.clone(), new(10), old(20)]).unwrap_err();
     // A write cannot take effect before its call.
-    judge(vec![first, op(30, 31, put("b"), Outcome::Unknown), new(10)]).unwrap_err();
+    verify(vec![first, op(30, 31, put("b"), Outcome::Unknown), new(10)]).unwrap_err();
 }
 
 #[test]
 fn unseen_operations_explain_what_is_there_later() {
     let first = op(0, 1, put("a"), put_done(2));
     let absent = op(8, 9, GET, got(3, None));
-    judge(vec![first.clone(), absent.clone()]).unwrap_err();
+    verify(vec![first.clone(), absent.clone()]).unwrap_err();
     let delete = op(2, 3, Request::Delete, Outcome::Unknown);
-    judge(vec![first.clone(), delete.clone(), absent.clone()]).unwrap();
-    judge(vec![
+    verify(vec![first.clone(), delete.clone(), absent.clone()]).unwrap();
+    verify(vec![
         first.clone(),
         op(20, 21, Request::Delete, Outcome::Unknown),
         absent,
@@ -75,42 +75,42 @@ fn unseen_operations_explain_what_is_there_later() {
 
     let third = op(8, 9, put("c"), put_done(4));
     let counted = op(10, 11, GET, got(4, kv("c", 4, 2, 3)));
-    judge(vec![first.clone(), third.clone(), counted.clone()]).unwrap_err();
+    verify(vec![first.clone(), third.clone(), counted.clone()]).unwrap_err();
     let unseen = op(2, 3, put("b"), Outcome::Unknown);
-    judge(vec![first.clone(), unseen, third.clone(), counted.clone()]).unwrap();
+    verify(vec![first.clone(), unseen, third.clone(), counted.clone()]).unwrap();
     let swap = |expected| op(2, 3, Request::Swap(Some(expected), "b".into()), Outcome::Unknown);
-    judge(vec![first.clone(), swap(2), third.clone(), counted.clone()]).unwrap();
-    judge(vec![first, swap(1), third, counted]).unwrap_err();
+    verify(vec![first.clone(), swap(2), third.clone(), counted.clone()]).unwrap();
+    verify(vec![first, swap(1), third, counted]).unwrap_err();
 }
 
 #[test]
 fn a_failed_operation_did_nothing() {
     let first = op(0, 1, put("a"), put_done(2));
     let failed = op(2, 3, put("b"), Outcome::Failed);
-    judge(vec![
+    verify(vec![
         first.clone(),
         failed.clone(),
         op(4, 5, GET, got(2, kv("a", 2, 2, 1))),
     ])
     .unwrap();
-    judge(vec![first, failed, op(4, 5, GET, got(3, kv("b", 3, 2, 2)))]).unwrap_err();
+    verify(vec![first, failed, op(4, 5, GET, got(3, kv("b", 3, 2, 2)))]).unwrap_err();
 }
 
 #[test]
 fn a_swap_sees_what_it_replaces() {
     let first = op(0, 1, put("a"), put_done(2));
     let swap = |expected, outcome| op(2, 3, Request::Swap(expected, "b".into()), outcome);
-    let swapped = Outcome::Done(3, Answer::Swapped);
-    let not_swapped = Outcome::Done(2, Answer::NotSwapped(kv("a", 2, 2, 1)));
-    judge(vec![first.clone(), swap(Some(2), swapped.clone())]).unwrap();
-    judge(vec![first.clone(), swap(None, swapped)]).unwrap_err();
-    judge(vec![first.clone(), swap(None, not_swapped.clone())]).unwrap();
-    judge(vec![first, swap(Some(2), not_swapped)]).unwrap_err();
+    let swapped = Outcome::Done(3, Response::Swapped);
+    let not_swapped = Outcome::Done(2, Response::NotSwapped(kv("a", 2, 2, 1)));
+    verify(vec![first.clone(), swap(Some(2), swapped.clone())]).unwrap();
+    verify(vec![first.clone(), swap(None, swapped)]).unwrap_err();
+    verify(vec![first.clone(), swap(None, not_swapped.clone())]).unwrap();
+    verify(vec![first, swap(Some(2), not_swapped)]).unwrap_err();
 }
 
 #[test]
 fn the_message_names_what_can_not_be_next() {
-    let text = judge(vec![op(0, 1, put("a"), put_done(2)), op(4, 5, GET, got(2, None))])
+    let text = verify(vec![op(0, 1, put("a"), put_done(2)), op(4, 5, GET, got(2, None))])
         .unwrap_err()
         .to_string();
     assert!(text.contains("after 1 of 2 operations it holds version 1"), "{text}");
@@ -139,7 +139,7 @@ fn the_search_terminates_on_a_long_history() {
     }
 }
 
-/// Operations on the same key that were answered before `op` was called.
+/// Operations on the same key that were served before `op` was called.
 fn before<'a>(history: &'a History, op: &'a Op) -> impl Iterator<Item = &'a Op> {
     let earlier = move |other: &&Op| other.key == op.key && other.returned < op.called;
     history.ops.iter().filter(earlier)

@@ -1,6 +1,6 @@
 //! Incomplete and unusual DNS setups.
 
-use quorate_kit::ports;
+use quorate_kit::{ports, requires};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
@@ -24,7 +24,7 @@ fn records(service: &str, domain: &str, members: &[Config]) -> Vec<String> {
 
 #[test]
 fn a_target_without_an_address_delays_the_founding() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     for (state, size) in [("new", 0), ("auto", 2)] {
         let dir = TestDir::new();
         let configs = members(dir.path(), 2, |mut config| {
@@ -47,7 +47,7 @@ fn a_target_without_an_address_delays_the_founding() {
 
 #[test]
 fn unusual_names_and_records_of_both_schemes_found_a_cluster() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     for (domain, has_both) in [("xn--bcher-kva.my_zone.test", false), ("kv.test", true)] {
         let dir = TestDir::new();
         let configs = members(dir.path(), 2, |config| in_domain(config, domain));
@@ -71,7 +71,7 @@ fn unusual_names_and_records_of_both_schemes_found_a_cluster() {
 /// The namespaces give dnsmasq port 53 of its own local host, and end it with the script.
 #[test]
 fn without_a_name_server_the_local_host_is_asked() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let script = "PATH=$PATH:/usr/sbin; ip link set lo up && mount --bind /dev/null /etc/resolv.conf && \
         dnsmasq -C /dev/null --no-resolv --user=root --pid-file --local=/#/ && \"$0\" get key --discovery-srv=kv.test";
     let mut command = Command::new("unshare");
@@ -85,7 +85,7 @@ fn without_a_name_server_the_local_host_is_asked() {
 
 #[test]
 fn secure_discovery_trusts_only_certificates_of_the_domain() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let dir = TestDir::new();
     let made = rcgen::generate_simple_self_signed(["a.host.test", "domain.test"].map(String::from)).unwrap();
     fs::write(dir.path().join("cert"), made.cert.pem()).unwrap();
@@ -107,7 +107,7 @@ fn secure_discovery_trusts_only_certificates_of_the_domain() {
                 .env("NO_PROXY", "*"),
         )
     };
-    until("insecure discovery to work", SOON, || {
+    until("insecure discovery to work", WAIT_TIMEOUT, || {
         run("get key --discovery-srv=ost.test").ok()
     });
     for (domain, is_trusted) in domains {

@@ -28,14 +28,14 @@ thread_local! {
 /// The permission to run, returned on drop. It must be dropped on the thread that took it, because each thread counts
 /// its own.
 #[derive(Debug)]
-pub struct Turn {
+pub struct Permit {
     alone: bool,
     /// The test already held a turn, and only that one is counted in [`State`].
     nested: bool,
 }
 
 /// Waits for permission to run in parallel with other tests. A test that runs alone may call it too, and stays alone.
-pub fn shared() -> Turn {
+pub fn shared() -> Permit {
     let nested = HELD.get() > 0;
     HELD.set(HELD.get() + 1);
     if !nested {
@@ -45,12 +45,12 @@ pub fn shared() -> Turn {
             .unwrap_or_else(PoisonError::into_inner);
         state.sharing += 1;
     }
-    Turn { alone: false, nested }
+    Permit { alone: false, nested }
 }
 
 /// Waits until no other test runs. A test must call this first, because two tests that already hold shared turns and
 /// want to run alone would wait for each other.
-pub fn alone() -> Turn {
+pub fn alone() -> Permit {
     assert_eq!(
         HELD.get(),
         0,
@@ -64,13 +64,13 @@ pub fn alone() -> Turn {
         .unwrap_or_else(PoisonError::into_inner);
     state.waiting -= 1;
     state.alone = true;
-    Turn {
+    Permit {
         alone: true,
         nested: false,
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
         HELD.set(HELD.get().saturating_sub(1));
         if self.nested {

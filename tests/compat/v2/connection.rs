@@ -1,12 +1,12 @@
-//! HTTP/1.1 connections that show answers byte for byte.
+//! HTTP/1.1 connections that show responses byte for byte.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::Ask;
+use super::Call;
 
-/// Headers that differ between any two servers, or between answers of one.
+/// Headers that differ between any two servers, or between responses of one.
 const LEFT_OUT: [&str; 6] = [
     "date",
     "connection",
@@ -17,19 +17,19 @@ const LEFT_OUT: [&str; 6] = [
 ];
 
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     headers: Vec<(String, String)>,
     pub body: String,
 }
 
-impl Answer {
+impl Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(given, _)| given == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// What must be the same on both servers.
+    /// The parts that must be the same on both servers.
     pub fn shown(&self) -> String {
         let mut headers: Vec<_> = self
             .headers
@@ -45,7 +45,7 @@ impl Answer {
     }
 }
 
-/// Replaces times, and rounds the remaining seconds, because one of the servers answers first.
+/// Replaces times, and rounds the remaining seconds, because one of the servers responds first.
 pub fn without_times(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -69,12 +69,12 @@ pub fn without_times(text: &str) -> String {
 }
 
 /// A connection for one request after the other.
-pub struct Talk {
+pub struct Connection {
     address: SocketAddr,
     stream: BufReader<TcpStream>,
 }
 
-impl Talk {
+impl Connection {
     pub fn open(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -85,17 +85,17 @@ impl Talk {
         }
     }
 
-    pub fn ask(&mut self, ask: &Ask) -> Answer {
-        let answer = self.try_ask(ask);
-        let answer = answer.unwrap_or_else(|error| panic!("{ask:?}: {error}"));
-        if answer.header("connection") == Some("close") {
+    pub fn query(&mut self, query: &Call) -> Response {
+        let response = self.try_call(query);
+        let response = response.unwrap_or_else(|error| panic!("{query:?}: {error}"));
+        if response.header("connection") == Some("close") {
             *self = Self::open(self.address);
         }
-        answer
+        response
     }
 
-    fn try_ask(&mut self, ask: &Ask) -> std::io::Result<Answer> {
-        send(self.stream.get_mut(), ask)?;
+    fn try_call(&mut self, query: &Call) -> std::io::Result<Response> {
+        send(self.stream.get_mut(), query)?;
         let (status, headers) = read_head(&mut self.stream)?;
         let header = |name| {
             headers
@@ -104,7 +104,7 @@ impl Talk {
                 .map(|(_, value)| &value[..])
         };
         let mut body = Vec::new();
-        if ask.method == "HEAD" || status == 204 {
+        if query.method == "HEAD" || status == 204 {
         } else if header("transfer-encoding") == Some("chunked") {
             while let Some(chunk) = read_chunk(&mut self.stream)? {
                 body.extend(chunk);
@@ -115,7 +115,7 @@ impl Talk {
         } else {
             self.stream.read_to_end(&mut body)?;
         }
-        Ok(Answer {
+        Ok(Response {
             status,
             headers,
             body: String::from_utf8_lossy(&body).into_owned(),
@@ -123,13 +123,13 @@ impl Talk {
     }
 }
 
-fn send(stream: &mut TcpStream, ask: &Ask) -> std::io::Result<()> {
-    let mut head = format!("{} {} HTTP/1.1\r\nHost: etcd\r\n", ask.method, ask.target);
-    for (name, value) in &ask.headers {
+fn send(stream: &mut TcpStream, query: &Call) -> std::io::Result<()> {
+    let mut head = format!("{} {} HTTP/1.1\r\nHost: etcd\r\n", query.method, query.target);
+    for (name, value) in &query.headers {
         head += &format!("{name}: {value}\r\n");
     }
-    head += &format!("Content-Length: {}\r\n\r\n", ask.body.len());
-    stream.write_all(&[head.as_bytes(), &ask.body].concat())
+    head += &format!("Content-Length: {}\r\n\r\n", query.body.len());
+    stream.write_all(&[head.as_bytes(), &query.body].concat())
 }
 
 fn read_head(stream: &mut impl BufRead) -> std::io::Result<(u16, Vec<(String, String)>)> {
@@ -163,7 +163,7 @@ pub struct Wait {
     target: String,
     head: String,
     stream: TcpStream,
-    /// What came after the head.
+    /// The bytes received after the head.
     raw: Vec<u8>,
 }
 
@@ -172,10 +172,10 @@ impl Wait {
     pub fn begin(address: SocketAddr, target: &str) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        send(&mut stream, &Ask::new("GET", target)).unwrap();
+        send(&mut stream, &Call::new("GET", target)).unwrap();
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         let (status, headers) = read_head(&mut reader).unwrap();
-        let answer = Answer {
+        let response = Response {
             status,
             headers,
             body: String::new(),
@@ -184,7 +184,7 @@ impl Wait {
         stream.set_nonblocking(true).unwrap();
         Self {
             target: target.to_owned(),
-            head: answer.shown(),
+            head: response.shown(),
             stream,
             raw,
         }
@@ -198,8 +198,8 @@ impl Wait {
         self.head.clone()
     }
 
-    /// All lines so far, and `the end` if the server has ended the answer.
-    pub fn heard(&mut self) -> Vec<String> {
+    /// All lines so far, and `the end` if the server has exited the response.
+    pub fn received(&mut self) -> Vec<String> {
         let mut buffer = [0; 4096];
         loop {
             match self.stream.read(&mut buffer) {

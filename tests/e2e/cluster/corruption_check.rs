@@ -13,8 +13,8 @@ use quorate_types::proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use super::{ask, members, millis, move_to, others};
-use crate::turn;
+use super::{members, millis, move_to, others, query};
+use crate::concurrency;
 
 const PASSED: &str = "initial corruption checking passed; no corruption";
 
@@ -22,7 +22,7 @@ const PASSED: &str = "initial corruption checking passed; no corruption";
 /// difference and exits before it serves clients.
 #[test]
 fn a_member_that_holds_something_else_does_not_start() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).flag("--feature-gates=InitialCorruptCheck=true").start();
     let leader = cluster.wait_leader();
     let client = cluster.client();
@@ -49,7 +49,7 @@ fn a_member_that_holds_something_else_does_not_start() {
     let file = cluster[member].config.data_dir().join("member/store.redb");
     assert!(corrupt_value(&file, revision).unwrap());
     cluster[member].relaunch();
-    let status = cluster[member].wait_end(millis(10_000));
+    let status = cluster[member].wait_exit(millis(10_000));
     assert_eq!(status.code(), Some(1));
     let log = cluster[member].log();
     assert!(log.contains("found different hash values from remote peer"), "{log}");
@@ -59,12 +59,12 @@ fn a_member_that_holds_something_else_does_not_start() {
         "{log}"
     );
     assert!(!log.contains("ready to serve client requests"));
-    // The other members go on serving.
+    // The other members continue serving.
     let client = cluster.client_of(&[leader]);
     wait_for(async move { client.put("c", "1").await.unwrap() });
 }
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn alarm(cluster: &Cluster, at: usize, action: AlarmAction, member_id: u64) -> Vec<AlarmMember> {
     let request = AlarmRequest {
@@ -72,7 +72,7 @@ fn alarm(cluster: &Cluster, at: usize, action: AlarmAction, member_id: u64) -> V
         member_id,
         alarm: AlarmType::Corrupt.into(),
     };
-    let response: AlarmResponse = ask(&cluster[at].rpc(), "/etcdserverpb.Maintenance/Alarm", &request).unwrap();
+    let response: AlarmResponse = query(&cluster[at].rpc(), "/etcdserverpb.Maintenance/Alarm", &request).unwrap();
     response.alarms
 }
 
@@ -82,7 +82,7 @@ fn read(cluster: &Cluster, at: usize) -> Result<RangeResponse, Status> {
         serializable: true,
         ..Default::default()
     };
-    ask(&cluster[at].rpc(), "/etcdserverpb.KV/Range", &request)
+    query(&cluster[at].rpc(), "/etcdserverpb.KV/Range", &request)
 }
 
 fn write(cluster: &Cluster, at: usize) -> Result<PutResponse, Status> {
@@ -91,12 +91,12 @@ fn write(cluster: &Cluster, at: usize) -> Result<PutResponse, Status> {
         value: "2".into(),
         ..Default::default()
     };
-    ask(&cluster[at].rpc(), "/etcdserverpb.KV/Put", &request)
+    query(&cluster[at].rpc(), "/etcdserverpb.KV/Put", &request)
 }
 
 fn hash(cluster: &Cluster, at: usize) -> Option<u32> {
     let request = HashKvRequest { revision: 0 };
-    let response: HashKvResponse = ask(&cluster[at].rpc(), "/etcdserverpb.Maintenance/HashKV", &request).ok()?;
+    let response: HashKvResponse = query(&cluster[at].rpc(), "/etcdserverpb.Maintenance/HashKV", &request).ok()?;
     Some(response.hash)
 }
 
@@ -115,10 +115,10 @@ fn with_a_wrong_value(cluster: &mut Cluster, member: usize) {
 }
 
 /// Waits until the alarm names the member and the member refuses reads. Then lets it take a copy, and checks that.
-fn is_found_and_mended(cluster: &mut Cluster, member: usize) {
+fn is_found_and_repaired(cluster: &mut Cluster, member: usize) {
     let id = cluster.member_id(member);
     let sound = others(cluster, member);
-    wait::until("the alarm", SOON, || {
+    wait::until("the alarm", WAIT_TIMEOUT, || {
         let named = AlarmMember {
             member_id: id,
             alarm: AlarmType::Corrupt.into(),
@@ -129,7 +129,7 @@ fn is_found_and_mended(cluster: &mut Cluster, member: usize) {
         Err(status) if status.message().contains("differ from the cluster's") => Some(status.code()),
         _ => None,
     };
-    let code = wait::until("the member to refuse reads", SOON, || refused(cluster));
+    let code = wait::until("the member to refuse reads", WAIT_TIMEOUT, || refused(cluster));
     assert_eq!(code, Code::Unavailable, "clients try another endpoint");
     for other in &sound {
         assert_eq!(read(cluster, *other).unwrap().kvs[0].value, "2");
@@ -140,10 +140,12 @@ fn is_found_and_mended(cluster: &mut Cluster, member: usize) {
     }
     cluster[member].kill();
     cluster[member].relaunch();
-    wait::until("the member to refuse reads after a restart", SOON, || refused(cluster));
+    wait::until("the member to refuse reads after a restart", WAIT_TIMEOUT, || {
+        refused(cluster)
+    });
 
     alarm(cluster, sound[0], AlarmAction::Deactivate, id);
-    wait::until("the member to serve again", SOON, || read(cluster, member).ok());
+    wait::until("the member to serve again", WAIT_TIMEOUT, || read(cluster, member).ok());
     assert_eq!(read(cluster, member).unwrap().kvs[0].value, "2");
     write(cluster, member).unwrap();
     cluster.wait_equal();
@@ -155,7 +157,7 @@ fn is_found_and_mended(cluster: &mut Cluster, member: usize) {
 
 #[test]
 fn a_compaction_finds_a_member_that_differs() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).flag("--compact-hash-check-time=500ms").start();
     let leader = cluster.wait_leader();
     let member = others(&cluster, leader)[0];
@@ -164,31 +166,31 @@ fn a_compaction_finds_a_member_that_differs() {
         revision: read(&cluster, leader).unwrap().header.unwrap().revision,
         physical: true,
     };
-    let _: CompactionResponse = ask(&cluster[leader].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
-    is_found_and_mended(&mut cluster, member);
+    let _: CompactionResponse = query(&cluster[leader].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
+    is_found_and_repaired(&mut cluster, member);
 }
 
 #[test]
 fn the_periodic_check_finds_a_leader_that_differs() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).flag("--corrupt-check-time=2s").start();
     let leader = cluster.wait_leader();
     let member = others(&cluster, leader)[0];
     with_a_wrong_value(&mut cluster, member);
     move_to(&mut cluster, leader, member);
-    is_found_and_mended(&mut cluster, member);
+    is_found_and_repaired(&mut cluster, member);
 }
 
-/// Anybody may raise the alarm. A member whose data are right then goes on serving reads, as in etcd.
+/// Anybody may raise the alarm. A member whose data are right then continues serving reads, as in etcd.
 #[test]
 fn an_alarm_without_a_cause_stops_no_reads() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let member = cluster.wait_leader();
     write(&cluster, member).unwrap();
     let id = cluster.member_id(member);
     alarm(&cluster, member, AlarmAction::Activate, id);
-    wait::until("the member to compare itself", SOON, || {
+    wait::until("the member to compare itself", WAIT_TIMEOUT, || {
         cluster[member]
             .log()
             .contains("its data equal the others'")

@@ -105,7 +105,7 @@ async fn invalid_utf8_header_cannot_reach_labels() {
 }
 
 /// Requests with unknown enum values (etcd#13555), missing parts and names that are too long to store. Each gets some
-/// answer, and the process goes on. After a kill it starts again with what these requests wrote.
+/// response, and the process continues. After a kill it starts again with what these requests wrote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_ends_the_process() {
     let mut own = start();
@@ -216,7 +216,7 @@ async fn no_request_ends_the_process() {
         ("/v3electionpb.Election/Resign", Vec::new()),
     ];
     for (path, bytes) in hostile {
-        // Any answer is fine, also an error.
+        // Any response is fine, also an error.
         let _ = rpc.unary_bytes(path, bytes.into()).await;
         assert_serves(&mut own.node).await;
     }
@@ -238,7 +238,7 @@ async fn no_request_ends_the_process() {
     assert_serves(&mut own.node).await;
 }
 
-/// A request with an unknown alarm or an unknown action is answered, but raises no alarm and does not change the
+/// A request with an unknown alarm or an unknown action is served, but raises no alarm and does not change the
 /// revision.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_alarms_and_actions_change_nothing() {
@@ -262,12 +262,12 @@ async fn unknown_alarms_and_actions_change_nothing() {
             member_id: 0,
             alarm,
         };
-        let answer: AlarmResponse = rpc
+        let response: AlarmResponse = rpc
             .unary(ALARM, &request)
             .await
             .unwrap_or_else(|status| panic!("{request:?}: {status}"));
-        assert_eq!(answer.alarms, [], "{request:?}");
-        assert_eq!(answer.header.unwrap().revision, revision, "{request:?}");
+        assert_eq!(response.alarms, [], "{request:?}");
+        assert_eq!(response.header.unwrap().revision, revision, "{request:?}");
         let raised: AlarmResponse = rpc.unary(ALARM, &list).await.unwrap();
         assert_eq!(raised.alarms, [], "raised by {request:?}");
     }
@@ -293,12 +293,12 @@ async fn the_largest_request_is_etcds() {
         if bytes == LARGEST + 1 {
             continue; // etcd accepts or refuses this size, depending on its ids
         }
-        let answer = crate::support::put(&rpc, "a", vec![b'x'; bytes]).await;
+        let response = crate::support::put(&rpc, "a", vec![b'x'; bytes]).await;
         if bytes <= LARGEST {
             revision += 1;
-            assert_eq!(answer.unwrap().header.unwrap().revision, revision, "{bytes}");
+            assert_eq!(response.unwrap().header.unwrap().revision, revision, "{bytes}");
         } else {
-            let refused = answer.expect_err("too large");
+            let refused = response.expect_err("too large");
             assert_eq!(
                 (refused.code(), refused.message()),
                 (Code::InvalidArgument, "etcdserver: request is too large"),

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_kit::{Cluster, Load, wait};
+use quorate_kit::{Cluster, Load, requires, wait};
 use rustix::process::Signal;
 
 use super::{members, move_to, others};
-use crate::turn;
+use crate::concurrency;
 
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A removed member with `auto` does not end by itself. One that was asked to stop must.
 fn waiting(size: usize) -> Cluster {
@@ -19,7 +19,7 @@ fn waiting(size: usize) -> Cluster {
 }
 
 fn wait_to_say_that_it_waits(cluster: &Cluster, member: usize) {
-    wait::until("the member to say that it waits", SOON, || {
+    wait::until("the member to say that it waits", WAIT_TIMEOUT, || {
         cluster[member]
             .log()
             .contains("serving until the other members keep")
@@ -34,11 +34,11 @@ fn lead(cluster: &mut Cluster, member: usize) {
     }
 }
 
-/// A StatefulSet that is scaled from 3 to 1 stops two pods at once. Their members are removed later: first the one that has
-/// ended, because the quorum needs the other. No write fails, whichever member leads.
+/// A StatefulSet that is scaled from 3 to 1 stops two pods at once. Their members are removed later: first the one that
+/// has ended, because the quorum needs the other. No write fails, whichever member leads.
 #[test]
 fn three_members_become_one_without_a_failed_write() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     for leader in 0..3 {
         let mut cluster = waiting(3);
         lead(&mut cluster, leader);
@@ -46,7 +46,7 @@ fn three_members_become_one_without_a_failed_write() {
         load.wait_acknowledged(50);
         cluster[1].signal(Signal::TERM);
         cluster[2].signal(Signal::TERM);
-        let first = wait::until("one member to end", SOON, || {
+        let first = wait::until("one member to end", WAIT_TIMEOUT, || {
             [1, 2].into_iter().find(|member| !cluster[*member].is_running())
         });
         let second = 3 - first;
@@ -57,7 +57,7 @@ fn three_members_become_one_without_a_failed_write() {
         load.wait_acknowledged(50);
         assert!(cluster[second].is_running(), "two voters need both");
         cluster.remove(second);
-        wait::until("the other member to end", SOON, || {
+        wait::until("the other member to end", WAIT_TIMEOUT, || {
             (!cluster[second].is_running()).then_some(())
         });
         load.wait_acknowledged(50);
@@ -67,7 +67,7 @@ fn three_members_become_one_without_a_failed_write() {
 
 #[test]
 fn two_members_become_one_without_a_failed_write() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     for leader in 0..2 {
         let mut cluster = waiting(2);
         lead(&mut cluster, leader);
@@ -78,7 +78,7 @@ fn two_members_become_one_without_a_failed_write() {
         load.wait_acknowledged(50);
         assert!(cluster[1].is_running());
         cluster.remove(1);
-        wait::until("the removed member to end", SOON, || {
+        wait::until("the removed member to end", WAIT_TIMEOUT, || {
             (!cluster[1].is_running()).then_some(())
         });
         load.wait_acknowledged(50);
@@ -89,7 +89,8 @@ fn two_members_become_one_without_a_failed_write() {
 /// A drain or an upgrade stops one member at a time. It need not wait, and stays a member.
 #[test]
 fn members_that_restart_one_after_another_stay_members() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = waiting(3);
     cluster.wait_leader();
     let listed = cluster.etcdctl().ok(&["member", "list"]);
@@ -105,7 +106,7 @@ fn members_that_restart_one_after_another_stay_members() {
 /// An uninstalled cluster stops as a whole, and none of its members waits for another one.
 #[test]
 fn members_that_all_stop_do_not_wait() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     for leader in 0..3 {
         let mut cluster = waiting(3);
         lead(&mut cluster, leader);
@@ -113,7 +114,7 @@ fn members_that_all_stop_do_not_wait() {
             cluster[member].signal(Signal::TERM);
         }
         for member in 0..3 {
-            cluster[member].wait_end(SOON);
+            cluster[member].wait_exit(WAIT_TIMEOUT);
         }
         cluster.start_all();
         cluster.wait_leader();
@@ -123,7 +124,8 @@ fn members_that_all_stop_do_not_wait() {
 /// The third member comes back, and is useless alone.
 #[test]
 fn two_members_do_not_both_leave_while_the_third_is_down() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = waiting(3);
     let leader = cluster.wait_leader();
     let down = others(&cluster, leader)[0];
@@ -141,7 +143,7 @@ fn two_members_do_not_both_leave_while_the_third_is_down() {
         etcdctl.ok(&["put", "key", "value"]);
     }
     cluster[down].restart();
-    wait::until("one of them to end", SOON, || {
+    wait::until("one of them to end", WAIT_TIMEOUT, || {
         both.iter().find(|member| !cluster[**member].is_running())
     });
     cluster[down].etcdctl().ok(&["put", "key", "value"]);
@@ -150,12 +152,14 @@ fn two_members_do_not_both_leave_while_the_third_is_down() {
 /// A second signal ends the wait.
 #[test]
 fn a_member_that_is_needed_obeys_a_second_signal() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = waiting(2);
     cluster.wait_leader();
     cluster[0].signal(Signal::TERM);
     wait_to_say_that_it_waits(&cluster, 0);
     assert!(cluster[0].is_running());
     cluster[0].signal(Signal::TERM);
-    wait::until("the member to end", SOON, || (!cluster[0].is_running()).then_some(()));
+    wait::until("the member to end", WAIT_TIMEOUT, || {
+        (!cluster[0].is_running()).then_some(())
+    });
 }

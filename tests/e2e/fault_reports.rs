@@ -6,14 +6,13 @@ use std::time::Duration;
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
 use quorate_kit::http::get as http_get;
-use quorate_kit::tools::{self, require};
-use quorate_kit::{Binary, Cluster, Node, wait};
+use quorate_kit::{Binary, Cluster, Node, requires, wait};
 use quorate_types::proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
+use crate::concurrency;
 use crate::mounts::Freezable;
 use crate::support::{COMPACT, binary, put_at, start_with};
-use crate::turn;
 
 fn members(binary: &Binary) -> Cluster {
     Cluster::of(binary).members(3).heartbeat_ms(50).election_ms(500).start()
@@ -64,7 +63,8 @@ fn fail_without_quorum(cluster: &mut Cluster) -> usize {
 
 #[test]
 fn figures_without_a_quorum_are_those_of_etcd() {
-    let _turn = turn::shared();
+    requires!(Etcd37);
+    let _permit = concurrency::shared();
     let figures = |binary: &Binary| {
         let mut cluster = members(binary);
         let left = fail_without_quorum(&mut cluster);
@@ -80,7 +80,7 @@ fn figures_without_a_quorum_are_those_of_etcd() {
 
 #[test]
 fn the_log_says_that_the_quorum_is_lost_and_back() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(&binary());
     let leader = cluster.wait_leader();
     let (left, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -110,7 +110,7 @@ fn the_log_says_that_the_quorum_is_lost_and_back() {
 /// A planned restart causes no warning on any member.
 #[test]
 fn a_member_that_stops_in_order_leaves_no_warning() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(&binary());
     let leader = cluster.wait_leader();
     let client = cluster.client();
@@ -132,8 +132,8 @@ fn a_member_that_stops_in_order_leaves_no_warning() {
 
 #[test]
 fn the_log_names_a_slow_disk() {
-    let Some(()) = require(tools::Mounts) else { return };
-    let _turn = turn::shared();
+    requires!(Mounts);
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
     std::fs::create_dir(&at).unwrap();

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Cluster, Config, Node};
+use quorate_kit::{Binary, Cluster, Config, Node, requires};
 
-use super::{SOON, assert_has, assert_quiet, ctl, fatal, hex, logged, of, put};
+use super::{WAIT_TIMEOUT, assert_has, assert_quiet, ctl, fatal, hex, logged, of, put};
+use crate::concurrency;
 use crate::support::TestDir;
-use crate::turn;
 
 const BOOTSTRAPPED: &str = "has already been bootstrapped";
 
 fn ends_with_code_1(node: &mut Node) -> String {
-    let status = node.wait_end(SOON);
+    let status = node.wait_exit(WAIT_TIMEOUT);
     assert_eq!(status.code(), Some(1), "{}", node.tail());
     fatal(node)
 }
@@ -22,7 +22,8 @@ fn ends_with_code_1(node: &mut Node) -> String {
 /// can be removed and added again, with a new id.
 #[test]
 fn a_wiped_member_is_refused_under_its_old_id_and_welcome_under_a_new_one() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).flag("--strict-reconfig-check=false").start();
     put(&cluster, 0, "a", "1");
     cluster[2].kill();
@@ -31,8 +32,8 @@ fn a_wiped_member_is_refused_under_its_old_id_and_welcome_under_a_new_one() {
     for state in ["new", "existing"] {
         cluster[2].config.initial_cluster_state = state.to_owned();
         cluster[2].relaunch();
-        let said = ends_with_code_1(&mut cluster[2]);
-        assert!(said.starts_with(&format!("member {id} {BOOTSTRAPPED}")), "{said}");
+        let printed = ends_with_code_1(&mut cluster[2]);
+        assert!(printed.starts_with(&format!("member {id} {BOOTSTRAPPED}")), "{printed}");
         let advice = format!("remove it with 'etcdctl member remove {id}'");
         let advised = logged(&cluster[2], &["warn"]);
         assert!(advised.iter().any(|(text, _)| text.contains(&advice)), "{advised:?}");
@@ -49,8 +50,9 @@ fn a_wiped_member_is_refused_under_its_old_id_and_welcome_under_a_new_one() {
 /// which the others may rely. So they refuse it as soon as it connects, because its data directory has another
 /// incarnation.
 #[test]
-fn a_wiped_member_that_asks_nobody_is_never_counted() {
-    let _turn = turn::shared();
+fn a_wiped_member_that_queries_no_peer_is_never_counted() {
+    requires!(Etcd34, Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).with_links().start();
     put(&cluster, 0, "a", "1");
     cluster.wait_equal();
@@ -61,7 +63,7 @@ fn a_wiped_member_that_asks_nobody_is_never_counted() {
     cluster.links().refuse(wiped, leader);
     cluster.links().refuse(wiped, other);
     cluster[wiped].relaunch();
-    until("the wiped member to start like a new one", SOON, || {
+    until("the wiped member to start like a new one", WAIT_TIMEOUT, || {
         cluster[wiped]
             .log()
             .contains("decided the ids of this member and its cluster")
@@ -70,15 +72,15 @@ fn a_wiped_member_that_asks_nobody_is_never_counted() {
     // The leader can reach only the wiped member. That must not count in the quorum, so no write may be acknowledged.
     cluster[other].pause();
     cluster.links().heal_all();
-    let said = ctl(&cluster, leader).call(&["--command-timeout=2s", "put", "a", "never"]);
-    assert!(!said.ok, "{said:?}");
-    let said = ends_with_code_1(&mut cluster[wiped]);
-    assert!(said.contains("remove the member and add it again"), "{said}");
+    let printed = ctl(&cluster, leader).call(&["--command-timeout=2s", "put", "a", "never"]);
+    assert!(!printed.ok, "{printed:?}");
+    let printed = ends_with_code_1(&mut cluster[wiped]);
+    assert!(printed.contains("remove the member and add it again"), "{printed}");
     cluster[other].resume();
     cluster.wait_for("the others to go on", |cluster| {
         let running = [leader, other];
-        let said = cluster.status(running[0]).map(|status| status.leader);
-        said.filter(|leader| *leader != 0).map(drop).ok_or_else(String::new)
+        let printed = cluster.status(running[0]).map(|status| status.leader);
+        printed.filter(|leader| *leader != 0).map(drop).ok_or_else(String::new)
     });
     assert_quiet(&cluster[leader]);
 }
@@ -87,14 +89,16 @@ fn a_wiped_member_that_asks_nobody_is_never_counted() {
 /// on serving.
 #[test]
 fn a_peer_of_another_cluster_is_refused() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).flag_of(2, "--initial-cluster-token=another").launch();
     cluster[0].wait_ready();
     cluster[1].wait_ready();
     put(&cluster, 0, "a", "1");
-    let text = until("the third member to log the other cluster", SOON, || {
-        let said = logged(&cluster[2], &["warn", "fatal"]);
-        said.into_iter()
+    let text = until("the third member to log the other cluster", WAIT_TIMEOUT, || {
+        let printed = logged(&cluster[2], &["warn", "fatal"]);
+        printed
+            .into_iter()
             .map(|(_, line)| line)
             .find(|line| line.contains("cluster"))
     });
@@ -110,7 +114,8 @@ fn a_peer_of_another_cluster_is_refused() {
 /// same etcd can't join the cluster either.
 #[test]
 fn etcd_is_no_peer() {
-    let _turn = turn::shared();
+    requires!(Etcd34, Etcd37);
+    let _permit = concurrency::shared();
     let mut cluster = of(3).prepare();
     cluster[0].relaunch();
     cluster[1].relaunch();
@@ -131,7 +136,7 @@ fn etcd_is_no_peer() {
         let says = |(_, line): &(String, String)| line.contains(&told) && line.contains("of a Quorate member?");
         warned.iter().any(says).then_some(())
     };
-    until("the warning about the peer", SOON, || tells(&cluster[0]));
+    until("the warning about the peer", WAIT_TIMEOUT, || tells(&cluster[0]));
     etcd.kill();
     // Now etcd tries to join the cluster. The members must not be disturbed.
     let joins = TestDir::new();
@@ -153,16 +158,17 @@ fn etcd_is_no_peer() {
 /// lacks, or as a founder. The error says what does not match.
 #[test]
 fn joining_with_flags_that_do_not_fit_is_refused_with_both_sides() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = of(1).start();
     let added = cluster.try_add(false).unwrap();
     let right = cluster[added].config.clone();
     let refused = |cluster: &mut Cluster, config: Config| {
         let mut node = Node::launch(config);
-        let said = ends_with_code_1(&mut node);
+        let printed = ends_with_code_1(&mut node);
         assert!(!node.config.data_dir().exists(), "a refusal leaves no trace");
         put(cluster, 0, "a", "1");
-        said
+        printed
     };
     let place = TestDir::new();
     let own = Config {
@@ -180,23 +186,26 @@ fn joining_with_flags_that_do_not_fit_is_refused_with_both_sides() {
         .concat(),
         ..own.clone()
     };
-    let said = refused(&mut cluster, other);
-    assert!(said.contains("PeerURLs: no match found for existing member"), "{said}");
-    assert!(said.contains(&url), "{said}");
+    let printed = refused(&mut cluster, other);
+    assert!(
+        printed.contains("PeerURLs: no match found for existing member"),
+        "{printed}"
+    );
+    assert!(printed.contains(&url), "{printed}");
     // A name that its initial cluster does not contain.
     let other = Config {
         name: "nobody".to_owned(),
         ..own.clone()
     };
-    let said = refused(&mut cluster, other);
-    assert!(said.contains("nobody"), "{said}");
+    let printed = refused(&mut cluster, other);
+    assert!(printed.contains("nobody"), "{printed}");
     // `--initial-cluster-state=new`, though the cluster exists.
     let other = Config {
         initial_cluster_state: "new".to_owned(),
         ..own.clone()
     };
-    let said = refused(&mut cluster, other);
-    assert!(said.contains("is a member of cluster"), "{said}");
+    let printed = refused(&mut cluster, other);
+    assert!(printed.contains("is a member of cluster"), "{printed}");
     // The settings from `member add` work.
     cluster[added].restart();
     put(&cluster, added, "a", "2");

@@ -13,12 +13,12 @@ use quorate_kit::http::request;
 use quorate_kit::tls::Material;
 use quorate_kit::tools::{self, require};
 use quorate_kit::wait::until;
-use quorate_kit::{Binary, Config, Node};
+use quorate_kit::{Binary, Config, Node, requires};
 
 use crate::auto::{Peers, STEPS, change, wait_for_log};
 use crate::support::{TestDir, binary};
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A real DNS server on an address of its own, and the `resolv.conf` that leads to it.
 struct Dns {
@@ -96,7 +96,7 @@ fn members(dir: &Path, count: usize, adjust: impl Fn(Config) -> Config) -> Vec<C
 
 /// Each member lists all, and what one writes the others read.
 fn serve_together(nodes: &mut [Node]) {
-    nodes.iter_mut().for_each(|node| node.wait_healthy(SOON));
+    nodes.iter_mut().for_each(|node| node.wait_healthy(WAIT_TIMEOUT));
     for (number, node) in nodes.iter().enumerate() {
         let listed = node.etcdctl().ok(&["member", "list"]);
         assert_eq!(listed.lines().count(), nodes.len(), "{listed}");
@@ -109,7 +109,7 @@ fn serve_together(nodes: &mut [Node]) {
 /// The domain is short, so it needs the search list of `resolv.conf`.
 #[test]
 fn members_find_each_other_in_dns() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     for count in [1, 3, 5] {
         let dir = TestDir::new();
         let configs = members(dir.path(), count, |config| config.flag("--discovery-srv=kv"));
@@ -138,7 +138,7 @@ fn members_find_each_other_in_dns() {
 
 #[test]
 fn members_with_certificates_find_each_other_in_dns() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     let dir = TestDir::new();
     let tls = Material::create(&dir.path().join("tls"));
     let configs = members(dir.path(), 3, |mut config| {
@@ -159,7 +159,8 @@ fn members_with_certificates_find_each_other_in_dns() {
     serve_together(&mut nodes);
 }
 
-/// Starts three members with these flags. The first is killed while it waits for the others, and a fourth comes too late.
+/// Starts three members with these flags. The first is killed while it waits for the others, and a fourth comes too
+/// late.
 fn found_with(flags: &[&str]) {
     found_over(None, flags);
 }
@@ -173,7 +174,7 @@ fn found_over(tls: Option<&Material>, flags: &[&str]) {
     };
     let mut configs = members(dir.path(), 4, with).into_iter();
     let mut first = Node::launch(configs.next().unwrap());
-    until("the first member to wait for the others", SOON, || {
+    until("the first member to wait for the others", WAIT_TIMEOUT, || {
         first.log().contains("waiting for more").then_some(())
     });
     first.kill();
@@ -182,7 +183,7 @@ fn found_over(tls: Option<&Material>, flags: &[&str]) {
     nodes.extend(configs.by_ref().take(2).map(Node::launch));
     serve_together(&mut nodes);
     let mut late = Node::launch(configs.next().unwrap());
-    assert_eq!(late.wait_end(SOON).code(), Some(1));
+    assert_eq!(late.wait_exit(WAIT_TIMEOUT).code(), Some(1));
     let log = late.log();
     assert!(log.contains("discovery: cluster is full: 3 other members"), "{log}");
     assert!(!late.config.data_dir().exists());
@@ -217,12 +218,14 @@ fn found_at_keys(keeper: &Node) {
 
 #[test]
 fn members_find_each_other_at_a_discovery_url() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     found_at_url(&keeper(binary(), &dir));
 }
 
 #[test]
 fn members_find_each_other_with_a_discovery_token() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     found_at_keys(&keeper(binary(), &dir));
 }
@@ -230,6 +233,7 @@ fn members_find_each_other_with_a_discovery_token() {
 /// The keeper requires client certificates, and so do the members among themselves.
 #[test]
 fn members_with_certificates_find_each_other_with_a_discovery_token() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let tls = Material::create(&dir.path().join("tls"));
     let mut config = Config::new(binary(), dir.path());
@@ -273,20 +277,20 @@ fn members_find_each_other_at_our_discovery_service() {
             config.wrapper = ["sh", "-c", script, "sh"].map(Into::into).into();
         }
         let mut keeper = Node::launch(config);
-        let ask = |method: &str, path: &str| request(keeper.address(), method, path, &[], b"").unwrap();
-        until("the service", SOON, || {
+        let query = |method: &str, path: &str| request(keeper.address(), method, path, &[], b"").unwrap();
+        until("the service", WAIT_TIMEOUT, || {
             let health = request(keeper.address(), "GET", "/health", &[], b"");
-            health.is_ok_and(|answer| answer.status == 200).then_some(())
+            health.is_ok_and(|response| response.status == 200).then_some(())
         });
-        let url = ask("GET", "/new").text();
+        let url = query("GET", "/new").text();
         let token = url.strip_prefix(&keeper.config.client_url()).unwrap().to_owned();
         assert!(
-            ask("GET", &format!("{token}/_config/size"))
+            query("GET", &format!("{token}/_config/size"))
                 .text()
                 .contains(r#""value":"3""#)
         );
         found_with(&[&format!("--discovery={url}")]);
-        let listed = ask("GET", &token).text();
+        let listed = query("GET", &token).text();
         assert_eq!(listed.matches("\"value\":").count(), 3, "{listed}");
         assert!(
             listed.contains(r#""ttl":604"#),
@@ -296,10 +300,10 @@ fn members_find_each_other_at_our_discovery_service() {
         let form = [("Content-Type", "application/x-www-form-urlencoded")];
         let refused = request(keeper.address(), "PUT", &format!("{token}/1"), &form, long.as_bytes()).unwrap();
         assert_eq!(refused.status, 400, "{refused:?}");
-        assert_eq!(ask("GET", "/v2/keys/").status == 200, keys_are_served);
+        assert_eq!(query("GET", "/v2/keys/").status == 200, keys_are_served);
         // Real members of etcd form a cluster, too.
         if let Some(oracle) = require(tools::Etcd34) {
-            let url = ask("POST", "/new?size=2").text();
+            let url = query("POST", "/new?size=2").text();
             let flag = format!("--discovery={url}");
             let member = |name: &str| {
                 let mut config = Config::new(oracle.clone(), dir.path()).flag("--initial-cluster=");
@@ -318,7 +322,7 @@ fn members_find_each_other_at_our_discovery_service() {
             ("PUT", "/0123456789abcdef0123456789abcdef/1?value=x", 404),
             ("GET", "/nothing", 404),
         ] {
-            assert_eq!(ask(method, path).status, status, "{method} {path}");
+            assert_eq!(query(method, path).status, status, "{method} {path}");
         }
         keeper.terminate();
     }
@@ -328,7 +332,7 @@ fn members_find_each_other_at_our_discovery_service() {
 /// others, and again at each later step of its start.
 #[test]
 fn every_way_forms_clusters_of_one_three_and_five() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     let dir = TestDir::new();
     let mut config = Config::new(binary(), dir.path()).flag("--serve-discovery");
     config.name = "keeper".to_owned();
@@ -406,7 +410,7 @@ fn grow(mut nodes: Vec<Node>, mut late: Node, url: impl Fn(&Config) -> String) {
         change(&nodes[0], &["member", "add", name, &url]);
     };
     add("m3", &late);
-    late.wait_healthy(SOON);
+    late.wait_healthy(WAIT_TIMEOUT);
     late.kill();
     late.wipe();
     late.relaunch();
@@ -415,14 +419,14 @@ fn grow(mut nodes: Vec<Node>, mut late: Node, url: impl Fn(&Config) -> String) {
     let id = log.split("member remove ").nth(1).unwrap().split('\'').next().unwrap();
     change(&nodes[0], &["member", "remove", id]);
     add("m3", &late);
-    late.wait_healthy(SOON);
+    late.wait_healthy(WAIT_TIMEOUT);
     nodes.push(late);
     serve_together(&mut nodes);
 }
 
 #[test]
 fn members_that_find_out_by_themselves_whether_they_found_use_dns() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts, Etcd34);
     let dir = TestDir::new();
     let url = |config: &Config| format!("http://localhost:{}", config.peer_port);
     let configs = members(dir.path(), 4, |mut config| {
@@ -445,6 +449,7 @@ fn members_that_find_out_by_themselves_whether_they_found_use_dns() {
 
 #[test]
 fn members_that_find_out_by_themselves_whether_they_found_use_a_discovery_url() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut config = Config::new(binary(), dir.path()).flag("--serve-discovery");
     config.name = "keeper".to_owned();
@@ -464,7 +469,7 @@ fn members_that_find_out_by_themselves_whether_they_found_use_a_discovery_url() 
 
 #[test]
 fn a_start_without_founders_says_what_is_missing_and_leaves_no_files() {
-    let Some(()) = require(tools::Mounts) else { return };
+    requires!(Mounts);
     let dir = TestDir::new();
     let dns = Dns::start(
         dir.path(),
@@ -489,17 +494,17 @@ fn a_start_without_founders_says_what_is_missing_and_leaves_no_files() {
             flags.iter().fold(dns.serves(config), |config, flag| config.flag(flag))
         });
         let mut node = Node::launch(config.into_iter().next().unwrap());
-        assert_eq!(node.wait_end(SOON).code(), Some(1), "{flags:?}");
+        assert_eq!(node.wait_exit(WAIT_TIMEOUT).code(), Some(1), "{flags:?}");
         let log = node.log();
         assert!(reasons.iter().all(|reason| log.contains(reason)), "{flags:?}: {log}");
         assert!(!node.config.data_dir().exists());
     }
-    // DNS may learn of a member later, so it goes on asking for a while.
+    // DNS may learn of a member later, so it continues asking for a while.
     let config = members(dir.path(), 1, |config| {
         dns.serves(config).flag("--discovery-srv=kv.test")
     });
     let mut node = Node::launch(config.into_iter().next().unwrap());
-    until("the member to say what DNS lacks", SOON, || {
+    until("the member to say what DNS lacks", WAIT_TIMEOUT, || {
         let wanted = "_etcd-server._tcp.kv.test names http://other.kv.test:2380";
         node.log().contains(wanted).then_some(())
     });

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use quorate_kit::background::wait_for;
-use quorate_kit::{Client, Cluster};
+use quorate_kit::{Client, Cluster, requires};
 use tonic::Code;
 
 use super::{members, millis, others};
-use crate::turn;
+use crate::concurrency;
 
 /// A client of one member that tries once and gives up after a second.
 fn only(cluster: &Cluster, member: usize) -> Client {
@@ -42,7 +42,8 @@ fn assert_last_write_kept(cluster: &mut Cluster, through: usize) {
 /// must not forward the write to the next leader, because the client has given up.
 #[test]
 fn a_leader_that_was_cut_off_does_not_bring_back_what_was_given_up() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().start();
     let leader = cluster.wait_leader();
     let at_leader = only(&cluster, leader);
@@ -60,7 +61,7 @@ fn a_leader_that_was_cut_off_does_not_bring_back_what_was_given_up() {
 /// execute it.
 #[test]
 fn a_paused_member_does_not_begin_what_was_given_up_meanwhile() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();
     for paused in [others(&cluster, leader)[0], leader] {

@@ -10,23 +10,23 @@ use tonic::Status;
 use super::{Cluster, LIMIT};
 use crate::{background, rpc};
 
-/// A healthy member answers sooner. The limit keeps one that does not answer from delaying the results of the others.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+/// A healthy member responds sooner. The limit keeps one that does not respond from delaying the results of the others.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    /// The answer of a member to a status request, or `None` if it does not answer within a second.
+    /// The response of a member to a status request, or `None` if it does not respond within a second.
     pub fn status(&mut self, member: usize) -> Option<StatusResponse> {
         self.statuses(&[member]).remove(0)
     }
 
     fn statuses(&mut self, members: &[usize]) -> Vec<Option<StatusResponse>> {
-        let answers = self.ask(members, "/etcdserverpb.Maintenance/Status", &StatusRequest::default());
-        answers.into_iter().map(Result::ok).collect()
+        let responses = self.query(members, "/etcdserverpb.Maintenance/Status", &StatusRequest::default());
+        responses.into_iter().map(Result::ok).collect()
     }
 
     /// Sends the same request to all `members` at the same time.
-    fn ask<A: Message + Default + 'static>(
+    fn query<A: Message + Default + 'static>(
         &mut self,
         members: &[usize],
         path: &'static str,
@@ -52,9 +52,11 @@ impl Cluster {
         let request = request.clone();
         background::wait_for(async move {
             join_all(connections.iter().map(|connection| async {
-                let answer = connection.unary(path, &request);
+                let response = connection.unary(path, &request);
                 let late = |_| Err(Status::deadline_exceeded("no answer within a second"));
-                tokio::time::timeout(ANSWER_LIMIT, answer).await.unwrap_or_else(late)
+                tokio::time::timeout(RESPONSE_TIMEOUT, response)
+                    .await
+                    .unwrap_or_else(late)
             }))
             .await
         })
@@ -68,13 +70,13 @@ impl Cluster {
     }
 
     fn leader_of(&mut self, members: &[usize]) -> Option<usize> {
-        let said: Vec<StatusResponse> = self.statuses(members).into_iter().collect::<Option<_>>()?;
-        let first = said.first()?;
-        let agreed = said
+        let printed: Vec<StatusResponse> = self.statuses(members).into_iter().collect::<Option<_>>()?;
+        let first = printed.first()?;
+        let agreed = printed
             .iter()
             .all(|status| (status.leader, status.raft_term) == (first.leader, first.raft_term));
         let leads = |status: &StatusResponse| status.header.as_ref().is_some_and(|at| at.member_id == first.leader);
-        let leader = said.iter().position(leads)?;
+        let leader = printed.iter().position(leads)?;
         agreed.then(|| members[leader])
     }
 
@@ -90,8 +92,8 @@ impl Cluster {
             let mut asked = cluster.running();
             asked.retain(|member| !apart.contains(member));
             cluster.leader_of(&asked).ok_or_else(|| {
-                let said = cluster.statuses(&asked);
-                format!("{:#?}", asked.iter().zip(said).collect::<Vec<_>>())
+                let printed = cluster.statuses(&asked);
+                format!("{:#?}", asked.iter().zip(printed).collect::<Vec<_>>())
             })
         })
     }
@@ -104,17 +106,21 @@ impl Cluster {
             let running = cluster.running();
             let request = HashKvRequest::default(); // revision 0 asks for the latest
             let path = "/etcdserverpb.Maintenance/HashKV";
-            let answers = cluster.ask::<HashKvResponse>(&running, path, &request);
-            let hashes: Vec<Option<(i64, i64, u32)>> = answers
+            let responses = cluster.query::<HashKvResponse>(&running, path, &request);
+            let hashes: Vec<Option<(i64, i64, u32)>> = responses
                 .iter()
-                .map(|answer| {
-                    let answer = answer.as_ref().ok()?;
-                    Some((answer.header.as_ref()?.revision, answer.compact_revision, answer.hash))
+                .map(|response| {
+                    let response = response.as_ref().ok()?;
+                    Some((
+                        response.header.as_ref()?.revision,
+                        response.compact_revision,
+                        response.hash,
+                    ))
                 })
                 .collect();
             match hashes.first() {
                 Some(Some(first)) if hashes.iter().all(|hash| hash.as_ref() == Some(first)) => Ok(first.0),
-                _ => Err(format!("{:#?}", running.iter().zip(answers).collect::<Vec<_>>())),
+                _ => Err(format!("{:#?}", running.iter().zip(responses).collect::<Vec<_>>())),
             }
         })
     }

@@ -1,15 +1,15 @@
-//! Members whose data can't be read, with `--initial-cluster-state=auto`: they go on, keep their data, and come back as
-//! new members once a quorum has removed them.
+//! Members whose data can't be read, with `--initial-cluster-state=auto`: they continue, keep their data, and come back
+//! as new members once a quorum has removed them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_kit::Node;
 use quorate_kit::http::get;
+use quorate_kit::{Node, requires};
 use serde_json::Value;
 
-use crate::auto::{Peers, SOON, change, id_of, members, serve_together};
-use crate::report::wait_to_say;
+use crate::auto::{Peers, WAIT_TIMEOUT, change, id_of, members, serve_together};
+use crate::member_status::wait_to_log;
 use crate::support::TestDir;
 
 const KEYS: usize = 30;
@@ -19,7 +19,7 @@ const NAME: &str = "needle-in-a-haystack";
 const VALUE: &str = "the value that will be damaged";
 
 #[derive(Clone, Copy, Debug)]
-enum Damage {
+enum Corruption {
     Log,
     Store,
     Identity,
@@ -29,10 +29,10 @@ enum Damage {
     OtherStore,
 }
 
-impl Damage {
+impl Corruption {
     const ALL: [Self; 5] = [Self::Log, Self::Store, Self::Identity, Self::NoLog, Self::OtherStore];
 
-    /// Damages the data of a stopped member. Returns the damaged file and the text that names it.
+    /// Corrupts the data of a stopped member. Returns the corrupt file and the text that names it.
     fn cause(self, node: &Node, dir: &Path) -> (PathBuf, &'static str) {
         let member = node.config.data_dir().join("member");
         let (log, store) = (member.join("wal/0000000000000001.wal"), member.join("store.redb"));
@@ -105,8 +105,8 @@ fn assert_has_all(node: &Node) {
     assert_eq!(keys.split_whitespace().count(), KEYS);
 }
 
-fn wait_damaged(node: &Node, cause: &str) -> Value {
-    wait_to_say(node, "that its data are damaged", |report| {
+fn wait_corrupt(node: &Node, cause: &str) -> Value {
+    wait_to_log(node, "that its data are damaged", |report| {
         let reason = report["reasons"][0].as_str().unwrap_or_default();
         report["state"] == "damaged" && reason.contains(cause)
     })
@@ -117,24 +117,25 @@ fn status(node: &Node, path: &str) -> u16 {
 }
 
 #[test]
-fn a_damaged_member_comes_back_with_all_data_once_it_is_replaced() {
-    for damage in Damage::ALL {
+fn a_corrupt_member_comes_back_with_all_data_once_it_is_replaced() {
+    requires!(Etcd34);
+    for corruption in Corruption::ALL {
         let dir = TestDir::new();
         let mut nodes = members(&dir, 3, 3, Peers::Plain);
         nodes.iter_mut().for_each(Node::relaunch);
         serve_together(&mut nodes, "first");
         write_keys(&nodes[2]);
         nodes[2].terminate();
-        let (file, cause) = damage.cause(&nodes[2], dir.path());
-        let damaged = fs::read(&file).ok();
+        let (file, cause) = corruption.cause(&nodes[2], dir.path());
+        let corrupt = fs::read(&file).ok();
         let id = id_of(&nodes[0], "m2");
         // A supervisor may start it again.
         for _ in 0..2 {
             nodes[2].relaunch();
             let says = |report: &Value| report["state"] == "damaged" && report["memberId"] == *id;
-            wait_to_say(&nodes[2], "which member is damaged", says);
-            let report = wait_damaged(&nodes[2], cause);
-            assert_eq!(report.get("lostDisk"), None, "{damage:?}");
+            wait_to_log(&nodes[2], "which member is damaged", says);
+            let report = wait_corrupt(&nodes[2], cause);
+            assert_eq!(report.get("lostDisk"), None, "{corruption:?}");
             assert_eq!((status(&nodes[2], "/livez"), status(&nodes[2], "/readyz")), (200, 503));
             assert_eq!(status(&nodes[2], "/health"), 503);
             nodes[0].etcdctl().ok(&["put", "meanwhile", "value"]);
@@ -142,29 +143,30 @@ fn a_damaged_member_comes_back_with_all_data_once_it_is_replaced() {
             nodes[2].terminate();
         }
         // A store that can be opened notes in its file that it is open.
-        let is_opened = matches!(damage, Damage::OtherStore);
-        assert!(is_opened || fs::read(&file).ok() == damaged, "{damage:?}");
+        let is_opened = matches!(corruption, Corruption::OtherStore);
+        assert!(is_opened || fs::read(&file).ok() == corrupt, "{corruption:?}");
 
         nodes[2].relaunch();
-        wait_damaged(&nodes[2], cause);
+        wait_corrupt(&nodes[2], cause);
         let pid = nodes[2].pid();
         change(&nodes[0], &["member", "remove", &id]);
-        wait_to_say(&nodes[2], "that it waits", |report| report["state"] == "waits");
+        wait_to_log(&nodes[2], "that it waits", |report| report["state"] == "waits");
         let url = format!("--peer-urls={}", nodes[2].config.peer_url());
         change(&nodes[0], &["member", "add", "m2", &url]);
-        nodes[2].wait_healthy(SOON);
+        nodes[2].wait_healthy(WAIT_TIMEOUT);
         serve_together(&mut nodes, "second");
         assert_has_all(&nodes[2]);
         assert_eq!(nodes[2].pid(), pid, "the process goes on");
         let kept = nodes[2].config.data_dir().join("member.removed");
         let file = kept.join(file.strip_prefix(nodes[2].config.data_dir().join("member")).unwrap());
-        assert_eq!(file.exists(), damaged.is_some(), "{damage:?}");
+        assert_eq!(file.exists(), corrupt.is_some(), "{corruption:?}");
     }
 }
 
-/// Opening the store reads no values. So this damage shows only when a client asks for the value.
+/// Opening the store reads no values. So this corruption shows only when a client asks for the value.
 #[test]
-fn a_member_that_reads_damage_while_it_serves_goes_on_as_a_damaged_one() {
+fn a_member_that_reads_corruption_while_it_serves_continues_as_a_corrupt_one() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut nodes = members(&dir, 3, 3, Peers::Plain);
     nodes.iter_mut().for_each(Node::relaunch);
@@ -178,20 +180,21 @@ fn a_member_that_reads_damage_while_it_serves_goes_on_as_a_damaged_one() {
     nodes[2].terminate();
     flip(&nodes[2].config.data_dir().join("member/store.redb"), VALUE);
     nodes[2].relaunch();
-    nodes[2].wait_healthy(SOON);
+    nodes[2].wait_healthy(WAIT_TIMEOUT);
     let pid = nodes[2].pid();
     nodes[2].etcdctl().fails(&["get", NAME, "--consistency=s"]);
-    wait_damaged(&nodes[2], "backend is damaged");
+    wait_corrupt(&nodes[2], "backend is damaged");
     assert_eq!(nodes[2].pid(), pid);
     // Not only the process remembers it.
     nodes[2].kill();
     nodes[2].relaunch();
-    wait_damaged(&nodes[2], "backend is damaged");
+    wait_corrupt(&nodes[2], "backend is damaged");
 }
 
 /// Nothing can replace the data of a sole member, so it keeps them until someone has repaired them.
 #[test]
-fn a_sole_member_never_loses_its_damaged_data() {
+fn a_sole_member_never_loses_its_corrupt_data() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut nodes = members(&dir, 1, 1, Peers::Plain);
     nodes[0].relaunch();
@@ -202,7 +205,7 @@ fn a_sole_member_never_loses_its_damaged_data() {
     let whole = fs::read(&log).unwrap();
     flip(&log, VALUE);
     nodes[0].relaunch();
-    let report = wait_to_say(&nodes[0], "that no quorum answers", |report| {
+    let report = wait_to_log(&nodes[0], "that no quorum answers", |report| {
         let reasons = report["reasons"].as_array().unwrap();
         reasons
             .iter()
@@ -213,6 +216,6 @@ fn a_sole_member_never_loses_its_damaged_data() {
     assert!(!nodes[0].config.data_dir().join("member.removed").exists());
     fs::write(&log, whole).unwrap();
     nodes[0].relaunch();
-    nodes[0].wait_healthy(SOON);
+    nodes[0].wait_healthy(WAIT_TIMEOUT);
     assert_has_all(&nodes[0]);
 }

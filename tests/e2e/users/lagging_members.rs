@@ -1,5 +1,7 @@
 //! Members that have missed changes of users and roles.
 
+use quorate_kit::requires;
+
 use super::*;
 
 /// A member other than the leader.
@@ -8,7 +10,7 @@ fn follower(cluster: &mut Cluster) -> usize {
     (leader + 1) % 3
 }
 
-/// The follower was stopped while a right ended. When it goes on, it does not know that yet.
+/// The follower was stopped while a right ended. When it continues, it does not know that yet.
 #[test]
 fn a_late_member_lets_nothing_through_that_was_revoked() {
     let mut cluster = members(3).start();
@@ -19,10 +21,10 @@ fn a_late_member_lets_nothing_through_that_was_revoked() {
         put(&alice, "a").unwrap();
         get(&alice, "a").unwrap();
         cluster[late].pause();
-        lose_role(&root, "alice", "some").unwrap();
+        revoke_role(&root, "alice", "some").unwrap();
         let asked = [PUT, RANGE].map(|path| {
             let alice = alice.clone();
-            // Sent while the member can't answer, so it is the first thing that it sees.
+            // Sent while the member can't respond, so it is the first thing that it sees.
             std::thread::spawn(move || match path {
                 PUT => refusal(put(&alice, "a")),
                 _ => refusal(get(&alice, "a")),
@@ -35,7 +37,7 @@ fn a_late_member_lets_nothing_through_that_was_revoked() {
         }
         // The other way round, the first request after the change goes through.
         cluster[late].pause();
-        hold_role(&root, "alice", "some").unwrap();
+        grant_role(&root, "alice", "some").unwrap();
         cluster[late].resume();
         assert_eq!(refusal(put(&alice, "a")), "", "round {round}");
         assert_eq!(refusal(get(&alice, "a")), "", "round {round}");
@@ -61,6 +63,7 @@ fn after_missing(
 
 #[test]
 fn a_late_member_checks_permissions_against_the_state_that_it_reads() {
+    requires!(Procfs);
     let mut cluster = members(3).with_links().election_ms(1000).start();
     let late = follower(&mut cluster);
     let (rpc, current) = (cluster[late].rpc(), cluster[(late + 2) % 3].rpc());
@@ -82,7 +85,7 @@ fn a_late_member_checks_permissions_against_the_state_that_it_reads() {
         refusal(wait_for(async move {
             let request = pb::LeaseKeepAliveRequest { id: 7 };
             let mut call = alice.bidi("/etcdserverpb.Lease/LeaseKeepAlive", &request).await?;
-            call.next::<pb::LeaseKeepAliveResponse>(super::rights::LIMIT).await
+            call.next::<pb::LeaseKeepAliveResponse>(super::permissions::LIMIT).await
         }))
     };
     assert_eq!(after_missing(&cluster, late, || attach(7), renew), DENIED);
@@ -108,15 +111,15 @@ fn auth_change_then_restart_keeps_members_equal() {
     let users = |member: usize| {
         let root = cluster[member].rpc().with_token(&token);
         let request = pb::AuthUserListRequest {};
-        let answer: pb::AuthUserListResponse = ask(&root, "/etcdserverpb.Auth/UserList", request).unwrap();
-        answer.users
+        let response: pb::AuthUserListResponse = query(&root, "/etcdserverpb.Auth/UserList", request).unwrap();
+        response.users
     };
     assert_eq!(users(0).len(), 62);
     assert_eq!((users(1), users(2)), (users(0), users(0)));
     let revision = |member: usize| {
         let request = pb::AuthStatusRequest {};
         let status: pb::AuthStatusResponse =
-            ask(&cluster[member].rpc(), "/etcdserverpb.Auth/AuthStatus", request).unwrap();
+            query(&cluster[member].rpc(), "/etcdserverpb.Auth/AuthStatus", request).unwrap();
         (status.enabled, status.auth_revision)
     };
     assert_eq!((revision(1), revision(2)), (revision(0), revision(0)));

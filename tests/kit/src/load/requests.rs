@@ -1,4 +1,4 @@
-//! Sends the operations of a recorded history as gRPC requests, and converts the answers.
+//! Sends the operations of a recorded history as gRPC requests, and converts the responses.
 
 use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::{
@@ -8,17 +8,17 @@ use quorate_types::proto::etcdserverpb::{
 use quorate_types::proto::mvccpb;
 use tonic::Status;
 
-use crate::check::{Answer, Kv, Previous, Request};
+use crate::check::{Kv, Previous, Request, Response};
 use crate::client::{Client, DELETE, PUT, Retry};
 
-/// Performs one operation. Returns the revision of the answer's header, and the answer.
-pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> Result<(i64, Answer), Status> {
+/// Performs one operation. Returns the revision of the response's header, and the response.
+pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> Result<(i64, Response), Status> {
     match request {
         Request::Get { serializable } => {
             let mut range = get(key);
             range.serializable = *serializable;
-            let answer = client.range(&range).await?;
-            Ok((revision(answer.header)?, Answer::Got(found(answer))))
+            let response = client.range(&range).await?;
+            Ok((revision(response.header)?, Response::Got(found(response))))
         }
         Request::Put(value) => {
             // About half of the puts ask for the previous value, so that both kinds are tested.
@@ -27,12 +27,12 @@ pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> 
                 prev_kv: asks,
                 ..put(key, value)
             };
-            let answer: PutResponse = client.call(PUT, &request, Retry::IfNotProcessed).await?;
+            let response: PutResponse = client.call(PUT, &request, Retry::IfNotProcessed).await?;
             let previous = match asks {
-                true => Previous::Was(answer.prev_kv.map(kv)),
+                true => Previous::Was(response.prev_kv.map(kv)),
                 false => Previous::NotAsked,
             };
-            Ok((revision(answer.header)?, Answer::Put(previous)))
+            Ok((revision(response.header)?, Response::Put(previous)))
         }
         Request::Swap(expected, value) => swap(client, key, *expected, value).await,
         Request::Delete => {
@@ -41,23 +41,23 @@ pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> 
                 prev_kv: true,
                 ..DeleteRangeRequest::default()
             };
-            let answer: DeleteRangeResponse = client.call(DELETE, &request, Retry::IfNotProcessed).await?;
-            let previous = answer.prev_kvs.into_iter().next().map(kv);
-            let deleted = match (answer.deleted, previous) {
-                (0, None) => Answer::NotDeleted,
-                (1, previous) => Answer::Deleted(Previous::Was(previous)),
+            let response: DeleteRangeResponse = client.call(DELETE, &request, Retry::IfNotProcessed).await?;
+            let previous = response.prev_kvs.into_iter().next().map(kv);
+            let deleted = match (response.deleted, previous) {
+                (0, None) => Response::NotDeleted,
+                (1, previous) => Response::Deleted(Previous::Was(previous)),
                 (deleted, previous) => {
                     return Err(Status::internal(format!(
                         "one key was to be deleted, but the answer counts {deleted} and shows {previous:?}"
                     )));
                 }
             };
-            Ok((revision(answer.header)?, deleted))
+            Ok((revision(response.header)?, deleted))
         }
     }
 }
 
-async fn swap(client: &Client, key: &Bytes, expected: Option<i64>, value: &Bytes) -> Result<(i64, Answer), Status> {
+async fn swap(client: &Client, key: &Bytes, expected: Option<i64>, value: &Bytes) -> Result<(i64, Response), Status> {
     let operation = |request| RequestOp { request: Some(request) };
     let request = TxnRequest {
         compare: vec![Compare {
@@ -70,12 +70,14 @@ async fn swap(client: &Client, key: &Bytes, expected: Option<i64>, value: &Bytes
         success: vec![operation(request_op::Request::RequestPut(put(key, value)))],
         failure: vec![operation(request_op::Request::RequestRange(get(key)))],
     };
-    let answer = client.txn(&request).await?;
-    let revision = revision(answer.header)?;
-    let done = answer.responses.into_iter().next().and_then(|done| done.response);
-    match (answer.succeeded, done) {
-        (true, Some(response_op::Response::ResponsePut(_))) => Ok((revision, Answer::Swapped)),
-        (false, Some(response_op::Response::ResponseRange(range))) => Ok((revision, Answer::NotSwapped(found(range)))),
+    let txn_response = client.txn(&request).await?;
+    let revision = revision(txn_response.header)?;
+    let done = txn_response.responses.into_iter().next().and_then(|done| done.response);
+    match (txn_response.succeeded, done) {
+        (true, Some(response_op::Response::ResponsePut(_))) => Ok((revision, Response::Swapped)),
+        (false, Some(response_op::Response::ResponseRange(range))) => {
+            Ok((revision, Response::NotSwapped(found(range))))
+        }
         (succeeded, other) => Err(Status::internal(format!(
             "wrong response in a transaction that reports succeeded={succeeded}: {other:?}"
         ))),
@@ -97,8 +99,8 @@ fn put(key: &Bytes, value: &Bytes) -> PutRequest {
     }
 }
 
-fn found(answer: RangeResponse) -> Option<Kv> {
-    answer.kvs.into_iter().next().map(kv)
+fn found(response: RangeResponse) -> Option<Kv> {
+    response.kvs.into_iter().next().map(kv)
 }
 
 pub(super) fn kv(kv: mvccpb::KeyValue) -> Kv {

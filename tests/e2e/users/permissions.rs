@@ -1,10 +1,10 @@
-//! Which requests need which right.
+//! Which requests need which permission.
 
 use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
-use quorate_kit::latency;
 use quorate_kit::rpc::Bidi;
+use quorate_kit::{latency, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 
@@ -13,7 +13,7 @@ use crate::support::{COMPACT, DELETE, TXN, WATCH};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(10);
 
-/// What a caller needs for a request.
+/// The permission that a caller needs for a request.
 #[derive(Clone, Copy, PartialEq)]
 enum Needs {
     Nothing,
@@ -112,8 +112,8 @@ fn every_rpc_follows_the_permission_table() {
             ("root", &root, true),
         ] {
             let (rpc, request) = (rpc.clone(), request.clone());
-            let answer = wait_for(async move { rpc.unary_bytes(path, request.into()).await });
-            let refused = [EMPTY, DENIED].contains(&&*refusal(answer));
+            let response = wait_for(async move { rpc.unary_bytes(path, request.into()).await });
+            let refused = [EMPTY, DENIED].contains(&&*refusal(response));
             if refused == may {
                 wrong.push(format!("{path} by {name}: refused {refused}"));
             }
@@ -137,13 +137,13 @@ fn no_byte_without_permission() {
     let alice = log_in(&root, "alice", "a").unwrap();
     let leased = |id: i64, key: &'static str| {
         let grant = pb::LeaseGrantRequest { id, ttl: 500 };
-        ask::<pb::LeaseGrantResponse>(&root, "/etcdserverpb.Lease/LeaseGrant", grant).unwrap();
+        query::<pb::LeaseGrantResponse>(&root, "/etcdserverpb.Lease/LeaseGrant", grant).unwrap();
         let put = pb::PutRequest {
             key: key.into(),
             lease: id,
             ..Default::default()
         };
-        ask::<pb::PutResponse>(&root, PUT, put).unwrap();
+        query::<pb::PutResponse>(&root, PUT, put).unwrap();
     };
     leased(7, "x");
     leased(8, "a");
@@ -155,7 +155,7 @@ fn no_byte_without_permission() {
     };
     let time_to_live = |id| {
         let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-        refusal(ask::<pb::LeaseTimeToLiveResponse>(
+        refusal(query::<pb::LeaseTimeToLiveResponse>(
             &alice,
             "/etcdserverpb.Lease/LeaseTimeToLive",
             request,
@@ -165,7 +165,7 @@ fn no_byte_without_permission() {
     assert_eq!((time_to_live(7), time_to_live(8)), (DENIED.into(), String::new()));
     let revoke = |id| {
         let request = pb::LeaseRevokeRequest { id };
-        refusal(ask::<pb::LeaseRevokeResponse>(
+        refusal(query::<pb::LeaseRevokeResponse>(
             &alice,
             "/etcdserverpb.Lease/LeaseRevoke",
             request,
@@ -173,8 +173,11 @@ fn no_byte_without_permission() {
     };
     assert_eq!(revoke(7), DENIED);
     // Keys that others would delete, and previous pairs (CVE-2026-44283).
-    assert_eq!(refusal(ask::<pb::PutResponse>(&alice, PUT, put("a", 7, false))), DENIED);
-    assert_eq!(refusal(ask::<pb::PutResponse>(&alice, PUT, put("a", 8, true))), "");
+    assert_eq!(
+        refusal(query::<pb::PutResponse>(&alice, PUT, put("a", 7, false))),
+        DENIED
+    );
+    assert_eq!(refusal(query::<pb::PutResponse>(&alice, PUT, put("a", 8, true))), "");
     for op in [
         Request::RequestPut(put("a", 7, false)),
         Request::RequestPut(put("x", 0, true)),
@@ -187,8 +190,8 @@ fn no_byte_without_permission() {
         // Also within other transactions (CVE-2026-33343).
         let mut request = txn(op);
         for depth in 0..4 {
-            let answer = ask::<pb::TxnResponse>(&alice, TXN, request.clone());
-            assert_eq!(refusal(answer), DENIED, "depth {depth}");
+            let response = query::<pb::TxnResponse>(&alice, TXN, request.clone());
+            assert_eq!(refusal(response), DENIED, "depth {depth}");
             request = txn(Request::RequestTxn(request));
         }
     }
@@ -197,7 +200,7 @@ fn no_byte_without_permission() {
         range_end: "b".into(),
         ..Default::default()
     }));
-    assert_eq!(ask::<pb::TxnResponse>(&alice, TXN, read).unwrap().responses.len(), 1);
+    assert_eq!(query::<pb::TxnResponse>(&alice, TXN, read).unwrap().responses.len(), 1);
 }
 
 pub(super) fn watch(rpc: &Rpc, key: &'static str, range_end: &'static str) -> (Bidi, pb::WatchResponse) {
@@ -247,7 +250,7 @@ fn watch_ends_when_permission_ends() {
     let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     type Change = fn(&Rpc) -> Result<(), Status>;
     let changes: [(Change, &str); 2] = [
-        (|root| lose_role(root, "alice", "some"), "a role was revoked"),
+        (|root| revoke_role(root, "alice", "some"), "a role was revoked"),
         (|root| delete_user(root, "alice"), "the user was deleted"),
     ];
     for (change, what) in changes {
@@ -274,12 +277,13 @@ fn watch_ends_when_permission_ends() {
         );
         assert_eq!(next(unharmed).1.events.len(), 1, "{what}");
         // A user who was deleted has no role.
-        let _ = hold_role(&root, "alice", "some");
+        let _ = grant_role(&root, "alice", "some");
     }
 }
 
 #[test]
 fn puts_with_a_large_lease_do_not_copy_its_keys() {
+    requires!(Procfs);
     let test = start();
     let alice = log_in(&set_up(&test.node.rpc()), "alice", "a").unwrap();
     grant_lease(&alice, 7);
@@ -289,7 +293,7 @@ fn puts_with_a_large_lease_do_not_copy_its_keys() {
             success: (0..count).flat_map(put).collect(),
             ..Default::default()
         };
-        refusal(ask::<pb::TxnResponse>(&alice, TXN, request))
+        refusal(query::<pb::TxnResponse>(&alice, TXN, request))
     };
     let before = test.node.peak_resident_bytes();
     for round in 0..16 {

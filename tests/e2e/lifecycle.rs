@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_kit::{Node, latency};
+use quorate_kit::{Node, latency, requires};
 use rustix::process::Signal;
 
+use crate::concurrency::alone;
 use crate::support::{TestNode, config, get, metric, put, start, start_with};
-use crate::turn::alone;
 
 /// The ids that etcd computes for its default URLs.
 #[test]
 fn default_identity_is_etcds() {
+    requires!(Etcd34);
     let own = start_with(|config| {
         // The ids are computed from these URLs. The process listens elsewhere, so that port 2380 stays free.
         config
@@ -38,6 +39,7 @@ fn default_identity_is_etcds() {
 /// are published again if they have changed.
 #[test]
 fn bootstrap_flags_mean_nothing_on_a_restart() {
+    requires!(Etcd34);
     let mut own = start();
     let before = own.node.etcdctl().json(&["put", "a", "1"]);
     own.node.terminate();
@@ -60,6 +62,7 @@ fn bootstrap_flags_mean_nothing_on_a_restart() {
 /// A data directory with too wide a mode is tightened at every start, not used as it is (CVE-2020-15113).
 #[test]
 fn data_dir_modes_are_checked_at_start() {
+    requires!(Etcd34);
     let mut own = start();
     own.node.etcdctl().ok(&["put", "a", "1"]);
     let data = own.node.config.data_dir();
@@ -95,10 +98,10 @@ fn sigint_under_load_ends_in_time_and_loses_nothing() {
     ends_by(Signal::INT, 2);
 }
 
-/// Asserts that under load the process ends within 1.5 s of `signal`, that its exit status shows this signal, and that
+/// Asserts that under load the process exits within 1.5 s of `signal`, that its exit status shows this signal, and that
 /// no acknowledged write is lost.
 fn ends_by(signal: Signal, number: i32) {
-    let _turn = alone();
+    let _permit = alone();
     let mut own = start();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -167,9 +170,10 @@ fn ends_by(signal: Signal, number: i32) {
 }
 
 /// A second process waits while the data directory is locked. It neither exits nor uses the directory, and serves once
-/// the first process has ended.
+/// the first process has exited.
 #[test]
 fn a_busy_data_dir_is_waited_for() {
+    requires!(Etcd34);
     let mut own = start();
     own.node.etcdctl().ok(&["put", "a", "1"]);
     let mut config = own.node.config.clone();
@@ -232,6 +236,7 @@ async fn single_member_acks_only_after_sync() {
 /// The revision and a lease are the same after a restart, whether the process was stopped or killed.
 #[test]
 fn both_kinds_of_restart_keep_revision_and_lease() {
+    requires!(Etcd34);
     let mut own: TestNode = start();
     let ctl = own.node.etcdctl();
     let lease = ctl.json(&["lease", "grant", "600"])["ID"].as_i64().unwrap();

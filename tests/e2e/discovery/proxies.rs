@@ -19,7 +19,7 @@ impl Daemon {
         fs::write(&file, settings).unwrap();
         let process = command.arg(file).stdout(Stdio::null()).spawn().unwrap();
         let daemon = Self { process, port };
-        until("the daemon to listen", SOON, || {
+        until("the daemon to listen", WAIT_TIMEOUT, || {
             TcpStream::connect(("127.0.0.1", port)).ok()
         });
         daemon
@@ -150,7 +150,7 @@ fn the_log_explains_an_http_proxy_between_members() {
     let node = Node::launch(config);
     for url in urls {
         let explains = |line: &str| line.contains(&url) && line.contains("must forward TCP");
-        until(&format!("advice about {url}"), SOON, || {
+        until(&format!("advice about {url}"), WAIT_TIMEOUT, || {
             node.log().lines().any(explains).then_some(())
         });
     }

@@ -10,13 +10,13 @@ pub const NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// A certificate with its key.
 #[derive(Clone)]
-pub struct Made {
+pub struct TestCertificate {
     pub der: CertificateDer<'static>,
     params: CertificateParams,
     key: Arc<KeyPair>,
 }
 
-impl Made {
+impl TestCertificate {
     pub fn pem(&self) -> String {
         pem::encode(&pem::Pem::new("CERTIFICATE", self.der.to_vec()))
     }
@@ -27,17 +27,17 @@ impl Made {
 }
 
 /// A self-signed certificate that may sign others, unless `change` says otherwise.
-pub fn authority(name: &str, change: impl FnOnce(&mut CertificateParams)) -> Made {
+pub fn authority(name: &str, change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
     self_signed(name, KeyPair::generate().unwrap(), change)
 }
 
-pub fn self_signed(name: &str, key: KeyPair, change: impl FnOnce(&mut CertificateParams)) -> Made {
+pub fn self_signed(name: &str, key: KeyPair, change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign];
     change(&mut params);
-    Made {
+    TestCertificate {
         der: params.self_signed(&key).unwrap().der().clone(),
         params,
         key: Arc::new(key),
@@ -45,16 +45,16 @@ pub fn self_signed(name: &str, key: KeyPair, change: impl FnOnce(&mut Certificat
 }
 
 /// A leaf certificate for [`NAMES`], unless `change` says otherwise.
-pub fn child(issuer: &Made, change: impl FnOnce(&mut CertificateParams)) -> Made {
+pub fn child(issuer: &TestCertificate, change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
     issued(issuer, KeyPair::generate().unwrap(), change)
 }
 
-pub fn issued(issuer: &Made, key: KeyPair, change: impl FnOnce(&mut CertificateParams)) -> Made {
+pub fn issued(issuer: &TestCertificate, key: KeyPair, change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
     let mut params = CertificateParams::new(NAMES.map(str::to_owned)).unwrap();
     params.distinguished_name.push(DnType::CommonName, "leaf");
     change(&mut params);
     let signer = Issuer::from_params(&issuer.params, &*issuer.key);
-    Made {
+    TestCertificate {
         der: params.signed_by(&key, &signer).unwrap().der().clone(),
         params,
         key: Arc::new(key),
@@ -62,7 +62,7 @@ pub fn issued(issuer: &Made, key: KeyPair, change: impl FnOnce(&mut CertificateP
 }
 
 /// Converts a certificate to X.509 version 1, which has no extensions, and signs it again.
-pub fn version_1(made: &Made, issuer: &Made) -> Made {
+pub fn version_1(made: &TestCertificate, issuer: &TestCertificate) -> TestCertificate {
     const VERSION: u8 = 0xa0;
     const EXTENSIONS: u8 = 0xa3;
     let whole = elements(elements(&made.der)[0].1);
@@ -77,7 +77,7 @@ pub fn version_1(made: &Made, issuer: &Made) -> Made {
     let body = element(0x30, &kept);
     let signature = [&[0], &issuer.key.sign(&body).unwrap()[..]].concat();
     let der = element(0x30, &[&body, algorithm, &element(0x03, &signature)].concat());
-    Made {
+    TestCertificate {
         der: der.into(),
         ..made.clone()
     }

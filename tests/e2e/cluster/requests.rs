@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_kit::background::{handle, wait_for};
-use quorate_kit::{Load, Rpc};
+use quorate_kit::{Load, Rpc, requires};
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::request_op::Request as Op;
 use quorate_types::proto::etcdserverpb::{
@@ -13,9 +13,9 @@ use quorate_types::proto::etcdserverpb::{
     PutRequest, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 
-use super::{ask, members, others};
+use super::{members, others, query};
+use crate::concurrency;
 use crate::support::{self, COMPACT, DELETE, TXN, WATCH, from_env, percentile};
-use crate::turn;
 
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
@@ -23,7 +23,7 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 const HASH_KV: &str = "/etcdserverpb.Maintenance/HashKV";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
-const SOON: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn put_op(key: &str) -> RequestOp {
     let put = PutRequest {
@@ -36,7 +36,7 @@ fn put_op(key: &str) -> RequestOp {
     }
 }
 
-/// Sends every kind of request for keys and leases to one member, and checks that the answers have this member's id.
+/// Sends every kind of request for keys and leases to one member, and checks that the responses have this member's id.
 async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
     let key = |kind: &str| format!("{kind}/{name}");
     let create = WatchRequest {
@@ -47,14 +47,21 @@ async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
         })),
     };
     let mut watch = rpc.bidi(WATCH, &create).await.unwrap();
-    assert!(watch.next::<WatchResponse>(SOON).await.unwrap().unwrap().created);
+    assert!(
+        watch
+            .next::<WatchResponse>(WAIT_TIMEOUT)
+            .await
+            .unwrap()
+            .unwrap()
+            .created
+    );
 
     let put = support::put(rpc, key("put"), "1").await.unwrap().header.unwrap();
     assert_eq!(put.member_id, member_id);
     let got = support::get(rpc, key("put")).await.unwrap();
     assert!(got.header.unwrap().revision >= put.revision);
     assert_eq!(got.kvs[0].mod_revision, put.revision);
-    let event = watch.next::<WatchResponse>(SOON).await.unwrap().unwrap();
+    let event = watch.next::<WatchResponse>(WAIT_TIMEOUT).await.unwrap().unwrap();
     assert_eq!(event.header.as_ref().unwrap().member_id, member_id);
     assert_eq!(event.events[0].kv.as_ref().unwrap().mod_revision, put.revision);
 
@@ -77,7 +84,7 @@ async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
         .bidi(KEEP_ALIVE, &LeaseKeepAliveRequest { id: lease.id })
         .await
         .unwrap();
-    let kept: LeaseKeepAliveResponse = keep.next(SOON).await.unwrap().unwrap();
+    let kept: LeaseKeepAliveResponse = keep.next(WAIT_TIMEOUT).await.unwrap().unwrap();
     assert_eq!((kept.id, kept.ttl), (lease.id, 60));
     let left = LeaseTimeToLiveRequest {
         id: lease.id,
@@ -90,7 +97,7 @@ async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
     assert!(support::get(rpc, key("leased")).await.unwrap().kvs.is_empty());
     let kept = LeaseKeepAliveRequest { id: lease.id };
     assert!(keep.send(&kept).await);
-    let kept: LeaseKeepAliveResponse = keep.next(SOON).await.unwrap().unwrap();
+    let kept: LeaseKeepAliveResponse = keep.next(WAIT_TIMEOUT).await.unwrap().unwrap();
     assert_eq!(kept.ttl, 0, "a revoked lease has TTL 0 (etcd#20616)");
 
     let delete = DeleteRangeRequest {
@@ -99,7 +106,7 @@ async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
     };
     let deleted: DeleteRangeResponse = rpc.unary(DELETE, &delete).await.unwrap();
     assert_eq!(deleted.deleted, 1);
-    let event = watch.next::<WatchResponse>(SOON).await.unwrap().unwrap();
+    let event = watch.next::<WatchResponse>(WAIT_TIMEOUT).await.unwrap().unwrap();
     assert_eq!(event.events[0].prev_kv.as_ref().unwrap().mod_revision, put.revision);
     let now = deleted.header.unwrap().revision;
     let compact = CompactionRequest {
@@ -116,7 +123,8 @@ async fn use_everything(rpc: &Rpc, member_id: u64, name: usize) {
 
 #[test]
 fn every_member_serves_everything() {
-    let _turn = turn::shared();
+    requires!(Etcd34);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_client_tls().with_peer_tls().start();
     let leader = cluster.wait_leader();
     let leader_id = cluster.member_id(leader);
@@ -130,17 +138,17 @@ fn every_member_serves_everything() {
         member_id: leader_id,
         alarm: AlarmType::Nospace.into(),
     };
-    let _: AlarmResponse = ask(&cluster[0].rpc(), ALARM, &alarm(AlarmAction::Activate)).unwrap();
+    let _: AlarmResponse = query(&cluster[0].rpc(), ALARM, &alarm(AlarmAction::Activate)).unwrap();
     for member in 0..3 {
         let rpc = cluster[member].rpc();
         let refused = wait_for(async move { support::put(&rpc, "full", "x").await.unwrap_err() });
         assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
     }
-    let _: AlarmResponse = ask(&cluster[2].rpc(), ALARM, &alarm(AlarmAction::Deactivate)).unwrap();
+    let _: AlarmResponse = query(&cluster[2].rpc(), ALARM, &alarm(AlarmAction::Deactivate)).unwrap();
 
     let revision = cluster.wait_equal();
     let hash = |member: usize, revision: i64| -> HashKvResponse {
-        ask(&cluster[member].rpc(), HASH_KV, &HashKvRequest { revision }).unwrap()
+        query(&cluster[member].rpc(), HASH_KV, &HashKvRequest { revision }).unwrap()
     };
     let oldest = hash(0, revision).compact_revision;
     for at in oldest.max(1)..=revision {
@@ -165,7 +173,7 @@ fn every_member_serves_everything() {
 /// A linearizable read through one member returns the write that another member has just acknowledged.
 #[test]
 fn linearizable_reads_hold_on_every_member() {
-    let _turn = turn::shared();
+    let _permit = concurrency::shared();
     let mut cluster = members(3).start();
     cluster.wait_leader();
     let rpcs: Vec<Rpc> = (0..3).map(|member| cluster[member].rpc()).collect();
@@ -195,7 +203,8 @@ fn linearizable_reads_hold_on_every_member() {
 /// in order. No progress notification arrives before the events that it covers (etcd#15220).
 #[test]
 fn watchers_at_followers_see_everything_in_order() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3)
         .with_links()
         .flag("--watch-progress-notify-interval=100ms")
@@ -223,16 +232,23 @@ fn watchers_at_followers_see_everything_in_order() {
     let rpc = cluster[rest[0]].rpc();
     let future = handle().spawn(async move {
         let mut stream = rpc.bidi(WATCH, &future).await.unwrap();
-        assert!(stream.next::<WatchResponse>(SOON).await.unwrap().unwrap().created);
+        assert!(
+            stream
+                .next::<WatchResponse>(WAIT_TIMEOUT)
+                .await
+                .unwrap()
+                .unwrap()
+                .created
+        );
         let mut last = start - 1;
         while last < start + 100 {
-            let answer = stream.next::<WatchResponse>(SOON * 4).await.unwrap().unwrap();
-            let revision = answer.header.unwrap().revision;
-            if answer.events.is_empty() {
+            let response = stream.next::<WatchResponse>(WAIT_TIMEOUT * 4).await.unwrap().unwrap();
+            let revision = response.header.unwrap().revision;
+            if response.events.is_empty() {
                 assert!(revision >= start - 1, "a notice of {revision} for a watch from {start}");
                 assert!(revision >= last, "a notice of {revision} after {last}");
             }
-            for event in answer.events {
+            for event in response.events {
                 let at = event.kv.unwrap().mod_revision;
                 assert!(at > last, "an event of {at} after {last}");
                 last = at;
@@ -262,10 +278,11 @@ fn at(rpc: &Rpc) -> i64 {
 /// A follower serves 1,000 clients at the same time, and the memory of each member grows by less than 100 MiB.
 #[test]
 fn a_thousand_clients_at_a_follower_are_served() {
+    requires!(Procfs);
     const CLIENTS: usize = 1000;
     const CONNECTIONS: usize = 50;
     const BUDGET: u64 = 100 << 20;
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     let each = from_env("QUORATE_PUTS_EACH", 10);
     let mut cluster = members(3).start();
     let leader = cluster.wait_leader();

@@ -2,31 +2,32 @@
 
 use quorate_kit::http::{get, request};
 use quorate_kit::wait::until;
-use quorate_kit::{Node, ports};
+use quorate_kit::{Node, ports, requires};
 use serde_json::Value;
 
-use crate::auto::{Peers, SOON, change, id_of, members, serve_together};
+use crate::auto::{Peers, WAIT_TIMEOUT, change, id_of, members, serve_together};
 use crate::support::{TestDir, start_with};
 
 const PATH: &str = "/quorate/member";
 
-/// What the member says on its metrics port. `None` while its process starts again.
+/// The member's status on its metrics port. `None` while its process starts again.
 pub fn report(node: &Node) -> Option<Value> {
-    let answer = get(node.metrics_address().unwrap(), PATH).ok()?;
-    assert_eq!(answer.status, 200, "{answer:?}");
-    Some(serde_json::from_slice(&answer.body).unwrap())
+    let response = get(node.metrics_address().unwrap(), PATH).ok()?;
+    assert_eq!(response.status, 200, "{response:?}");
+    Some(serde_json::from_slice(&response.body).unwrap())
 }
 
 /// Waits until a member says something of itself.
-pub fn wait_to_say(node: &Node, what: &str, is_said: impl Fn(&Value) -> bool) -> Value {
+pub fn wait_to_log(node: &Node, what: &str, is_said: impl Fn(&Value) -> bool) -> Value {
     let name = &node.config.name;
-    until(&format!("{name} to say {what}"), SOON, || {
+    until(&format!("{name} to say {what}"), WAIT_TIMEOUT, || {
         report(node).filter(|report| is_said(report))
     })
 }
 
 #[test]
 fn a_serving_member_says_how_far_it_is() {
+    requires!(Etcd34);
     let own = start_with(|mut config| {
         config.metrics_port = Some(ports::free());
         config
@@ -35,9 +36,9 @@ fn a_serving_member_says_how_far_it_is() {
     let header = &put["header"];
     let hex = |id: &Value| format!("{:x}", id.as_u64().unwrap());
     for at in [own.node.address(), own.node.metrics_address().unwrap()] {
-        let answer = get(at, PATH).unwrap();
-        assert_eq!(answer.header("content-type"), Some("application/json"));
-        let report: Value = serde_json::from_slice(&answer.body).unwrap();
+        let response = get(at, PATH).unwrap();
+        assert_eq!(response.header("content-type"), Some("application/json"));
+        let report: Value = serde_json::from_slice(&response.body).unwrap();
         assert_eq!(report["name"], "default");
         assert_eq!(report["state"], "serves");
         assert_eq!(report["memberId"], hex(&header["member_id"]));
@@ -61,10 +62,11 @@ fn a_serving_member_says_how_far_it_is() {
 /// A controller replaces the member because of this, so it must end when a quorum no longer says it.
 #[test]
 fn a_member_says_that_its_disk_was_lost_until_it_is_removed() {
+    requires!(Etcd34);
     let dir = TestDir::new();
     let mut nodes = members(&dir, 3, 3, Peers::Plain);
     nodes[0].relaunch();
-    let alone = wait_to_say(&nodes[0], "that it waits", |report| report["state"] == "waits");
+    let alone = wait_to_log(&nodes[0], "that it waits", |report| report["state"] == "waits");
     assert!(
         alone["reasons"][0].as_str().unwrap().contains("does not answer"),
         "{alone}"
@@ -81,19 +83,19 @@ fn a_member_says_that_its_disk_was_lost_until_it_is_removed() {
     nodes[2].kill();
     nodes[2].wipe();
     nodes[2].relaunch();
-    let lost = wait_to_say(&nodes[2], "that its disk was lost", |report| report["lostDisk"] == true);
+    let lost = wait_to_log(&nodes[2], "that its disk was lost", |report| report["lostDisk"] == true);
     assert_eq!(lost["state"], "waits");
     let id = id_of(&nodes[0], "m2");
     assert_eq!(lost["memberId"], id);
     assert_eq!(lost["clusterId"], report(&nodes[0]).unwrap()["clusterId"]);
 
     change(&nodes[0], &["member", "remove", &id]);
-    let waits = wait_to_say(&nodes[2], "nothing of a lost disk", |report| {
+    let waits = wait_to_log(&nodes[2], "nothing of a lost disk", |report| {
         report.get("lostDisk").is_none()
     });
     assert_eq!((&waits["state"], waits.get("memberId")), (&"waits".into(), None));
     let url = format!("--peer-urls={}", nodes[2].config.peer_url());
     change(&nodes[0], &["member", "add", "m2", &url]);
-    wait_to_say(&nodes[2], "that it serves", |report| report["state"] == "serves");
+    wait_to_log(&nodes[2], "that it serves", |report| report["state"] == "serves");
     serve_together(&mut nodes, "second");
 }

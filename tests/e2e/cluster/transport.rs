@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::LIMIT;
-use quorate_kit::tools::{self, require};
-use quorate_kit::{Cluster, http, wait};
+use quorate_kit::{Cluster, http, requires, wait};
 
 use super::{members, move_to, others};
+use crate::concurrency;
 use crate::mounts::Freezable;
 use crate::support::binary;
-use crate::turn;
 
 /// A follower whose peer port is blocked can still open connections to the other members. On these connections
 /// they send it entries and vote requests.
 #[test]
 fn a_follower_with_a_blocked_port_follows() {
-    let _turn = turn::shared();
+    requires!(Procfs);
+    let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
@@ -50,7 +50,7 @@ fn a_follower_with_a_blocked_port_follows() {
 #[test]
 fn the_longest_request_gets_to_all_members() {
     // The members write 400 MiB to one disk, and have the time of one request for it.
-    let _turn = turn::alone();
+    let _permit = concurrency::alone();
     let bytes = 68 << 20;
     let mut cluster = Cluster::of(&binary())
         .members(3)
@@ -70,8 +70,8 @@ fn the_longest_request_gets_to_all_members() {
 /// take it for dead: it would send that request again.
 #[test]
 fn a_member_that_writes_for_long_keeps_its_connection() {
-    let Some(()) = require(tools::Mounts) else { return };
-    let _turn = turn::shared();
+    requires!(Mounts);
+    let _permit = concurrency::shared();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
     std::fs::create_dir(&at).unwrap();

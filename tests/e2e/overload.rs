@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
-use quorate_kit::{Rpc, latency};
+use quorate_kit::{Rpc, latency, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{
@@ -14,8 +14,8 @@ use quorate_types::proto::etcdserverpb::{
     WatchResponse,
 };
 
+use crate::concurrency::alone;
 use crate::support::{RANGE, TXN, WATCH, assert_serves, percentile, prefix, put_at, start, start_with};
-use crate::turn::alone;
 
 const MIB: u64 = 1 << 20;
 
@@ -43,15 +43,16 @@ async fn fill(rpc: &Rpc, count: usize, bytes: usize) {
     }
 }
 
-/// Fifty clients read 100 MB each at the same time, and fifty more never read their answers. Each range is answered in
-/// full or refused as `ResourceExhausted`. The memory for all of them is bounded, and puts go on.
+/// Fifty clients read 100 MB each at the same time, and fifty more never read their responses. Each range is served in
+/// full or refused as `ResourceExhausted`. The memory for all of them is bounded, and puts continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn range_memory_stays_in_budget() {
+    requires!(Procfs);
     const KEYS: usize = 10_000;
     const VALUE: usize = 10_000;
     const READERS: usize = 50;
     const BUDGET: u64 = 512 << 20; // etcd needs 4 to 5 GiB for this
-    let _turn = alone();
+    let _permit = alone();
     let mut own = start();
     let rpc = own.node.rpc();
     fill(&rpc, KEYS, VALUE).await;
@@ -92,7 +93,7 @@ async fn range_memory_stays_in_budget() {
     let after_ranges = own.node.peak_resident_bytes().saturating_sub(before);
     assert!(whole > 0, "no range was answered, {refused} were refused");
 
-    // These answers are never read. The window of their streams is one byte, so the server can send next to nothing.
+    // These responses are never read. The window of their streams is one byte, so the server can send next to nothing.
     let mut unread = Vec::new();
     for _ in 0..READERS {
         let mut raw = Raw::connect(
@@ -104,9 +105,9 @@ async fn range_memory_stays_in_budget() {
         )
         .await
         .unwrap();
-        let (answer, _stream) = raw.start(RANGE, request.clone(), true).await.unwrap();
-        let answer = tokio::time::timeout(Duration::from_millis(500), answer).await;
-        unread.push((raw, answer));
+        let (response, _stream) = raw.start(RANGE, request.clone(), true).await.unwrap();
+        let response = tokio::time::timeout(Duration::from_millis(500), response).await;
+        unread.push((raw, response));
     }
     for _ in 0..20 {
         put_at(&rpc, "small", "2").await;
@@ -134,16 +135,17 @@ async fn range_memory_stays_in_budget() {
     latency::record("put p99 beside 50 ranges of 100 MB", p99, Duration::from_secs(2));
 }
 
-/// A transaction may read a large range in every operation, and the memory for its answer is bounded nevertheless. This
-/// is tested with a write in the transaction and without, because a transaction that only reads does not go through the
-/// log.
+/// A transaction may read a large range in every operation, and the memory for its response is bounded nevertheless.
+/// This is tested with a write in the transaction and without, because a transaction that only reads does not go
+/// through the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_txn_of_many_ranges_is_bounded() {
+    requires!(Procfs, program("prlimit"));
     const KEYS: usize = 10_000;
     const VALUE: usize = 10_000;
     const OPERATIONS: usize = 128;
-    const BUDGET: u64 = 512 << 20; // the answer is 12.7 GB
-    let _turn = alone();
+    const BUDGET: u64 = 512 << 20; // the response is 12.7 GB
+    let _permit = alone();
     let mut own = start_with(|mut config| {
         // Limits the address space to 6 GiB. Without a memory budget the process would fail here and not exhaust the
         // machine.
@@ -190,17 +192,18 @@ async fn one_txn_of_many_ranges_is_bounded() {
     assert_serves(&mut own.node).await;
 }
 
-/// About ten times the load that a node can serve. Each request is answered or refused with one of etcd's errors,
+/// About ten times the load that a node can serve. Each request is served or refused with one of etcd's errors,
 /// memory stays bounded, and puts succeed again after the load has ended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_degrades_and_recovers() {
+    requires!(Procfs);
     const CONNECTIONS: usize = 500;
     const IN_FLIGHT: usize = 40;
     const RANGES: usize = 100;
     const LASTS: Duration = Duration::from_secs(10);
     const GROWTH_MAX: u64 = 1 << 30;
     const LEFT_MAX: u64 = 256 << 20;
-    let _turn = alone();
+    let _permit = alone();
     let mut own = start();
     let rpc = own.node.rpc();
     fill(&rpc, 2_000, 10_000).await;
@@ -215,8 +218,8 @@ async fn overload_degrades_and_recovers() {
                 let mut ended = Vec::new();
                 let mut raw = Raw::connect(address, Windows::default()).await.unwrap();
                 while Instant::now() < until {
-                    let answer = tokio::time::timeout(Duration::from_secs(60), raw.call(RANGE, range.clone()));
-                    ended.push(answer.await.expect("a range is answered within 60 s").unwrap());
+                    let response = tokio::time::timeout(Duration::from_secs(60), raw.call(RANGE, range.clone()));
+                    ended.push(response.await.expect("a range is answered within 60 s").unwrap());
                 }
                 ended
             })
@@ -228,11 +231,11 @@ async fn overload_degrades_and_recovers() {
             (0..IN_FLIGHT).map(move |n| {
                 let rpc = rpc.clone();
                 tokio::spawn(async move {
-                    let mut answers = Vec::new();
+                    let mut responses = Vec::new();
                     while Instant::now() < until {
-                        answers.push(crate::support::put(&rpc, format!("load/{connection}/{n}"), "1").await);
+                        responses.push(crate::support::put(&rpc, format!("load/{connection}/{n}"), "1").await);
                     }
-                    answers
+                    responses
                 })
             })
         })
@@ -240,8 +243,8 @@ async fn overload_degrades_and_recovers() {
 
     let (mut done, mut refused) = (0u32, std::collections::BTreeMap::<String, u32>::new());
     for put in puts {
-        for answer in put.await.unwrap() {
-            match answer {
+        for response in put.await.unwrap() {
+            match response {
                 Ok(_) => done += 1,
                 Err(status) => {
                     *refused
@@ -307,12 +310,13 @@ async fn overload_degrades_and_recovers() {
 /// that reads gets every event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_watchers_are_bounded_and_exact() {
+    requires!(Procfs);
     const STREAMS: usize = 50;
     const WATCHERS_EACH: usize = 20;
     const WRITES: usize = 3_000;
     const VALUE: usize = 100_000;
     const BUDGET: u64 = 200 << 20; // 300 MB are written, and each stalled watcher should get all of it
-    let _turn = alone();
+    let _permit = alone();
     let mut own = start();
     let rpc = own.node.rpc();
     let create = |watch_id| WatchRequest {
@@ -334,18 +338,18 @@ async fn slow_watchers_are_bounded_and_exact() {
         )
         .await
         .unwrap();
-        let (answer, mut stream) = raw
+        let (response, mut stream) = raw
             .start(WATCH, frame(&create(1).encode_to_vec()), false)
             .await
             .unwrap();
         for id in 2..=WATCHERS_EACH as i64 {
             stream.send_data(frame(&create(id).encode_to_vec()), false).unwrap();
         }
-        let answer = tokio::time::timeout(Duration::from_secs(5), answer)
+        let response = tokio::time::timeout(Duration::from_secs(5), response)
             .await
             .expect("watches are created")
             .unwrap();
-        stalled.push((raw, stream, answer));
+        stalled.push((raw, stream, response));
     }
     let before = own.node.resident_bytes();
     let mut reading = own.node.rpc().bidi(WATCH, &create(0)).await.unwrap();
@@ -354,8 +358,8 @@ async fn slow_watchers_are_bounded_and_exact() {
     let reader = tokio::spawn(async move {
         let mut revisions = Vec::new();
         while revisions.len() < WRITES {
-            let answer: WatchResponse = reading.next(Duration::from_secs(20)).await.unwrap().unwrap();
-            revisions.extend(answer.events.into_iter().map(|event| event.kv.unwrap().mod_revision));
+            let response: WatchResponse = reading.next(Duration::from_secs(20)).await.unwrap().unwrap();
+            revisions.extend(response.events.into_iter().map(|event| event.kv.unwrap().mod_revision));
         }
         revisions
     });
@@ -394,7 +398,7 @@ async fn mass_expiry_does_not_stall_puts() {
     const CLIENTS: i64 = 64;
     const EXPIRY_TARGET: Duration = Duration::from_secs(30);
     const P99_TARGET: Duration = Duration::from_millis(500);
-    let _turn = alone();
+    let _permit = alone();
     let own = start();
     let rpc = own.node.rpc();
     let stay: LeaseGrantResponse = rpc
@@ -510,7 +514,7 @@ async fn mass_expiry_does_not_stall_puts() {
     latency::record("expiry of 50,000 leases", gone, EXPIRY_TARGET);
 }
 
-/// Each piece of a `RangeStream` answer has about 1 MiB at most, however many keys the pieces before it had.
+/// Each piece of a `RangeStream` response has about 1 MiB at most, however many keys the pieces before it had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_range_stream_comes_in_bounded_pieces() {
     let own = start();
@@ -544,9 +548,9 @@ async fn a_range_stream_comes_in_bounded_pieces() {
     assert!(kvs == whole.kvs);
 }
 
-/// A client that begins to read its answer late still gets all of it.
+/// A client that begins to read its response late still gets all of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_gets_all_of_its_answer() {
+async fn a_slow_reader_gets_all_of_its_response() {
     let own = start();
     fill(&own.node.rpc(), 1_000, 10_000).await;
     let mut raw = Raw::connect(
@@ -558,14 +562,14 @@ async fn a_slow_reader_gets_all_of_its_answer() {
     )
     .await
     .unwrap();
-    let (answer, _stream) = raw
+    let (response, _stream) = raw
         .start(RANGE, frame(&prefix("big/").encode_to_vec()), true)
         .await
         .unwrap();
     for _ in 0..50 {
         put_at(&own.node.rpc(), "other", "1").await;
     }
-    let ended = tokio::time::timeout(Duration::from_secs(20), finish(answer))
+    let ended = tokio::time::timeout(Duration::from_secs(20), finish(response))
         .await
         .unwrap()
         .unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_kit::tls::Material;
-use quorate_kit::{Etcdctl, Node};
+use quorate_kit::{Etcdctl, Node, requires};
 use serde_json::Value;
 
 use crate::support::{TestNode, config, start, start_with};
@@ -20,16 +20,19 @@ fn secure() -> TestNode {
 
 #[test]
 fn key_value_commands_over_plaintext() {
+    requires!(Etcd34);
     key_value_commands(&start().node.etcdctl());
 }
 
 #[test]
 fn key_value_commands_over_mutual_tls() {
+    requires!(Etcd34);
     key_value_commands(&secure().node.etcdctl());
 }
 
 #[test]
 fn leases_and_watches_over_plaintext() {
+    requires!(Etcd34);
     let own = start();
     leases(&own.node.etcdctl());
     watches(&own.node.etcdctl());
@@ -37,6 +40,7 @@ fn leases_and_watches_over_plaintext() {
 
 #[test]
 fn leases_and_watches_over_mutual_tls() {
+    requires!(Etcd34);
     let own = secure();
     leases(&own.node.etcdctl());
     watches(&own.node.etcdctl());
@@ -44,16 +48,19 @@ fn leases_and_watches_over_mutual_tls() {
 
 #[test]
 fn cluster_commands_over_plaintext() {
+    requires!(Etcd34);
     cluster(&start().node);
 }
 
 #[test]
 fn cluster_commands_over_mutual_tls() {
+    requires!(Etcd34);
     cluster(&secure().node);
 }
 
 #[test]
 fn get_sorts_by_every_field_both_ways() {
+    requires!(Etcd34);
     let own = start();
     let ctl = own.node.etcdctl();
     // created b, a, c; changed last b, c, a; versions a 3, b 1, c 2; values a 2, b 3, c 1
@@ -92,15 +99,16 @@ fn get_sorts_by_every_field_both_ways() {
 /// Fills the store to its quota, checks the alarm, and frees space until puts succeed again.
 #[test]
 fn quota_raises_the_alarm_and_disarm_lifts_it() {
+    requires!(Etcd34);
     const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
     let mut own = start_with(|config| config.flag("--quota-backend-bytes=16777216"));
     let ctl = own.node.etcdctl();
     let put = |key: &str| ctl.call_with_input(&["put", key], &"v".repeat(1 << 20));
     let mut fitted = 0;
     let refused = loop {
-        let said = put(&format!("big/{fitted}"));
-        if !said.ok {
-            break said.err;
+        let printed = put(&format!("big/{fitted}"));
+        if !printed.ok {
+            break printed.err;
         }
         fitted += 1;
         assert!(fitted < 32, "{fitted} MiB were put into 16");
@@ -110,8 +118,8 @@ fn quota_raises_the_alarm_and_disarm_lifts_it() {
     let member = ctl.json(&["member", "list"])["members"][0]["ID"].as_u64().unwrap();
     let alarm = format!("memberID:{member} alarm:NOSPACE \n");
     let health = |node: &Node| {
-        let answer = quorate_kit::http::get(node.address(), "/health").unwrap();
-        (answer.status, answer.text())
+        let response = quorate_kit::http::get(node.address(), "/health").unwrap();
+        (response.status, response.text())
     };
     let sick = (503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n".to_owned());
     for restarted in [false, true] {
@@ -150,6 +158,7 @@ fn quota_raises_the_alarm_and_disarm_lifts_it() {
 
 #[test]
 fn hashkv_is_the_same_after_a_restart() {
+    requires!(Etcd34);
     let mut own = start();
     let ctl = own.node.etcdctl();
     for (key, value) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4")] {
@@ -172,6 +181,7 @@ fn hashkv_is_the_same_after_a_restart() {
 
 #[test]
 fn a_client_without_our_certificate_gets_nothing() {
+    requires!(Etcd34);
     let own = secure();
     let material = own.node.config.tls.clone().unwrap();
     let url = own.node.config.client_url();
@@ -368,10 +378,10 @@ fn cluster(node: &Node) {
     let table = ctl.ok(&["-w", "table", "member", "list"]);
     assert!(table.contains("| started | default |"), "{table}");
 
-    let said = ctl.call(&["endpoint", "health"]);
-    let both = said.out + &said.err;
+    let printed = ctl.call(&["endpoint", "health"]);
+    let both = printed.out + &printed.err;
     assert!(
-        said.ok && both.contains(&format!("{url} is healthy: successfully committed proposal")),
+        printed.ok && both.contains(&format!("{url} is healthy: successfully committed proposal")),
         "{both}"
     );
 
@@ -409,10 +419,10 @@ fn cluster(node: &Node) {
     let health = ctl.json(&["endpoint", "health"]);
     assert_eq!(health[0]["health"], true);
     assert_eq!(health[0]["endpoint"], url.as_str());
-    let said = ctl.call(&["endpoint", "health"]);
-    let both = said.out + &said.err;
+    let printed = ctl.call(&["endpoint", "health"]);
+    let both = printed.out + &printed.err;
     assert!(
-        said.ok && both.contains(&format!("{url} is healthy: successfully committed proposal")),
+        printed.ok && both.contains(&format!("{url} is healthy: successfully committed proposal")),
         "{both}"
     );
     let table = ctl.ok(&["-w", "table", "endpoint", "health"]);
@@ -422,6 +432,7 @@ fn cluster(node: &Node) {
 /// With `--auto-disarm-nospace`, freeing space is enough.
 #[test]
 fn the_quota_alarm_ends_by_itself_if_the_flag_says_so() {
+    requires!(Etcd34);
     let own = start_with(|config| {
         config
             .flag("--quota-backend-bytes=8388608")
