@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(["."])
         // Only handshakes and pings carry it, so it must not enlarge every request between members.
         .boxed(".quorate.peer.Request.state")
-        .boxed(".quorate.peer.Answer.state")
+        .boxed(".quorate.peer.Response.state")
         .include_file("messages.rs")
         .compile_fds(descriptors)?;
     Ok(())

@@ -34,9 +34,9 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub use pb::answer::Body as Response;
 pub use pb::refused::Reason;
 pub use pb::request::Body as Request;
+pub use pb::response::Body as Response;
 pub use slow_followers::Purge;
 
 /// The version of the peer protocol. A peer with another version is refused.

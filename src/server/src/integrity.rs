@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use quorate_raft::peer::PeerError;
 use quorate_store::HashKv;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
-use quorate_types::proto::quorate::peer::{HashAnswer, hash_answer::State};
+use quorate_types::proto::quorate::peer::{HashResponse, hash_response::State};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -49,7 +49,7 @@ impl OwnHashes {
 
     /// Requests another member's hash at the same revision. Waits while that one has not got as far. The caller sets
     /// the time limit.
-    async fn of(&self, member: &Member, other: u64) -> Result<HashAnswer, PeerError> {
+    async fn of(&self, member: &Member, other: u64) -> Result<HashResponse, PeerError> {
         loop {
             let response = member.node.hash_of(other, self.kv.at.0, self.v2_index).await?;
             if response.state() != State::Future {
@@ -100,7 +100,7 @@ fn others(member: &Member) -> Vec<u64> {
 }
 
 /// Whether the hashes may be compared: both members must have left out the same compacted revisions.
-fn is_comparable(own: &HashKv, response: &HashAnswer) -> bool {
+fn is_comparable(own: &HashKv, response: &HashResponse) -> bool {
     response.state() == State::Hashed && response.compacted == own.compacted
 }
 

@@ -11,8 +11,9 @@ use quorate_kit::raw::{Raw, Windows, frame};
 use quorate_kit::rpc::{Bidi, Rpc};
 use quorate_kit::{Cluster, Load, requires};
 use quorate_types::proto::quorate::peer::{
-    Answer, Append, Entry, Forward, Hello, InSync, LogId, Ping, ReadIndex, Request, SnapshotAnswer, SnapshotHead,
-    SnapshotPart, Transfer, Vote, VoteRequest, answer, refused::Reason, request::Body, snapshot_answer, snapshot_part,
+    Append, Entry, Forward, Hello, InSync, LogId, Ping, ReadIndex, Request, Response, SnapshotHead, SnapshotPart,
+    SnapshotResponse, Transfer, Vote, VoteRequest, refused::Reason, request::Body, response, snapshot_part,
+    snapshot_response,
 };
 
 use super::{assert_quiet, of};
@@ -38,7 +39,7 @@ struct Forger {
 }
 
 impl Forger {
-    async fn connect(peers: &Rpc, hello: &Hello) -> Result<Self, answer::Body> {
+    async fn connect(peers: &Rpc, hello: &Hello) -> Result<Self, response::Body> {
         let first = Request {
             number: 1,
             body: Some(Body::Hello(*hello)),
@@ -47,14 +48,14 @@ impl Forger {
         let link = peers.bidi_bytes(LINK, checked(&first)).await.unwrap();
         let mut liar = Self { link, number: 1 };
         match liar.response().await {
-            Some(answer::Body::Welcome(_)) => Ok(liar),
+            Some(response::Body::Welcome(_)) => Ok(liar),
             other => Err(other.expect("a hello is answered")),
         }
     }
 
     /// The next response, or `None` if the connection was closed.
-    async fn response(&mut self) -> Option<answer::Body> {
-        match self.link.next::<Answer>(LIMIT).await {
+    async fn response(&mut self) -> Option<response::Body> {
+        match self.link.next::<Response>(LIMIT).await {
             Ok(Some(response)) => response.body,
             Ok(None) => None,
             Err(status) if quorate_kit::rpc::is_timeout(&status) => panic!("no answer and no end"),
@@ -62,7 +63,7 @@ impl Forger {
         }
     }
 
-    async fn query(&mut self, body: Body) -> Option<answer::Body> {
+    async fn query(&mut self, body: Body) -> Option<response::Body> {
         self.number += 1;
         let request = Request {
             number: self.number,
@@ -76,8 +77,8 @@ impl Forger {
     }
 }
 
-fn is_refused(response: Option<&answer::Body>) -> bool {
-    matches!(response, None | Some(answer::Body::Refused(_)))
+fn is_refused(response: Option<&response::Body>) -> bool {
+    matches!(response, None | Some(response::Body::Refused(_)))
 }
 
 /// The hello that the forger sends, and the peer port of the member that it attacks.
@@ -179,7 +180,7 @@ async fn strangers(lie: &ForgedIdentity, to_leader: bool) {
         ),
     ] {
         match Forger::connect(&lie.peers, &hello).await {
-            Err(answer::Body::Refused(refused)) => {
+            Err(response::Body::Refused(refused)) => {
                 assert_eq!(refused.reason(), reason, "{hello:?}");
                 assert!(!refused.text.is_empty());
             }
@@ -189,7 +190,7 @@ async fn strangers(lie: &ForgedIdentity, to_leader: bool) {
     }
     let unknown = Hello { from: 7, ..right };
     match Forger::connect(&lie.peers, &unknown).await {
-        Err(answer::Body::Refused(refused)) if to_leader => assert_eq!(refused.reason(), Reason::UnknownMember),
+        Err(response::Body::Refused(refused)) if to_leader => assert_eq!(refused.reason(), Reason::UnknownMember),
         // A follower can't tell that there is no such member, because its own member table may be old. It accepts the
         // link, but grants nothing.
         Ok(mut liar) if !to_leader => assert_grants_nothing(lie, &mut liar).await,
@@ -209,11 +210,11 @@ async fn assert_grants_nothing(lie: &ForgedIdentity, stranger: &mut Forger) {
         transfer: false,
     };
     match stranger.query(Body::PreVote(asks)).await {
-        Some(answer::Body::PreVote(vote)) => assert!(!vote.granted, "there is a leader: {vote:?}"),
+        Some(response::Body::PreVote(vote)) => assert!(!vote.granted, "there is a leader: {vote:?}"),
         other => panic!("a pre-vote is answered {other:?}"),
     }
     match stranger.query(Body::ReadIndex(ReadIndex::default())).await {
-        Some(answer::Body::ReadIndex(read)) => assert_eq!(read.index, 0),
+        Some(response::Body::ReadIndex(read)) => assert_eq!(read.index, 0),
         other => panic!("a read is answered {other:?}"),
     }
 }
@@ -318,9 +319,9 @@ async fn links(lie: &ForgedIdentity) {
         let entries = vec![entry(term, index, &[0])];
         let prev = (index > 1).then(|| id(1, index - 1));
         let response = liar.query(append(term, prev, entries, Some(id(term, index)))).await;
-        let stored = matches!(&response, Some(answer::Body::Append(response)) if matches!(
+        let stored = matches!(&response, Some(response::Body::Append(response)) if matches!(
             response.result,
-            Some(quorate_types::proto::quorate::peer::append_answer::Result::Stored(true))
+            Some(quorate_types::proto::quorate::peer::append_response::Result::Stored(true))
         ));
         assert!(!stored, "{term}/{index}: {response:?}");
     }
@@ -392,9 +393,9 @@ async fn snapshots(lie: &ForgedIdentity) {
         stream
             .send_bytes(checked(&part(snapshot_part::Body::End(pieces * 4096))))
             .await;
-        let response = stream.next::<SnapshotAnswer>(LIMIT).await;
+        let response = stream.next::<SnapshotResponse>(LIMIT).await;
         let refused = match &response {
-            Ok(Some(response)) => matches!(response.body, Some(snapshot_answer::Body::Refused(_))),
+            Ok(Some(response)) => matches!(response.body, Some(snapshot_response::Body::Refused(_))),
             Ok(None) => true,
             Err(status) => !quorate_kit::rpc::is_timeout(status),
         };

@@ -273,7 +273,7 @@ mod tests {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let mut connection = h2::server::handshake(stream).await.unwrap();
-                if let Some(Ok((request, _answer))) = connection.accept().await {
+                if let Some(Ok((request, _response))) = connection.accept().await {
                     let (_, mut body) = request.into_parts();
                     body.data().await.unwrap().unwrap();
                     count.fetch_add(1, Ordering::Relaxed);

@@ -5,13 +5,13 @@ use crate::peer::{Lane, PeerError, Request, Response};
 use crate::runtime;
 use quorate_store::Error;
 use quorate_types::Error as Refused;
-use quorate_types::proto::quorate::peer::{HashAnswer, HashAsk, hash_answer::State};
+use quorate_types::proto::quorate::peer::{HashRequest, HashResponse, hash_response::State};
 
 impl Node {
     /// Asks another member for its hash of all data up to `revision`, and of all events of v2 keys up to `v2_index`.
     /// The caller sets the time limit.
-    pub async fn hash_of(&self, member: u64, revision: i64, v2_index: u64) -> Result<HashAnswer, PeerError> {
-        let request = HashAsk {
+    pub async fn hash_of(&self, member: u64, revision: i64, v2_index: u64) -> Result<HashResponse, PeerError> {
+        let request = HashRequest {
             revision,
             v2_index,
             now: true,
@@ -20,15 +20,15 @@ impl Node {
     }
 
     /// Asks another member for the hash that its compaction at `revision` computed, if it remembers that one.
-    pub async fn compaction_hash_of(&self, member: u64, revision: i64) -> Result<HashAnswer, PeerError> {
-        let request = HashAsk {
+    pub async fn compaction_hash_of(&self, member: u64, revision: i64) -> Result<HashResponse, PeerError> {
+        let request = HashRequest {
             revision,
-            ..HashAsk::default()
+            ..HashRequest::default()
         };
         self.request_hash(member, request).await
     }
 
-    async fn request_hash(&self, member: u64, request: HashAsk) -> Result<HashAnswer, PeerError> {
+    async fn request_hash(&self, member: u64, request: HashRequest) -> Result<HashResponse, PeerError> {
         let request = Request::Hash(request);
         match self.shared.network.call(member, Lane::Control, request).await {
             Ok(Ok(Response::Hash(response))) => Ok(response),
@@ -40,8 +40,8 @@ impl Node {
 
 impl Shared {
     /// Computes this member's hash for a peer.
-    pub(crate) async fn hash(&self, request: HashAsk) -> HashAnswer {
-        let HashAsk {
+    pub(crate) async fn hash(&self, request: HashRequest) -> HashResponse {
+        let HashRequest {
             revision,
             v2_index,
             now,
@@ -49,9 +49,9 @@ impl Shared {
         let v2_sum = self.store.v2(|keys| keys.history().checksum_at(v2_index));
         let guard = self.hashing.clone().lock_owned().await;
         let store = self.store.clone();
-        let state = |state: State| HashAnswer {
+        let state = |state: State| HashResponse {
             state: state as i32,
-            ..HashAnswer::default()
+            ..HashResponse::default()
         };
         // The blocking task owns the lock. It runs to its end even if the peer disconnects, and no second one may run
         // beside it.
@@ -64,7 +64,7 @@ impl Shared {
             }
         };
         match runtime::spawn_blocking(work).await {
-            Ok(Ok(hashed)) => HashAnswer {
+            Ok(Ok(hashed)) => HashResponse {
                 state: State::Hashed as i32,
                 hash: hashed.hash,
                 compacted: hashed.compacted,

@@ -17,7 +17,7 @@ use crate::runtime::watch;
 use crate::types::position;
 use openraft::async_runtime::WatchReceiver;
 use quorate_types::LeaseId;
-use quorate_types::proto::quorate::peer::{LeaseAnswer, LeaseAsk, lease_answer};
+use quorate_types::proto::quorate::peer::{LeaseRequest, LeaseResponse, lease_response};
 use std::future::Future;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -64,7 +64,7 @@ impl Node {
         &self,
         id: i64,
         here: impl Fn() -> F,
-        request: fn(LeaseAsk) -> Request,
+        request: fn(LeaseRequest) -> Request,
     ) -> Result<Option<T>, LeaseError>
     where
         F: Future<Output = Result<Option<T>, LeaseError>>,
@@ -81,7 +81,7 @@ impl Node {
             let was_stored = shared.is_stored(id);
             let applied = *shared.applied.borrow();
             let reply = tokio::select! {
-                response = timeout(LEADER_TIMEOUT, self.call_leader(request(LeaseAsk { id, applied }))) => response.ok().flatten(),
+                response = timeout(LEADER_TIMEOUT, self.call_leader(request(LeaseRequest { id, applied }))) => response.ok().flatten(),
                 // The new leader may be reachable.
                 changed = leadership.changed() => match changed {
                     Ok(()) => continue,
@@ -89,13 +89,13 @@ impl Node {
                 },
             };
             match reply {
-                Some(response) if response.state() == lease_answer::State::Alive => {
+                Some(response) if response.state() == lease_response::State::Alive => {
                     // The leader had applied at least as much as this member at the time of the request. So if the
                     // lease was removed here since then, it is revoked, although the leader still had it.
                     let was_revoked = was_stored && !shared.is_stored(id);
                     return Ok((!was_revoked).then(|| T::from_leader(&response)));
                 }
-                Some(response) if response.state() == lease_answer::State::Gone => {
+                Some(response) if response.state() == lease_response::State::Gone => {
                     if !shared.is_stored(id) {
                         return Ok(None);
                     }
@@ -115,7 +115,7 @@ impl Node {
     }
 
     /// `None`: no other member leads, or the leader did not respond.
-    async fn call_leader(&self, request: Request) -> Option<LeaseAnswer> {
+    async fn call_leader(&self, request: Request) -> Option<LeaseResponse> {
         let leader = self.leader().filter(|leader| *leader != self.member())?;
         match self.shared.network.call(leader, Lane::Control, request).await {
             Ok(Ok(Response::Lease(response))) => Some(response),
@@ -126,18 +126,18 @@ impl Node {
 
 /// Reads the result of a call from the leader's response about an existing lease.
 trait FromLeader {
-    fn from_leader(response: &LeaseAnswer) -> Self;
+    fn from_leader(response: &LeaseResponse) -> Self;
 }
 
 /// Granted TTL in seconds.
 impl FromLeader for i64 {
-    fn from_leader(response: &LeaseAnswer) -> Self {
+    fn from_leader(response: &LeaseResponse) -> Self {
         response.granted_secs
     }
 }
 
 impl FromLeader for TimeToLive {
-    fn from_leader(response: &LeaseAnswer) -> Self {
+    fn from_leader(response: &LeaseResponse) -> Self {
         Self {
             granted_secs: response.granted_secs,
             remaining_secs: response.remaining_secs,
@@ -150,13 +150,13 @@ impl Shared {
     /// [`LEADER_TIMEOUT`].
     pub(crate) async fn serve_lease_request<'s, T, F>(
         &'s self,
-        query: LeaseAsk,
+        query: LeaseRequest,
         here: impl FnOnce(&'s Self, i64) -> F,
     ) -> Result<Option<T>, LeaseError>
     where
         F: Future<Output = Result<Option<T>, LeaseError>>,
     {
-        let LeaseAsk { id, applied } = query;
+        let LeaseRequest { id, applied } = query;
         let response = async {
             let mut own = self.applied.clone();
             own.wait_for(|own| *own >= applied)

@@ -5,7 +5,7 @@ use crate::peer::{Lane, Request, Response};
 use crate::proposer::ProposeError;
 use crate::types::position;
 use openraft::async_runtime::{Instant, WatchReceiver};
-use quorate_types::proto::quorate::peer::{InSync, in_sync_answer};
+use quorate_types::proto::quorate::peer::{InSync, in_sync_response};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -65,9 +65,9 @@ impl Node {
                     .call(leader, Lane::Control, Request::InSync(InSync { id: learner }));
                 if let Ok(Ok(Response::InSync(response))) = reply.await {
                     match response.state() {
-                        in_sync_answer::State::Yes => return Ok(true),
-                        in_sync_answer::State::No => return Ok(false),
-                        in_sync_answer::State::NotLeader => {}
+                        in_sync_response::State::Yes => return Ok(true),
+                        in_sync_response::State::No => return Ok(false),
+                        in_sync_response::State::NotLeader => {}
                     }
                 }
             }

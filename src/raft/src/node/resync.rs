@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_store::Received;
 use quorate_store::command::COPIES_SENT;
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::peer::{CopyAnswer, CopyAsk, copy_answer::State};
+use quorate_types::proto::quorate::peer::{CopyRequest, CopyResponse, copy_response::State};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -89,7 +89,9 @@ impl Node {
         }
         let (to, mut copied) = oneshot::channel();
         *shared.resync_request.0.lock() = Some(to);
-        let response = shared.network.call(leader, Lane::Control, Request::Copy(CopyAsk {}));
+        let response = shared
+            .network
+            .call(leader, Lane::Control, Request::Copy(CopyRequest {}));
         let state = match response.await.unwrap_or(Err(PeerError::Lost { to: leader }))? {
             Response::Copy(response) => response.state(),
             _ => return Err(PeerError::Lost { to: leader }.into()),
@@ -112,7 +114,7 @@ impl Node {
 
 impl Shared {
     /// Starts to send a copy to a member that requested one.
-    pub(crate) fn send_copy(self: &Arc<Self>, to: u64) -> CopyAnswer {
+    pub(crate) fn send_copy(self: &Arc<Self>, to: u64) -> CopyResponse {
         let state = match () {
             () if !self.leads() => State::NotLeader,
             () if self.quarantined.load(Ordering::Acquire) => State::InDoubt,
@@ -121,7 +123,7 @@ impl Shared {
                 State::Sending
             }
         };
-        CopyAnswer { state: state as i32 }
+        CopyResponse { state: state as i32 }
     }
 
     async fn copy_to(self: Arc<Self>, to: u64) {

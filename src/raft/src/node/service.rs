@@ -13,7 +13,7 @@ use openraft::raft::AppendEntriesRequest;
 #[cfg(feature = "planted")]
 use quorate_store::planted::{self, Bug};
 use quorate_store::{Incoming, Received};
-use quorate_types::proto::quorate::peer::{self as pb, forward_answer::Fate, in_sync_answer};
+use quorate_types::proto::quorate::peer::{self as pb, forward_response::ForwardStatus, in_sync_response};
 use quorate_types::{ClusterId, MemberId};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -194,7 +194,7 @@ impl Service {
                     .handle_transfer_leader(request)
                     .await
                     .map_err(|_| refusal(Reason::NotReady, "consensus has ended here"))?;
-                Response::Transfer(pb::TransferAnswer {
+                Response::Transfer(pb::TransferResponse {
                     accepted: response.is_ok(),
                     reason: response.err().map(|error| error.to_string()).unwrap_or_default(),
                 })
@@ -204,15 +204,15 @@ impl Service {
                 if batch.origin().member != from.from || batch.origin().boot != from.boot {
                     return Err(refusal(Reason::Malformed, "a batch of another origin"));
                 }
-                let fate = if self.shared.leads() {
+                let status = if self.shared.leads() {
                     let proposer = self.shared.proposer.clone();
                     proposer
                         .accept(raft.clone(), batch, forward.grows_store, forward.since)
                         .await
                 } else {
-                    Fate::NotLeader
+                    ForwardStatus::NotLeader
                 };
-                Response::Forward(pb::ForwardAnswer { fate: fate as i32 })
+                Response::Forward(pb::ForwardResponse { status: status as i32 })
             }
             Request::Reach(_) => Response::Reach(self.shared.reach(from.from)),
             Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
@@ -229,7 +229,7 @@ impl Service {
                     0
                 };
                 let voted = self.shared.voted.term();
-                Response::ReadIndex(pb::ReadIndexAnswer { index, voted })
+                Response::ReadIndex(pb::ReadIndexResponse { index, voted })
             }
             Request::LeaseRenew(query) => {
                 let renewed = self
@@ -251,11 +251,11 @@ impl Service {
             }
             Request::InSync(query) => {
                 let state = match self.shared.is_in_sync_here(query.id) {
-                    None => in_sync_answer::State::NotLeader,
-                    Some(true) => in_sync_answer::State::Yes,
-                    Some(false) => in_sync_answer::State::No,
+                    None => in_sync_response::State::NotLeader,
+                    Some(true) => in_sync_response::State::Yes,
+                    Some(false) => in_sync_response::State::No,
                 };
-                Response::InSync(pb::InSyncAnswer { state: state as i32 })
+                Response::InSync(pb::InSyncResponse { state: state as i32 })
             }
         })
     }
@@ -360,14 +360,14 @@ impl Service {
 }
 
 /// The response about a lease: its remaining time, or that it does not exist, or that this member can't tell.
-fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseAnswer {
-    use pb::lease_answer::State;
+fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseResponse {
+    use pb::lease_response::State;
     let (state, left) = match left {
         Ok(Some(left)) => (State::Alive, Some(left)),
         Ok(None) => (State::Gone, None),
         Err(_) => (State::NotLeader, None),
     };
-    pb::LeaseAnswer {
+    pb::LeaseResponse {
         state: state as i32,
         granted_secs: left.map_or(0, |left| left.granted_secs),
         remaining_secs: left.map_or(0, |left| left.remaining_secs),

@@ -8,7 +8,7 @@ use super::{Node, Shared};
 use crate::peer::{Lane, Request, Response};
 use parking_lot::Mutex;
 use quorate_store::command::LEAVES_GRANTED;
-use quorate_types::proto::quorate::peer::{LeaveAnswer, LeaveAsk, leave_answer::State};
+use quorate_types::proto::quorate::peer::{LeaveRequest, LeaveResponse, leave_response::State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -86,19 +86,21 @@ impl Node {
         if !shared.levels.has_reported(leader, LEAVES_GRANTED) {
             return true;
         }
-        let reply = shared.network.call(leader, Lane::Control, Request::Leave(LeaveAsk {}));
+        let reply = shared
+            .network
+            .call(leader, Lane::Control, Request::Leave(LeaveRequest {}));
         matches!(reply.await, Ok(Ok(Response::Leave(response))) if response.state() == State::Granted)
     }
 }
 
 impl Shared {
     /// Decides on the request of a voter that wants to stop.
-    pub(crate) fn handle_stop_request(&self, member: u64) -> LeaveAnswer {
+    pub(crate) fn handle_stop_request(&self, member: u64) -> LeaveResponse {
         let state = match self.leads() {
             true => self.decide_leave(member),
             false => State::NotLeader,
         };
-        LeaveAnswer { state: state as i32 }
+        LeaveResponse { state: state as i32 }
     }
 
     fn decide_leave(&self, member: u64) -> State {

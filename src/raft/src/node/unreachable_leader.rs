@@ -15,7 +15,7 @@
 use super::Shared;
 use crate::peer::{Lane, Request, Response};
 use futures_util::future::join_all;
-use quorate_types::proto::quorate::peer::{Reach, ReachAnswer};
+use quorate_types::proto::quorate::peer::{Reach, ReachResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,10 +61,10 @@ struct CutOff(BTreeMap<u64, Instant>);
 impl CutOff {
     /// Records the voters' responses. If more than half of all `voters` have been cut off for `bound`, returns those
     /// that could lead instead.
-    fn candidates(&mut self, voters: usize, responses: &BTreeMap<u64, ReachAnswer>, bound: Duration) -> Vec<u64> {
+    fn candidates(&mut self, voters: usize, responses: &BTreeMap<u64, ReachResponse>, bound: Duration) -> Vec<u64> {
         self.0
-            .retain(|id, _| responses.get(id).is_some_and(|response| !response.asker));
-        for (id, _) in responses.iter().filter(|(_, response)| !response.asker) {
+            .retain(|id, _| responses.get(id).is_some_and(|response| !response.caller));
+        for (id, _) in responses.iter().filter(|(_, response)| !response.caller) {
             self.0.entry(*id).or_insert_with(Instant::now);
         }
         let long: Vec<u64> = self
@@ -82,7 +82,7 @@ impl CutOff {
 
 impl Shared {
     /// Asks the other voters which connections they have. Those that don't respond in time are left out.
-    async fn probe_voters(&self, voters: &BTreeSet<u64>, limit: Duration) -> BTreeMap<u64, ReachAnswer> {
+    async fn probe_voters(&self, voters: &BTreeSet<u64>, limit: Duration) -> BTreeMap<u64, ReachResponse> {
         let others = voters.iter().copied().filter(|id| *id != self.identity.member);
         let probes = others.map(|id| {
             let response = self.network.call(id, Lane::Control, Request::Reach(Reach {}));
@@ -97,12 +97,12 @@ impl Shared {
     }
 
     /// Tells a leader whether this member is connected to it, and to a quorum.
-    pub(crate) fn reach(&self, asker: u64) -> ReachAnswer {
+    pub(crate) fn reach(&self, caller: u64) -> ReachResponse {
         let mut connected = self.network.connected(Duration::ZERO);
         connected.insert(self.identity.member);
         let voters = self.voters();
-        ReachAnswer {
-            asker: connected.contains(&asker),
+        ReachResponse {
+            caller: connected.contains(&caller),
             quorum: voters.intersection(&connected).count() > voters.len() / 2,
         }
     }
@@ -114,8 +114,8 @@ mod tests {
 
     const BOUND: Duration = Duration::from_secs(1);
 
-    fn responses<const N: usize>(all: [(u64, bool, bool); N]) -> BTreeMap<u64, ReachAnswer> {
-        all.map(|(id, asker, quorum)| (id, ReachAnswer { asker, quorum }))
+    fn responses<const N: usize>(all: [(u64, bool, bool); N]) -> BTreeMap<u64, ReachResponse> {
+        all.map(|(id, caller, quorum)| (id, ReachResponse { caller, quorum }))
             .into()
     }
 

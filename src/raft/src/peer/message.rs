@@ -148,8 +148,8 @@ pub fn get_append(append: pb::Append) -> Result<AppendEntriesRequest<TypeConfig>
     })
 }
 
-pub fn put_append_response(response: &AppendEntriesResponse<TypeConfig>) -> pb::AppendAnswer {
-    use pb::append_answer::Result as Wire;
+pub fn put_append_response(response: &AppendEntriesResponse<TypeConfig>) -> pb::AppendResponse {
+    use pb::append_response::Result as Wire;
     let result = match response {
         AppendEntriesResponse::Success => Wire::Stored(true),
         AppendEntriesResponse::PartialSuccess(upto) => match upto {
@@ -159,11 +159,11 @@ pub fn put_append_response(response: &AppendEntriesResponse<TypeConfig>) -> pb::
         AppendEntriesResponse::Conflict => Wire::Conflict(true),
         AppendEntriesResponse::HigherVote(vote) => Wire::HigherVote(put_vote(vote)),
     };
-    pb::AppendAnswer { result: Some(result) }
+    pb::AppendResponse { result: Some(result) }
 }
 
-pub fn get_append_response(response: pb::AppendAnswer) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
-    use pb::append_answer::Result as Wire;
+pub fn get_append_response(response: pb::AppendResponse) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
+    use pb::append_response::Result as Wire;
     Ok(match response.result.ok_or(Malformed::Missing("result"))? {
         Wire::Stored(true) => AppendEntriesResponse::Success,
         Wire::Stored(false) => AppendEntriesResponse::PartialSuccess(None),
@@ -192,15 +192,15 @@ pub fn get_vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConf
     Ok(decoded)
 }
 
-pub fn put_vote_response(response: &VoteResponse<TypeConfig>) -> pb::VoteAnswer {
-    pb::VoteAnswer {
+pub fn put_vote_response(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {
+    pb::VoteResponse {
         vote: Some(put_vote(&response.vote)),
         last: response.last_log_id.as_ref().map(put_log_id),
         granted: response.vote_granted,
     }
 }
 
-pub fn get_vote_response(response: pb::VoteAnswer) -> Result<VoteResponse<TypeConfig>, Malformed> {
+pub fn get_vote_response(response: pb::VoteResponse) -> Result<VoteResponse<TypeConfig>, Malformed> {
     let vote = get_vote(response.vote)?;
     let last = response.last.map(get_log_id).transpose()?;
     Ok(VoteResponse::new(vote, last, response.granted))

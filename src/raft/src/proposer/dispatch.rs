@@ -15,7 +15,7 @@ use openraft::Raft;
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use openraft::storage::RaftStateMachine;
-use quorate_types::proto::quorate::peer::{Forward, forward_answer::Fate};
+use quorate_types::proto::quorate::peer::{Forward, forward_response::ForwardStatus};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -209,19 +209,19 @@ impl Proposer {
 
     /// Handles the leader's response to a forwarded batch.
     fn on_forward_response(&self, sequence: u64, to: Leadership, response: Result<Response, PeerError>) {
-        let fate = match response {
-            Ok(Response::Forward(response)) => response.fate(),
+        let status = match response {
+            Ok(Response::Forward(response)) => response.status(),
             // The batch was certainly not sent.
-            Err(PeerError::Unreachable { .. } | PeerError::Refused { .. }) => Fate::NotLeader,
-            Ok(_) | Err(PeerError::Lost { .. }) => Fate::Unknown,
+            Err(PeerError::Unreachable { .. } | PeerError::Refused { .. }) => ForwardStatus::NotLeader,
+            Ok(_) | Err(PeerError::Lost { .. }) => ForwardStatus::Unknown,
         };
-        match fate {
+        match status {
             // This member responds to the callers when it applies the batch.
-            Fate::Applied => {}
-            Fate::Unknown => self.schedule_resend(sequence, to, true),
-            Fate::NotLeader => self.schedule_resend(sequence, to, false),
-            Fate::TooOld => self.fail(sequence, ProposeError::Unknown),
-            Fate::NoSpace => {
+            ForwardStatus::Applied => {}
+            ForwardStatus::Unknown => self.schedule_resend(sequence, to, true),
+            ForwardStatus::NotLeader => self.schedule_resend(sequence, to, false),
+            ForwardStatus::TooOld => self.fail(sequence, ProposeError::Unknown),
+            ForwardStatus::NoSpace => {
                 self.schedule_resend(sequence, to, false);
                 self.refused_for_space(sequence);
             }

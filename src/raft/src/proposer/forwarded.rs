@@ -9,7 +9,7 @@ use openraft::raft::ClientWriteResult;
 use openraft::storage::RaftStateMachine;
 #[cfg(feature = "planted")]
 use quorate_store::planted::{self, Bug};
-use quorate_types::proto::quorate::peer::{Moment, forward_answer::Fate};
+use quorate_types::proto::quorate::peer::{Moment, forward_response::ForwardStatus};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
@@ -22,26 +22,26 @@ impl Proposer {
         batch: Batch,
         grows_store: bool,
         since: Option<Moment>,
-    ) -> Fate {
+    ) -> ForwardStatus {
         let bytes = batch.len();
         if self.stopped.load(Ordering::Acquire) || self.paused.load(Ordering::Acquire) {
-            return Fate::NotLeader;
+            return ForwardStatus::NotLeader;
         }
         if !self.wait_for_space(bytes, grows_store, 0).await {
-            return Fate::NoSpace;
+            return ForwardStatus::NoSpace;
         }
         // Checked last, so that every delay counts, on the way and here.
         #[cfg(feature = "planted")]
         let since = since.filter(|_| !planted::is(Bug::OldBatchTaken));
         match since.map(|since| self.clocks.age(since)) {
-            Some(Some(age)) if age > self.clocks.proposal_ttl() => return Fate::TooOld,
+            Some(Some(age)) if age > self.clocks.proposal_ttl() => return ForwardStatus::TooOld,
             // Dated by the clock of an earlier process of this member. The sender repeats it with a date of the present
             // one.
-            Some(None) => return Fate::NotLeader,
+            Some(None) => return ForwardStatus::NotLeader,
             _ => {}
         }
         let Some(batch) = self.v2_clock.stamp(batch) else {
-            return Fate::NotLeader;
+            return ForwardStatus::NotLeader;
         };
         self.forwarded.fetch_add(bytes, Ordering::AcqRel);
         let (sender, receiver) = oneshot::channel();
@@ -49,15 +49,15 @@ impl Proposer {
         let responder = FnResponder(Box::new(move |result: ClientWriteResult<TypeConfig>| {
             proposer.forwarded.fetch_sub(bytes, Ordering::AcqRel);
             let _ = sender.send(match result {
-                Ok(_) => Fate::Applied,
+                Ok(_) => ForwardStatus::Applied,
                 // This version of openraft returns `ForwardToLeader` only if it has appended nothing.
-                Err(ClientWriteError::ForwardToLeader(_)) => Fate::NotLeader,
-                Err(_) => Fate::Unknown,
+                Err(ClientWriteError::ForwardToLeader(_)) => ForwardStatus::NotLeader,
+                Err(_) => ForwardStatus::Unknown,
             });
         }));
         match raft.client_write_ff(batch, Some(responder)).await {
-            Ok(()) => receiver.await.unwrap_or(Fate::Unknown),
-            Err(_) => Fate::Unknown,
+            Ok(()) => receiver.await.unwrap_or(ForwardStatus::Unknown),
+            Err(_) => ForwardStatus::Unknown,
         }
     }
 }

@@ -348,11 +348,11 @@ impl States {
     fn are_accounted_for(&self, all: &[Completed]) -> Result<(), String> {
         let done_at: HashMap<i64, &Completed> =
             all.iter().filter_map(|done| Some((done.changed_at()?, done))).collect();
-        let mut of_unknown_fate = HashMap::new();
+        let mut of_unknown_outcome = HashMap::new();
         let mut clears = 0;
         for done in all.iter().filter(|done| done.outcome.is_none()) {
             match &done.what {
-                Operation::Change { value, .. } => _ = of_unknown_fate.insert(value, done),
+                Operation::Change { value, .. } => _ = of_unknown_outcome.insert(value, done),
                 Operation::Clear { .. } => clears += 1,
                 Operation::Read { .. } => {}
             }
@@ -364,7 +364,7 @@ impl States {
         {
             let put = changed.values().flatten().next();
             let may_be = match put {
-                Some(kv) => of_unknown_fate.remove(&kv.value).is_some(),
+                Some(kv) => of_unknown_outcome.remove(&kv.value).is_some(),
                 None => {
                     clears -= 1;
                     clears >= 0

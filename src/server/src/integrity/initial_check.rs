@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use quorate_raft::peer::PeerError;
 use quorate_store::HashKv;
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::peer::{HashAnswer, hash_answer::State};
+use quorate_types::proto::quorate::peer::{HashResponse, hash_response::State};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -60,7 +60,7 @@ pub async fn check(member: &Arc<Member>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn request_hash(member: &Member, peer: u64, revision: i64, v2_index: u64) -> Result<HashAnswer, PeerError> {
+async fn request_hash(member: &Member, peer: u64, revision: i64, v2_index: u64) -> Result<HashResponse, PeerError> {
     let begun = Instant::now();
     loop {
         match member.node.hash_of(peer, revision, v2_index).await {
@@ -73,7 +73,7 @@ async fn request_hash(member: &Member, peer: u64, revision: i64, v2_index: u64) 
 }
 
 /// Whether the peer's data certainly differs. Hashes are comparable only at the same compaction revision.
-fn hash_differs(id: MemberId, peer: MemberId, own: &HashKv, response: &HashAnswer) -> bool {
+fn hash_differs(id: MemberId, peer: MemberId, own: &HashKv, response: &HashResponse) -> bool {
     let message = match response.state() {
         State::Hashed if response.hash == own.hash => return false,
         State::Hashed if response.compacted == own.compacted => "found different hash values from remote peer",
@@ -110,7 +110,7 @@ mod tests {
         };
         let differs = |state: State, hash, compacted| {
             let state = state as i32;
-            let response = HashAnswer {
+            let response = HashResponse {
                 state,
                 hash,
                 compacted,

@@ -52,7 +52,7 @@ impl PeerPort {
     }
 
     /// Wraps a response to a peer, with this member's state where the protocol has it.
-    pub(super) fn response(&self, peer: u64, number: u64, body: Response) -> pb::Answer {
+    pub(super) fn response(&self, peer: u64, number: u64, body: Response) -> pb::Response {
         let has_state = match &body {
             Response::Welcome(_) | Response::Pong(_) => true,
             Response::Refused(refused) => refused.reason() != Reason::Malformed,
@@ -66,7 +66,7 @@ impl PeerPort {
             }),
         });
         let body = Some(body);
-        pb::Answer { number, body, state }
+        pb::Response { number, body, state }
     }
 
     pub(super) fn service(&self) -> Result<&Service, pb::Refused> {

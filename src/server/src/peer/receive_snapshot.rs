@@ -42,13 +42,13 @@ pub(super) async fn receive(
     };
     let received = take_in(port, Reader::new(body)).await;
     let body = match received {
-        Ok(vote) => pb::snapshot_answer::Body::Vote(vote),
+        Ok(vote) => pb::snapshot_response::Body::Vote(vote),
         Err(refused) => {
             warn!(?from, reason = refused.text, "failed to receive a snapshot");
-            pb::snapshot_answer::Body::Refused(refused)
+            pb::snapshot_response::Body::Refused(refused)
         }
     };
-    let response = frames::frame(&pb::SnapshotAnswer { body: Some(body) });
+    let response = frames::frame(&pb::SnapshotResponse { body: Some(body) });
     if responses.send_data(response, false).is_ok() {
         let _ = responses.send_trailers(trailers());
     }

@@ -54,7 +54,7 @@ pub(super) struct Responder {
     /// The peer's metrics; `None` until its hello was accepted.
     peer: Option<Arc<Peer>>,
     /// Requests in progress, each with the size of its message.
-    in_flight: FuturesUnordered<BoxFuture<(usize, pb::Answer)>>,
+    in_flight: FuturesUnordered<BoxFuture<(usize, pb::Response)>>,
     in_flight_bytes: usize,
     out: BytesMut,
     ending: bool,
@@ -171,7 +171,7 @@ impl Responder {
         }
     }
 
-    fn queue_response(&mut self, response: &pb::Answer) {
+    fn queue_response(&mut self, response: &pb::Response) {
         if let Some(Response::Refused(refused)) = &response.body
             && !matches!(refused.reason(), Reason::NotReady | Reason::Malformed)
         {

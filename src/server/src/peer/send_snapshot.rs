@@ -12,7 +12,7 @@ use quorate_raft::types::Vote;
 use quorate_runtime::bulk;
 use quorate_runtime::tls::Alpn;
 use quorate_types::Url;
-use quorate_types::proto::quorate::peer::{self as pb, snapshot_answer, snapshot_part::Body};
+use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body, snapshot_response};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -87,7 +87,7 @@ impl SnapshotSender {
                 )));
             }
             let mut responses = Reader::new(response.into_body());
-            match responses.next::<pb::SnapshotAnswer>().await {
+            match responses.next::<pb::SnapshotResponse>().await {
                 Some(Ok(response)) => Ok(response),
                 Some(Err(_)) | None => Err(PeerError::Lost { to }),
             }
@@ -122,7 +122,7 @@ impl SnapshotSender {
         // The reading thread stops by itself when its channel is closed.
         drop(reading);
         match response.body {
-            Some(snapshot_answer::Body::Vote(vote)) => {
+            Some(snapshot_response::Body::Vote(vote)) => {
                 let took_secs = begun.elapsed().as_secs_f64();
                 info!(
                     to = format_args!("{to:x}"),
@@ -132,7 +132,7 @@ impl SnapshotSender {
                 );
                 message::get_vote(Some(vote)).map_err(|_| PeerError::Lost { to })
             }
-            Some(snapshot_answer::Body::Refused(refused)) => Err(PeerError::Refused {
+            Some(snapshot_response::Body::Refused(refused)) => Err(PeerError::Refused {
                 to,
                 reason: refused.reason(),
                 text: refused.text,

@@ -211,7 +211,7 @@ impl Session {
     }
 
     /// Sends the hello, and waits for its response.
-    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Answer, SessionEnd> {
+    pub async fn greet(&mut self, hello: pb::Hello) -> Result<pb::Response, SessionEnd> {
         self.queue_request(Request::Hello(hello));
         std::future::poll_fn(|cx| {
             self.flush()?;
@@ -255,7 +255,7 @@ impl Session {
         }
     }
 
-    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<pb::Answer, SessionEnd>> {
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<pb::Response, SessionEnd>> {
         loop {
             match &mut self.responses {
                 Responses::Waiting(response) => match std::task::ready!(Pin::new(response).poll(cx)) {
@@ -364,7 +364,7 @@ impl Session {
         }
     }
 
-    fn handle_response(&mut self, response: pb::Answer) -> Result<(), SessionEnd> {
+    fn handle_response(&mut self, response: pb::Response) -> Result<(), SessionEnd> {
         let body = response.body.ok_or(SessionEnd::Protocol)?;
         if let Response::Pong(pong) = body {
             // The lineage may have been unknown at the hello, and a copy of this member may have started since.
