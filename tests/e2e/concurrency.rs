@@ -20,8 +20,8 @@ static STATE: Mutex<State> = Mutex::new(State {
 static CHANGED: Condvar = Condvar::new();
 
 thread_local! {
-    /// Number of turns that this thread's test holds. It gets further ones without waiting. Otherwise a test with two
-    /// nodes could deadlock: its second turn would wait for a test that waits for its first.
+    /// Number of permits that this thread's test holds. It gets further ones without waiting. Otherwise a test with two
+    /// nodes could deadlock: its second permit would wait for a test that waits for its first.
     static HELD: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -30,7 +30,7 @@ thread_local! {
 #[derive(Debug)]
 pub struct Permit {
     alone: bool,
-    /// The test already held a turn, and only that one is counted in [`State`].
+    /// The test already held a permit, and only that one is counted in [`State`].
     nested: bool,
 }
 
@@ -48,13 +48,13 @@ pub fn shared() -> Permit {
     Permit { alone: false, nested }
 }
 
-/// Waits until no other test runs. A test must call this first, because two tests that already hold shared turns and
+/// Waits until no other test runs. A test must call this first, because two tests that already hold shared permits and
 /// want to run alone would wait for each other.
 pub fn alone() -> Permit {
     assert_eq!(
         HELD.get(),
         0,
-        "a test must call `alone` before it waits for any other turn"
+        "a test must call `alone` before it waits for any other permit"
     );
     HELD.set(1);
     let mut state = STATE.lock().unwrap_or_else(PoisonError::into_inner);

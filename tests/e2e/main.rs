@@ -32,10 +32,11 @@
 //! - [`cluster`]: faults, leadership, snapshots and slow networks;
 //! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member continues without the others;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
+//! - [`upgrade`]: a rolling upgrade from the last release;
 //! - [`fault_reports`]: metrics and log lines that report faults.
 //!
 //! Every test starts its own nodes on free loopback ports, waits for conditions instead of fixed times, and has a time
-//! limit. Tests that measure time or memory run alone ([`concurrency`]).
+//! limit. Tests that load the machine or measure memory run alone ([`concurrency`]).
 #![allow(clippy::unwrap_used)]
 
 mod auto;

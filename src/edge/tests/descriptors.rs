@@ -1,4 +1,6 @@
 //! Running out of file descriptors. The test has its own process, because the limit applies to the whole process.
+//! It reads `/proc`.
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpStream;

@@ -1,4 +1,6 @@
 //! Memory of idle streams. The test has its own process, because it measures the memory of the whole process.
+//! It reads `/proc`.
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
