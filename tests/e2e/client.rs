@@ -92,7 +92,9 @@ fn a_watch_has_no_gap_when_members_are_killed() {
 fn a_lease_is_kept_while_members_are_killed_and_ends_when_it_is_dropped() {
     let mut cluster = trio();
     let client = client_of(&cluster);
-    let lease = LeaseGrantRequest { id: 7, ttl: 3 };
+    // Longer than three elections in a row.
+    const TTL: i64 = 9;
+    let lease = LeaseGrantRequest { id: 7, ttl: TTL };
     let exists = async |client: &Client| {
         let get = RangeRequest {
             key: "leased".into(),
@@ -109,7 +111,7 @@ fn a_lease_is_kept_while_members_are_killed_and_ends_when_it_is_dropped() {
         };
         client.send(leased).await.unwrap();
         let mut kept = client.keep_alive(7);
-        assert_eq!(timeout(LIMIT, kept.next()).await.unwrap().unwrap().unwrap().ttl, 3);
+        assert_eq!(timeout(LIMIT, kept.next()).await.unwrap().unwrap().unwrap().ttl, TTL);
         kept
     });
     for member in 0..3 {
@@ -118,10 +120,10 @@ fn a_lease_is_kept_while_members_are_killed_and_ends_when_it_is_dropped() {
         cluster[member].restart();
     }
     handle.block_on(async {
-        tokio::time::sleep(Duration::from_secs(4)).await; // longer than the TTL
+        tokio::time::sleep(Duration::from_secs(TTL as u64 + 1)).await;
         assert!(exists(&client).await, "the lease has ended");
         while let Ok(Some(response)) = timeout(Duration::ZERO, kept.next()).await {
-            assert_eq!(response.unwrap().ttl, 3);
+            assert_eq!(response.unwrap().ttl, TTL);
         }
         drop(kept);
         until_async("the lease ends", LIMIT, async || (!exists(&client).await).then_some(())).await;

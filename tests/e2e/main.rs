@@ -48,6 +48,7 @@ mod concurrency;
 mod connections;
 mod corruption;
 mod crash;
+#[cfg(feature = "etcd-client-tests")]
 mod crate_client;
 mod data_dir;
 mod discovery;

@@ -367,10 +367,10 @@ async fn snapshots(lie: &ForgedIdentity) {
     };
     let head = |hello, vote, last| SnapshotHead { hello, vote, last };
     let (hello, term) = (Some(lie.hello), lie.term);
-    let nobody = Hello { from: 7, ..lie.hello };
+    let unknown_member = Hello { from: 7, ..lie.hello };
     for (head, pieces) in [
         (head(None, None, None), 0),
-        (head(Some(nobody), vote(term, true), Some(id(term, 5))), 0),
+        (head(Some(unknown_member), vote(term, true), Some(id(term, 5))), 0),
         (head(hello, vote(term, false), Some(id(term, 5))), 0),
         (head(hello, vote(u64::MAX, true), Some(id(term, 5))), 0),
         (head(hello, vote(term, true), Some(id(term + 1, 5))), 0),

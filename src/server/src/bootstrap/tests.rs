@@ -97,7 +97,7 @@ fn founders_remember_each_other() {
         assert_eq!(again.identity, Identity { boot, ..identity });
         assert_eq!(again.record.origin, origin);
     }
-    assert!(peers.requests.borrow().is_empty(), "a member with data asks nobody");
+    assert!(peers.requests.borrow().is_empty(), "a member with data queries no peer");
 }
 
 #[test]

@@ -234,7 +234,7 @@ def cluster(c):
 
 
 def connections(_):
-    # Nobody answers at this port, and nobody else can take it.
+    # This port refuses connections, and no other process can take it.
     closed = socket.socket()
     closed.bind(("127.0.0.1", 0))
     dead = closed.getsockname()
