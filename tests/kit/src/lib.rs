@@ -43,7 +43,7 @@
 //! cluster.wait_equal();
 //! let fourth = cluster.grow();
 //! cluster.remove(leader);
-//! cluster[leader].wait_end(quorate_kit::cluster::LIMIT);
+//! cluster[leader].wait_exit(quorate_kit::cluster::LIMIT);
 //! ```
 //!
 //! Dropping a node or cluster kills its processes, also while the test panics. If the test process itself is killed,
