@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_kit::wait::until;
 use quorate_kit::{Binary, Config, Node, http, ports, requires};
 use quorate_server::internals::{
-    self as server, Dialer, Error, HttpPeers, InitialMembers, Membership, Prepared, Sources, Start, existing,
-    initial_cluster, system_resolve,
+    self as server, Dialer, Error, HttpPeers, InitialMembers, Membership, Prepared, Sources, Start, initial_cluster,
+    join_existing, system_resolve,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -120,9 +120,9 @@ async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
     (prepared, dir)
 }
 
-async fn find_place(config: &Config) -> Result<existing::JoinInfo, existing::Error> {
+async fn find_place(config: &Config) -> Result<join_existing::JoinInfo, join_existing::Error> {
     let (settings, peers) = (settings(config, Path::new("nowhere")), peers());
-    let find = move || existing::find_own_member(&settings, &system_resolve, &peers, Duration::ZERO);
+    let find = move || join_existing::find_own_member(&settings, &system_resolve, &peers, Duration::ZERO);
     tokio::task::spawn_blocking(find).await.unwrap()
 }
 

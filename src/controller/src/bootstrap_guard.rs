@@ -13,10 +13,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
 
+use crate::facts::Ordinal;
 use crate::kubernetes::{Error, Namespace};
 use crate::objects::{Cluster, names};
 use crate::observe::Resources;
-use crate::world::Ordinal;
 use crate::{layout, ownership};
 
 /// The number of founders of a new StatefulSet. `kept`: the ordinals that have a claim already.

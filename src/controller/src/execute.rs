@@ -14,14 +14,14 @@ use quorate_types::{ClusterId, MemberId};
 use serde_json::json;
 
 use crate::bootstrap_guard;
+use crate::facts::{History, Ordinal, Uid, World};
 use crate::kubernetes::{self, Namespace};
 use crate::members::{self, Member};
 use crate::objects::{config_maps, disruption_budget, names};
-use crate::observe::facts;
+use crate::observe::assemble;
 use crate::observe::{MemberClients, MemberStatuses, Resources};
 use crate::ownership::{self, NameConflict};
 use crate::plan::Action;
-use crate::world::{History, Ordinal, Uid, World};
 
 /// Why an action was not carried out, or may not have been.
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +150,7 @@ impl Executor<'_> {
     async fn record_repair(&self, member: MemberId) -> Result<(), kubernetes::Error> {
         let now = Timestamp::now();
         let before = self.resources.set.annotations().get(names::REPAIRS);
-        let mut repairs: BTreeMap<_, _> = facts::repairs(before.map(String::as_str), now);
+        let mut repairs: BTreeMap<_, _> = assemble::repairs(before.map(String::as_str), now);
         repairs.entry(member).or_insert(now);
         let entries: Vec<_> = repairs.iter().map(|(member, at)| format!("{member}={at:.0}")).collect();
         let patch = json!({ "metadata": { "annotations": { names::REPAIRS: entries.join(",") } } });

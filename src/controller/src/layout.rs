@@ -7,8 +7,8 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Container;
 use kube::ResourceExt as _;
 
+use crate::facts::{Naming, Ordinal, REPLICAS_MAX};
 use crate::objects::names;
-use crate::world::{Naming, Ordinal, REPLICAS_MAX};
 
 /// The variable in the command line that becomes the pod's name.
 const POD_NAME: &str = "$(POD_NAME)";

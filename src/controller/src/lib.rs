@@ -3,11 +3,11 @@
 //!
 //! ```text
 //! run ─► leader_election ─► watch ─► reconcile, one task for each cluster:
-//!                                      observe ─► world ─► plan ─► execute ─► conditions, events
+//!                                      observe ─► facts ─► plan ─► execute ─► conditions, events
 //!                                      └─ kubernetes, members ─────┘
 //! ```
 //!
-//! * [`world`], [`plan`] — the facts, and what to do about them. Pure, and checked by exhaustive search;
+//! * [`facts`], [`plan`] — the facts, and what to do about them. Pure, and checked by exhaustive search;
 //! * [`observe`], [`execute`] — collect the facts, and carry out one action;
 //! * [`crd`], [`objects`], [`apply`], [`pvc_cleanup`] — `QuorateCluster`, and the objects that it stands for;
 //! * [`bootstrap_guard`] — no second cluster beside old volumes; [`ownership`] — no write to the objects of others;
@@ -30,6 +30,7 @@ pub mod conditions;
 pub mod crd;
 pub mod events;
 pub mod execute;
+pub mod facts;
 pub mod health;
 pub mod kubernetes;
 pub mod layout;
@@ -46,6 +47,5 @@ pub mod reconcile;
 pub mod run;
 pub mod secrets;
 pub mod watch;
-pub mod world;
 
 pub use run::main;

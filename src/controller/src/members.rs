@@ -13,7 +13,7 @@ use quorate_types::{ClusterId, MemberId};
 use serde::Deserialize;
 
 pub use self::connection::TlsNetwork;
-use crate::world::{Alarm, ListedMember};
+use crate::facts::{Alarm, ListedMember};
 
 /// How long a member may take to report. One that takes longer counts as unresponsive in this round.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Result};
 use quorate_runtime::metrics::Registry;
 
 use crate::conditions::ClusterCondition;
-use crate::world::{MemberState, World};
+use crate::facts::{MemberState, World};
 
 #[derive(Clone, Debug)]
 pub struct Metrics {

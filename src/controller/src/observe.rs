@@ -2,15 +2,15 @@
 //!
 //! ```text
 //! Kubernetes ─► Resources ──────┐
-//! members ────► MemberStatuses ─┴─► facts::world ─► World
+//! members ────► MemberStatuses ─┴─► assemble::world ─► World
 //! ```
 //!
 //! * [`resources`] — the objects in Kubernetes;
 //! * [`member_status`] — the reports of the members, which are polled concurrently;
 //! * [`lost_volumes`] — which volumes are lost with their Nodes;
-//! * [`facts`] — builds a [`World`](crate::world::World) from both, without I/O.
+//! * [`assemble`] — builds a [`World`](crate::facts::World) from both, without I/O.
 
-pub mod facts;
+pub mod assemble;
 pub mod lost_volumes;
 pub mod member_status;
 pub mod resources;

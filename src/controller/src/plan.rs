@@ -36,7 +36,7 @@ pub use self::action::Action;
 pub use self::conditions::{Condition, ConditionType, conditions};
 
 use self::cluster::{Cluster, State};
-use crate::world::World;
+use crate::facts::World;
 
 type Step = fn(&Cluster<'_>) -> Option<Action>;
 

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use self::plot::{Chart, Series};
 use self::run::{Measurement, Target};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::etcdctl::GlobalFlags;
 use crate::progress::note;
 use crate::{Output, UsageError};

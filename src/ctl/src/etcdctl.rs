@@ -39,7 +39,7 @@ pub use self::global_flags::{GlobalFlags, command_first, prompt_password};
 pub use self::kv::prefix_end;
 pub use self::maintenance::kind;
 use self::output::{Format, Printer, Show};
-use crate::dialect::{Dialect, usage_error};
+use crate::error_style::{Dialect, usage_error};
 use crate::{bool_flags, completion, terminal};
 
 /// The exit codes of etcdctl.

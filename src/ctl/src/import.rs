@@ -14,7 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use quorate_datadir::restore::{self, Input};
 
 use self::flags::GivenFlags;
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::etcdctl::GlobalFlags;
 use crate::new_member::{NewMember, report};
 use crate::{Output, UsageError};

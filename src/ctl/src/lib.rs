@@ -8,12 +8,12 @@
 //! * [`atomic_file`] — replaces a file atomically;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes;
-//! * [`etcdctl`] — the commands of etcd's client; [`copy`] — copies keys between clusters;
+//! * [`etcdctl`] — the commands of etcd's client; [`key_copier`] — copies keys between clusters;
 //! * [`v2`] — the commands of etcdctl's older half, for the v2 API;
 //! * [`etcdutl`] — the program under that name;
 //! * [`help`] — the first page of the help; [`completion`] — shell completions; [`man`] — manual pages;
 //! * [`progress`] — progress bars; [`signals`] — Ctrl-C and SIGTERM;
-//! * [`bool_flags`] — flags that are on or off; [`dialect`] — the wording of errors; [`terminal`] — line widths.
+//! * [`bool_flags`] — flags that are on or off; [`error_style`] — the wording of errors; [`terminal`] — line widths.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
 
@@ -23,12 +23,12 @@ mod atomic_file;
 mod bench;
 mod bool_flags;
 mod completion;
-mod copy;
-mod dialect;
+mod error_style;
 mod etcdctl;
 mod etcdutl;
 mod help;
 mod import;
+mod key_copier;
 mod kubernetes;
 mod man;
 mod new_member;
@@ -55,7 +55,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 use quorate_types::MemberId;
 
-use self::dialect::Dialect;
+use self::error_style::Dialect;
 
 const FAILED: u8 = 1;
 const WRONG_COMMAND_LINE: u8 = 2;
@@ -196,7 +196,7 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
         Err(error) if error.use_stderr() => {
             let text = match error.kind() {
                 ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.render().to_string(),
-                _ => Dialect::Quoratectl.error(&dialect::usage_error(&error)) + "\n",
+                _ => Dialect::Quoratectl.error(&error_style::usage_error(&error)) + "\n",
             };
             // If the message can't be printed, the exit code still reports the error.
             let _ = print(err, &text);

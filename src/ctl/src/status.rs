@@ -11,7 +11,7 @@ use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
 
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::etcdctl::{Failure, GlobalFlags};
 use crate::snapshot::size;
 use crate::v2::client as v2;

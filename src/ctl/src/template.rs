@@ -8,12 +8,12 @@
 //!
 //! * [`confdir`] — confd's TOML files; [`resource`] — updates one file; [`shell`] — check and reload commands;
 //! * [`selection`] — which keys a template sees; [`source`] — reads and watches them in both APIs;
-//! * [`functions`] — what templates can call, with [`datetime`] and [`path`]; [`binary`] — values that are not UTF-8.
+//! * [`functions`] — what templates can call, with [`datetime`] and [`path`]; [`non_utf8`] — values that are not UTF-8.
 
-mod binary;
 mod confdir;
 mod datetime;
 mod functions;
+mod non_utf8;
 mod path;
 mod resource;
 mod selection;
@@ -33,7 +33,7 @@ use self::resource::Resource;
 use self::selection::Selection;
 use self::source::{Api, Source};
 use crate::UsageError;
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::etcdctl::GlobalFlags;
 use crate::progress::note;
 

@@ -19,7 +19,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 
 use self::client::{Client, Error};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::{bool_flags, terminal};
 
 /// The exit codes of etcdctl.

@@ -16,12 +16,12 @@
 //! The inspection comes first and writes nothing, so a directory of another owner or program is refused unchanged.
 
 mod atomic_file;
-mod boot;
+mod boot_counter;
 mod error;
+mod founding_promise;
 mod identity;
 mod lock;
 mod permissions;
-mod promise;
 mod removed_member;
 
 use quorate_types::ClusterId;
@@ -31,10 +31,10 @@ use std::path::{Path, PathBuf};
 
 use permissions::DirKind;
 
-pub use boot::Boot;
+pub use boot_counter::Boot;
 pub use error::Error;
+pub use founding_promise::{Promise, PromisedFounders};
 pub use identity::{History, InitialMembers, Record};
-pub use promise::{Promise, PromisedFounders};
 pub(crate) use removed_member::MARK as REMOVED;
 
 /// The lock file in the log's directory. Its name differs from the data directory's lock, because `--wal-dir` may name
@@ -280,12 +280,12 @@ impl DataDir {
 
     /// The promise of this member to other founders; `None` if it has made none.
     pub fn promise(&self) -> Result<Option<Promise>, Error> {
-        promise::read(&self.paths.promise)
+        founding_promise::read(&self.paths.promise)
     }
 
     /// Writes the promise durably. Only then may other members learn of it.
     pub fn write_promise(&self, promise: &Promise) -> Result<(), Error> {
-        promise::write(&self.paths.promise, promise)
+        founding_promise::write(&self.paths.promise, promise)
     }
 
     /// Removes the promise, which has no meaning once the member has an identity.
@@ -362,12 +362,12 @@ impl DataDir {
 
     /// Whether the file with the number of starts can be read. Reads only.
     pub fn has_boot(root: &Path) -> bool {
-        boot::is_readable(&Paths::new(root, None).boot)
+        boot_counter::is_readable(&Paths::new(root, None).boot)
     }
 
     /// Recreates the file with the number of starts.
     pub fn recreate_boot(root: &Path) -> Result<(), Error> {
-        boot::recreate(&Paths::new(root, None).boot)
+        boot_counter::recreate(&Paths::new(root, None).boot)
     }
 
     /// Store and log of a member, also if they are corrupt.
@@ -410,7 +410,7 @@ impl DataDir {
     /// Counts this start durably, before the member sends anything to its peers.
     /// `again`: the file with the count must exist, because an earlier start wrote it.
     pub fn count_boot(&self, again: bool) -> Result<Boot, Error> {
-        boot::count(&self.paths.boot, again)
+        boot_counter::count(&self.paths.boot, again)
     }
 
     /// Records durably that the log exists. From then on a start without the log is refused.

@@ -10,7 +10,7 @@ use quorate_types::{ClusterId, MemberId};
 
 use super::addresses::{Addresses, Difference, Resolve};
 use quorate_types::Url;
-use quorate_types::founding::{cluster_id, member_id};
+use quorate_types::id_derivation::{cluster_id, member_id};
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {

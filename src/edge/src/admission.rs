@@ -12,7 +12,8 @@
 //! path. A caller is anonymous until the entry point has authenticated it.
 //!
 //! * `connection`, `ticket`, `upload`, `decoded_size` — the steps above;
-//! * `overhead` — the memory of connections and open requests; `meter`, `queue` — budgets that refuse, and that wait;
+//! * `overhead` — the memory of connections and open requests; `refusing_budget`, `waiting_budget` — budgets that
+//!   refuse, and that wait;
 //! * `refusal` — the causes, and their texts.
 //!
 //! Invariants: a request waits for memory at most once, and the requests that it waits for never wait for memory. A
@@ -20,33 +21,33 @@
 
 mod connection;
 mod decoded_size;
-mod meter;
 mod overhead;
-mod queue;
 mod refusal;
+mod refusing_budget;
 #[cfg(test)]
 mod tests;
 mod ticket;
 mod upload;
+mod waiting_budget;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_runtime::memory::{Limit, Plan, Source};
+use quorate_runtime::memory_plan::{Limit, Plan, Source};
 use tokio::time::Instant;
 
 pub use self::connection::{Connection, ResponseMemory};
-pub use self::meter::Charge;
 pub use self::refusal::{Cause, Refusal};
+pub use self::refusing_budget::Charge;
 pub use self::ticket::Ticket;
 pub use self::upload::Received;
 pub(crate) use self::upload::{Upload, WAITING_MAX};
 
 use self::connection::Registry;
-use self::meter::Meter;
 use self::overhead::Overhead;
-use self::queue::Queue;
+use self::refusing_budget::Meter;
+use self::waiting_budget::Queue;
 
 /// Longest body or message of an anonymous caller. Logins and entries of the discovery service are much shorter.
 pub const ANONYMOUS_BYTES_MAX: usize = 64 << 10;

@@ -22,8 +22,8 @@
 //!   responses;
 //! * `plain_http` — the other requests on the same connections;
 //! * `framing`, `gzip` — request messages;
-//! * `cork`, `frame_tracker`, `authority`, `keepalive`, `rapid_reset` — bytes to and from the socket, and protection
-//!   against abuse.
+//! * `write_coalescing`, `frame_tracker`, `authority`, `keepalive`, `rapid_reset` — bytes to and from the socket, and
+//!   protection against abuse.
 //!
 //! Invariants: when a client abandons a call, its handler is dropped. A message that is too long is refused by its
 //! length prefix, before it is buffered. The memory that a connection holds for a client that does not read is bounded,
@@ -42,7 +42,6 @@ pub(crate) mod authority;
 mod call_metrics;
 pub mod connection;
 mod connection_state;
-mod cork;
 mod frame_tracker;
 mod framing;
 mod gzip;
@@ -53,6 +52,7 @@ mod rapid_reset;
 mod send;
 mod trailers;
 mod unary;
+mod write_coalescing;
 
 use std::future::Future;
 use std::time::Duration;

@@ -6,8 +6,9 @@
 //! membership  2 · configs: count u32 · each: count u32, ids u64… · all nodes: count u32, ids u64…
 //! newer batch 3 · level u8 · term u64 · time i64 · origin u64 · boot u64 · sequence u64 · commands
 //! ```
-//! A newer batch has commands that members of the first release can't apply (see [`crate::levels`]). They refuse it
-//! before it gets into their log. Term and time are the leader's stamp (see [`crate::v2_clock`]); both are 0 before.
+//! A newer batch has commands that members of the first release can't apply (see [`crate::feature_levels`]). They
+//! refuse it before it gets into their log. Term and time are the leader's stamp (see [`crate::v2_clock`]); both are 0
+//! before.
 //!
 //! A batch is built in place behind its head. So the bytes that the commands were encoded into are also the bytes in
 //! the log and on the way to the peers.

@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use quorate_types::{ClusterId, MemberId};
 
 /// A member without data.
@@ -44,7 +44,7 @@ impl Newcomer {
     pub fn founds(&self) -> Option<&FounderList> {
         let is_bound = self.expected.is_some();
         #[cfg(feature = "planted")]
-        let is_bound = is_bound && !planted::is(Bug::ExpectedIdIgnored);
+        let is_bound = is_bound && !planted_bugs::is(Bug::ExpectedIdIgnored);
         self.list.as_ref().filter(|_| !is_bound)
     }
 }
@@ -121,7 +121,7 @@ pub enum Verdict {
 /// there are.
 pub fn is_complete_list(named: usize, size: usize) -> bool {
     #[cfg(feature = "planted")]
-    if planted::is(Bug::FoundedFromPartialResponse) {
+    if planted_bugs::is(Bug::FoundedFromPartialResponse) {
         return named <= size;
     }
     named == size
@@ -164,7 +164,7 @@ pub fn decide(own: &Newcomer, probes: &[Probe]) -> Verdict {
         reasons.extend(refusal);
     }
     #[cfg(feature = "planted")]
-    if planted::is(Bug::FoundedByQuorum) && reasons.len() <= (list.founders.len() - 1) / 2 {
+    if planted_bugs::is(Bug::FoundedByQuorum) && reasons.len() <= (list.founders.len() - 1) / 2 {
         reasons.clear();
     }
     if reasons.is_empty() {

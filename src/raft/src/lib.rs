@@ -12,7 +12,7 @@
 //!
 //! * [`node`] — starts and stops all parts, runs the background tasks, and handles peers' requests;
 //! * [`offline`] — applies the log of a stopped member without raft;
-//! * [`barrier`] — ReadIndex: the log position that a linearizable read must wait for;
+//! * [`read_index`] — ReadIndex: the log position that a linearizable read must wait for;
 //! * `handle` — the handle to openraft's core;
 //! * [`state_machine`] — applies entries; [`observer`] — reports them, for metrics;
 //! * [`proposer`] — batches commands, sends them to the leader, and delivers their outcomes;
@@ -21,22 +21,20 @@
 //! * [`types`] — the type parameters: batches as entries, member ids as node ids, one leader per term;
 //! * `v2_clock` — the clock of the v2 keys; [`lessor`] — the deadlines of leases. The leader keeps both;
 //! * [`batch`] — the entry payload, encoded once for log and peers;
-//! * `levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
-//! * `election_timings` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
+//! * `feature_levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
+//! * `vote_latencies` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
 //! * [`founding`] — whether a member without data founds a cluster, joins one, or waits;
 //! * [`leadership`] — the leader, as this member knows it;
 //! * [`runtime`] — tokio, or a simulation in tests.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod barrier;
 pub mod batch;
-mod election_timings;
+mod feature_levels;
 pub mod founding;
 mod handle;
 pub mod leadership;
 pub mod lessor;
-mod levels;
 mod log_space;
 pub mod log_store;
 pub mod node;
@@ -44,12 +42,14 @@ pub mod observer;
 pub mod offline;
 pub mod peer;
 pub mod proposer;
+pub mod read_index;
 pub mod runtime;
 pub mod snapshot;
 pub mod sole_voter;
 pub mod state_machine;
 pub mod types;
 mod v2_clock;
+mod vote_latencies;
 
 pub use node::{LeaseError, Node, Options, RaftStatus, StartError};
 pub use observer::Observer;

@@ -3,14 +3,14 @@
 
 mod byte_marks;
 mod flushed;
+mod force_new_cluster;
 mod pending_syncs;
-mod recovery;
 mod voted_term;
 
 use crate::batch;
-use crate::election_timings::ElectionTimings;
 use crate::sole_voter::SoleVoter;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
+use crate::vote_latencies::ElectionTimings;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, stream};
 use openraft::entry::RaftEntry;
@@ -19,7 +19,7 @@ use openraft::vote::leader_id_std::LeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use quorate_wal::{LogPos, Wal};
 use std::fmt::Debug;
 use std::io;
@@ -32,8 +32,8 @@ use tokio::time::Instant;
 
 use byte_marks::ByteMarks;
 pub use flushed::Flushed;
+pub use force_new_cluster::{begin_after, force_sole_voter};
 use pending_syncs::PendingSyncs;
-pub use recovery::{begin_after, force_sole_voter};
 pub use voted_term::VotedTerm;
 
 /// Entries are read in pieces of about this many bytes, both for apply after a restart and for slow followers, so that
@@ -289,7 +289,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.wal.save_vote(encode_vote(vote), done);
         #[cfg(feature = "planted")]
-        if planted::is(Bug::VoteBeforeSync) {
+        if planted_bugs::is(Bug::VoteBeforeSync) {
             self.timings.vote_synced();
             return Ok(());
         }
@@ -346,7 +346,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.syncs.begin();
         #[cfg(feature = "planted")]
-        let callback = match planted::is(Bug::AckBeforeSync) {
+        let callback = match planted_bugs::is(Bug::AckBeforeSync) {
             true => {
                 callback.io_completed(Ok(()));
                 IOFlushed::noop()

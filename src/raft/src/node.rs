@@ -4,23 +4,26 @@
 //!
 //! * [`start`] — opens the parts and recovers; [`stop`] — stops the node within a time limit;
 //! * [`stop_order`] — lets voters stop one after another;
-//! * [`service`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
-//! * [`election`] — the election timeout;
+//! * [`peer_requests`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
+//! * [`election_timer`] — the election timeout;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
 //! * [`leader_transfer`] — transfers leadership; [`disk_stall`] does so when the leader's disk hangs,
 //!   [`unreachable_leader`] when most voters can't connect to the leader;
 //! * [`quorum_warnings`] — logs when and why no write can commit;
-//! * [`membership`] — makes raft's voters follow the members table; [`progress`] — how far other members' logs are;
-//! * [`level_raise`] — raises the cluster's feature level;
+//! * [`membership`] — makes raft's voters follow the members table; [`follower_progress`] — how far other members' logs
+//!   are;
+//! * [`feature_level_raise`] — raises the cluster's feature level;
 //! * [`hash`] — hashes of members' data; [`resync`] — a copy of the leader's data for a quarantined member;
 //! * [`leases`] — renewal and remaining time of leases; [`leadership_check`] — confirms that this member still leads;
 //! * [`lease_expiry`] — revokes expired leases; [`lease_checkpoints`] — saves the remaining time of long ones;
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
-//! * [`purge`] — purges the log.
+//! * [`log_purge`] — purges the log.
 
 mod append_entries;
 mod disk_stall;
-mod election;
+mod election_timer;
+mod feature_level_raise;
+mod follower_progress;
 mod hash;
 mod leader_tracking;
 mod leader_transfer;
@@ -28,26 +31,22 @@ mod leadership_check;
 mod lease_checkpoints;
 mod lease_expiry;
 mod leases;
-mod level_raise;
+mod log_purge;
 mod membership;
-mod progress;
-mod purge;
+pub mod peer_requests;
 mod quorum_warnings;
 pub mod resync;
-pub mod service;
 mod start;
 mod stop;
 mod stop_order;
 mod unreachable_leader;
 mod v2_ticks;
 
-use self::service::Service;
-use crate::barrier::Barrier;
-use crate::election_timings::ElectionTimings;
+use self::peer_requests::Service;
+use crate::feature_levels::Levels;
 use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, LeadershipWatch};
 use crate::lessor::{Clock, Lessor};
-use crate::levels::Levels;
 use crate::log_store::{Flushed, VotedTerm};
 use crate::observer::Observer;
 use crate::peer::Network;
@@ -55,10 +54,12 @@ use crate::peer::clocks::Clocks;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
 use crate::proposer::{ProposeError, Proposer};
+use crate::read_index::Barrier;
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
 use crate::types::position;
 use crate::v2_clock::V2Clock;
+use crate::vote_latencies::ElectionTimings;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_store::Store;

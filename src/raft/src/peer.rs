@@ -1,8 +1,8 @@
-//! Messages between members, and their sending side. [`node::service`](crate::node::service) receives them.
+//! Messages between members, and their sending side. [`node::peer_requests`](crate::node::peer_requests) receives them.
 //!
 //! ```text
-//!   openraft ── network ──► Request ──┐                        ┌──► service ──► openraft, proposer, barrier, lessor
-//!   proposer, barrier, leases ────────┴── Network (a trait) ───┘
+//!   openraft ── network ──► Request ──┐                 ┌──► peer_requests ──► openraft, proposer, read_index, lessor
+//!   proposer, read_index, leases ─────┴ Network (trait) ┘
 //!                                         real: gRPC over TLS; in tests: in memory, with faults
 //! ```
 //!

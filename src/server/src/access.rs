@@ -8,7 +8,7 @@
 //!
 //! * [`users`] — identifies the caller; [`tokens`], [`passwords`], [`sessions`];
 //! * `authentication` — whether a caller is known, before its request is read;
-//! * [`recovery`] — logins without a quorum;
+//! * [`login_without_quorum`] — logins without a quorum;
 //! * [`background`] — tasks that run while the member serves;
 //! * `requirements` — the requirement of each method, in one table;
 //! * `key_ranges` — the key ranges that a request reads and writes;
@@ -25,8 +25,8 @@
 mod authentication;
 pub mod background;
 mod key_ranges;
+pub mod login_without_quorum;
 mod passwords;
-pub mod recovery;
 mod requirements;
 mod sessions;
 #[cfg(test)]

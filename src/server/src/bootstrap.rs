@@ -11,8 +11,8 @@
 //!
 //! * [`founders`] — chooses where the founding members are listed; [`srv`] — in DNS; [`discovery`] — at a discovery
 //!   service;
-//! * [`already_running`] — checks that the cluster is not running yet; [`existing`] — finds this member in a running
-//!   cluster;
+//! * [`already_running`] — checks that the cluster is not running yet; [`join_existing`] — finds this member in a
+//!   running cluster;
 //! * [`auto`] — finds out whether this member founds or joins;
 //! * [`startup_status`] — the member's status meanwhile;
 //! * [`peers`] — requests to other members.
@@ -20,8 +20,8 @@
 pub mod already_running;
 pub mod auto;
 pub mod discovery;
-pub mod existing;
 mod founders;
+pub mod join_existing;
 #[cfg(test)]
 mod mock_peers;
 pub mod peers;
@@ -54,7 +54,7 @@ pub enum Error {
     #[error(transparent)]
     Running(#[from] already_running::Error),
     #[error(transparent)]
-    Existing(#[from] existing::Error),
+    Existing(#[from] join_existing::Error),
     #[error(
         "--expect-cluster-id={expected}, but {found}: correct the flag, or give this member the data directory of that \
          cluster"
@@ -255,7 +255,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
             )
         }
         ClusterState::Existing => {
-            let joined = existing::join(config, resolve, peers, resolve_timeout)?;
+            let joined = join_existing::join(config, resolve, peers, resolve_timeout)?;
             let cluster = joined.membership.cluster;
             expect(config, cluster, || {
                 format!("{} is a member of cluster {cluster}", joined.by)
@@ -281,7 +281,7 @@ fn decide(config: &Config, sources: &Sources<'_>) -> Result<Record, Error> {
 /// Logs what to do about the errors whose etcd text does not say it.
 fn advise(error: &Error) {
     if let Error::Running(already_running::Error::AlreadyBootstrapped(id))
-    | Error::Existing(existing::Error::AlreadyBootstrapped(id)) = error
+    | Error::Existing(join_existing::Error::AlreadyBootstrapped(id)) = error
     {
         warn!(
             "member-id" = %id,

@@ -15,13 +15,13 @@
 
 mod args;
 mod auth_token;
-mod build;
-mod compaction;
+mod auto_compaction_flags;
 mod exit;
+mod experimental_flags;
 mod feature_gates;
 mod file;
 mod flags;
-mod renamed;
+mod from_settings;
 mod settings;
 mod start_record;
 mod timeouts;
@@ -36,11 +36,11 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::telemetry::{self, Level, Record};
+use quorate_runtime::logging::{self, Level, Record};
 use quorate_runtime::tls::TlsVersion;
 
 pub use auth_token::{AuthToken, Jwt, SignMethod};
-pub use compaction::AutoCompaction;
+pub use auto_compaction_flags::AutoCompaction;
 pub use exit::Exit;
 pub use feature_gates::{
     COMPACT_HASH_CHECK, Gates, INITIAL_CORRUPT_CHECK, SET_MEMBER_LOCAL_ADDR, STOP_GRPC_SERVICE_ON_DEFRAG,
@@ -248,7 +248,7 @@ pub struct Config {
     /// `--metrics`
     pub metrics: MetricsLevel,
     /// `--log-level`, `--log-format`, `--log-outputs`, `--enable-log-rotation`, `--log-rotation-config-json`
-    pub log: telemetry::Options,
+    pub log: logging::Options,
 }
 
 impl Config {
@@ -380,13 +380,13 @@ pub fn load(
                     let text = "the configuration file has unknown keys; they are ignored";
                     notices.push(Record::new(Level::Warn, text).field("keys", unknown));
                 }
-                renamed::apply(&mut settings, &mut notices);
-                build::config(&settings, settings::Mode::File, &mut notices)
+                experimental_flags::apply(&mut settings, &mut notices);
+                from_settings::config(&settings, settings::Mode::File, &mut notices)
             })
         }
         None => args::read_env(&mut settings, &env, &mut notices).and_then(|()| {
-            renamed::apply(&mut settings, &mut notices);
-            build::config(&settings, settings::Mode::Flags, &mut notices)
+            experimental_flags::apply(&mut settings, &mut notices);
+            from_settings::config(&settings, settings::Mode::Flags, &mut notices)
         }),
     };
     notices.push(running(&words));

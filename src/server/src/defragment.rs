@@ -4,7 +4,7 @@
 //! file's size with the quota. After a defragmentation the two sizes agree again.
 
 use crate::member::Member;
-use quorate_runtime::bulk;
+use quorate_runtime::background_thread;
 use quorate_store::backend::Sizes;
 use quorate_types::{Error, Status};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ async fn run(member: &Arc<Member>, serving: bool) -> Result<(), Status> {
             done
         }
     };
-    let done = bulk::spawn("defragment", work).await;
+    let done = background_thread::spawn("defragment", work).await;
     Ok(done.map_err(|_| Status::from(Error::Stopped))??)
 }
 

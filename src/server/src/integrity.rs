@@ -39,7 +39,7 @@ impl OwnHashes {
     /// Reads all data, on a thread that gives way to requests.
     async fn now(member: &Arc<Member>) -> anyhow::Result<Self> {
         let store = member.store.clone();
-        let hashed = quorate_runtime::bulk::spawn("hash", move || store.hash_kv(0)).await;
+        let hashed = quorate_runtime::background_thread::spawn("hash", move || store.hash_kv(0)).await;
         let kv = hashed.map_err(anyhow::Error::new).and_then(|hashed| Ok(hashed?))?;
         let (v2_index, v2_sum) = member
             .store

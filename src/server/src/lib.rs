@@ -9,8 +9,8 @@
 //! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `lineage` — which history of writes this member belongs to;
-//! * `reconfigure` — changes of the cluster's membership;
-//! * `compactor` — automatic compaction; `defragment` — defragmentation, on request and automatic;
+//! * `member_changes` — changes of the cluster's membership;
+//! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `quota` — refuses writes beyond the quotas of backend and memory;
 //! * `peer` — connections to and from other members;
 //! * `tls` — certificates and settings for listeners and outgoing connections;
@@ -20,18 +20,18 @@
 
 mod access;
 mod api;
+mod auto_compaction;
 mod bootstrap;
-mod compactor;
 mod config;
 mod defragment;
 mod entrypoint;
 mod integrity;
 mod lineage;
 mod member;
+mod member_changes;
 mod metrics;
 mod peer;
 mod quota;
-mod reconfigure;
 mod request_limits;
 mod run;
 mod tls;
@@ -54,11 +54,11 @@ pub mod internals {
     pub use crate::api::ops;
     pub use crate::bootstrap::peers::http::HttpPeers;
     pub use crate::bootstrap::peers::{Failure, Membership, Peers, Reply};
-    pub use crate::bootstrap::{Error, Prepared, Sources, Start, existing, prepare};
+    pub use crate::bootstrap::{Error, Prepared, Sources, Start, join_existing, prepare};
     pub use crate::config::{Config, load};
     pub use crate::metrics::peers::Peers as PeerMetrics;
     pub use crate::peer::dial::{Dialer, PeerStream, Resolver};
-    pub use crate::peer::port::PeerPort;
+    pub use crate::peer::incoming_state::PeerPort;
     pub use crate::tls::peer_listeners;
     pub use quorate_datadir::InitialMembers;
     pub use quorate_datadir::addresses::system_resolve;

@@ -3,16 +3,16 @@
 
 use crate::access::users::Users;
 use crate::bootstrap::Identity;
-use crate::metrics::counts::Counts;
+use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
 use crate::quota::memory::{MemoryQuota, Reservation};
 use crate::request_limits::RequestLimits;
-use quorate_raft::barrier::BarrierError;
+use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
-use quorate_runtime::budget::Budget;
-use quorate_runtime::memory::Plan;
-use quorate_runtime::pause;
+use quorate_runtime::memory_budget::Budget;
+use quorate_runtime::memory_plan::Plan;
+use quorate_runtime::pause_detection;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::quorate::ClusterInit;
@@ -37,7 +37,11 @@ fn refused(error: ProposeError) -> Error {
 
 /// Refuses a request that may have waited through a long pause of this process. [`Member::propose`] checks again.
 pub fn refuse_if_stale() -> Result<(), Error> {
-    if pause::is_stale() { Err(Error::Timeout) } else { Ok(()) }
+    if pause_detection::is_stale() {
+        Err(Error::Timeout)
+    } else {
+        Ok(())
+    }
 }
 
 /// Memory that a pending command takes besides its own bytes: its call, its waiter and its place in a batch.
@@ -164,7 +168,9 @@ impl Member {
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
             let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
-            self.node.propose_for(principal, command, pause::is_stale).await
+            self.node
+                .propose_for(principal, command, pause_detection::is_stale)
+                .await
         };
         let result = tokio::time::timeout(self.limits.request_timeout, proposed).await;
         let error = match result {

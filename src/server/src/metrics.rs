@@ -4,20 +4,21 @@
 //! * [`disk`] — log and backend, counted on the threads that write them;
 //! * [`rpc`] — clients' calls and bytes, by method;
 //! * [`requests`] — requests in progress, their outcomes and durations;
-//! * [`counts`] — operations on the store, and messages on streams;
-//! * [`applied`] — commands that were applied;
-//! * [`timed`] — histograms labelled by kind and success;
+//! * [`operation_counts`] — operations on the store, and messages on streams;
+//! * [`applied_commands`] — commands that were applied;
+//! * [`labelled_histogram`] — histograms labelled by kind and success;
 //! * [`peers`] — links to other members, their traffic, snapshots and heartbeats;
 //! * [`tls`] — this member's certificates;
-//! * [`log`] — log lines that were dropped;
+//! * [`dropped_log_lines`] — log lines that were dropped;
 //! * [`placeholders`] — metrics of etcd's components that do not exist here. Dashboards expect them, so they are
 //!   present and zero.
 
 pub mod admission;
-pub mod applied;
-pub mod counts;
+pub mod applied_commands;
 pub mod disk;
-pub mod log;
+pub mod dropped_log_lines;
+pub mod labelled_histogram;
+pub mod operation_counts;
 pub mod peers;
 pub mod placeholders;
 pub mod raft;
@@ -25,7 +26,6 @@ pub mod replication;
 pub mod requests;
 pub mod rpc;
 pub mod store;
-pub mod timed;
 pub mod tls;
 pub mod versions;
 pub mod watch;

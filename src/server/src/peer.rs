@@ -7,27 +7,27 @@
 //!
 //! * [`dial`] — opens every connection to a peer;
 //! * [`link`] — keeps links to all other members open: the network that consensus uses;
-//! * [`lane`] — one lane of a link, on the requesting side; `session` — one connection of a lane;
+//! * [`outgoing_lane`] — one lane of a link, on the requesting side; `outgoing_connection` — one connection of a lane;
 //! * [`handshake`] — what members compare before they exchange votes or entries, and what follows from a refusal;
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot; `snapshot_slot` — one at a time;
-//! * `serve` — an incoming connection; `responder` — one stream of it; [`port`] — their shared state;
-//! * [`reverse`], `offers` — requests on connections that the responding member opened;
+//! * `serve` — an incoming connection; `responder` — one stream of it; [`incoming_state`] — their shared state;
+//! * [`reverse_requests`], `reverse_streams` — requests on connections that the responding member opened;
 //! * [`local_member`] — the ids that this member sends in its hello;
 //! * `protocol` — paths and headers of the calls; [`frames`] — messages on an HTTP/2 stream.
 
 pub mod dial;
 pub mod frames;
 pub mod handshake;
-pub mod lane;
+pub mod incoming_state;
 pub mod link;
 pub mod local_member;
-mod offers;
-pub mod port;
+mod outgoing_connection;
+pub mod outgoing_lane;
 mod protocol;
 pub mod receive_snapshot;
 mod responder;
-pub mod reverse;
+pub mod reverse_requests;
+mod reverse_streams;
 pub mod send_snapshot;
 mod serve;
-mod session;
 mod snapshot_slot;

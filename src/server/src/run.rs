@@ -9,9 +9,11 @@
 //!
 //! No file is written before all settings are known to be valid.
 //!
-//! * [`bind`], [`open`], [`serve`], [`shutdown`] — the four steps; [`events`], [`failure`] — what ends them;
+//! * [`start_frontend`], [`start_member`], [`serve`], [`shutdown`] — the four steps; [`stop_signals`], [`failure`] —
+//!   what ends them;
 //! * [`observers`] — registers the metrics;
-//! * [`start`] — opens the files and starts consensus; [`opening`] — handles a stop while the files are being opened;
+//! * [`start_consensus`] — opens the files and starts consensus; [`pending_open`] — handles a stop while the files are
+//!   being opened;
 //! * [`bootstrap_client`] — the requests of a member before it has data;
 //! * [`publish`] — publishes this member to the cluster;
 //! * [`watch_hub`] — starts the watch hub, drives its timers and logs its errors;
@@ -22,23 +24,23 @@
 //!   and one with corrupt data without opening them;
 //! * [`force_new_cluster`] — lets one surviving member continue alone.
 
-mod bind;
 mod bootstrap_client;
 mod connection_limits;
 mod descriptors;
-mod events;
 mod failure;
 mod force_new_cluster;
 mod observers;
-mod open;
-mod opening;
+mod pending_open;
 mod ports;
 mod publish;
 mod reclaim_memory;
 mod reexec;
 mod serve;
 mod shutdown;
-mod start;
+mod start_consensus;
+mod start_frontend;
+mod start_member;
+mod stop_signals;
 mod stop_wait;
 mod systemd;
 mod watch_hub;
@@ -46,18 +48,18 @@ mod watch_hub;
 use crate::config::{self, ClusterState, Config, Exit, Loaded};
 use crate::integrity::quarantine;
 use anyhow::Context;
-use events::{Events, StopReason};
 use failure::Failure;
-use opening::Opening;
+use pending_open::Opening;
 use quorate_datadir::{DataDir, OpenError};
 use quorate_runtime::error_chain::with_causes;
-use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};
+use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Level, Record, Telemetry};
 use reexec::StopSignal;
 use shutdown::CLOSE_TIMEOUT;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use stop_signals::{Events, StopReason};
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
 
@@ -133,7 +135,7 @@ fn run(
     opening: &Arc<Opening>,
     stop_signal: &StopSignal,
 ) -> Result<StopReason, Failure> {
-    let limit = quorate_runtime::memory::Limit::find(config.memory_limit.map(|limit| limit.0));
+    let limit = quorate_runtime::memory_plan::Limit::find(config.memory_limit.map(|limit| limit.0));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("serve")
         .on_thread_park(move || reclaim_memory::when_idle(limit))
@@ -157,10 +159,10 @@ fn start(
     let _in_runtime = runtime.enter();
     let mut events = Events::new()?;
     stop_signal.watch(&Events::SIGNALS).context("catch signals")?;
-    let (frontend, starting) = bind::bind(config, telemetry, events.reporter.clone())?;
+    let (frontend, starting) = start_frontend::bind(config, telemetry, events.reporter.clone())?;
     let opened = runtime.block_on(async {
         tokio::select! {
-            opened = open::open(config, &frontend, starting, opening.clone()) => opened,
+            opened = start_member::open(config, &frontend, starting, opening.clone()) => opened,
             ended = events.next() => Ok(ControlFlow::Break(ended)),
         }
     });

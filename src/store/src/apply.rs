@@ -5,13 +5,14 @@
 //! * [`txn`] — transactions: plan, check, execute;
 //! * [`response_limit`] — limits the size of responses, before anything runs;
 //! * [`response_values`] — reads the old values that responses need, after the locks are released;
-//! * [`compaction`] — removes compacted versions in slices between the entries; [`removal`] — the order of removal.
+//! * [`compaction_slices`] — removes compacted versions in slices between the entries; [`compacted_rows`] — the order
+//!   of removal.
 //!
 //! Invariant: an entry's rows, records, revision and position are in one [`Change`], so a crash can't separate them.
 
-pub(crate) mod compaction;
+mod compacted_rows;
+pub(crate) mod compaction_slices;
 mod entry;
-mod removal;
 mod response_limit;
 mod response_values;
 mod txn;
@@ -22,7 +23,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use self::compaction::Walk;
+use self::compaction_slices::Walk;
 use self::entry::{Compaction, Step};
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
 use crate::command::{Commands, Outcome};
@@ -30,12 +31,12 @@ use crate::error::Error;
 use crate::event::EventSink;
 use crate::mvcc::SLICE_KEYS;
 #[cfg(feature = "planted")]
-use crate::planted::{self, Bug};
-use crate::state::compaction::Progress;
+use crate::planted_bugs::{self, Bug};
+use crate::state::compaction_progress::Progress;
 use crate::state::load::{RAFT_MEMBERSHIP_RECORD, Restored};
 use crate::state::receive_snapshot::Received;
 use crate::state::{Root, Shared};
-use crate::tables::origins::Origin;
+use crate::tables::batch_dedup::Origin;
 
 /// The single writer. Its owner applies entries in order, each once. After an error it refuses further entries; the
 /// process should exit, and replay the log at the next start.
@@ -78,7 +79,7 @@ impl Applier {
             unloaded: None,
         }));
         let worker = match background {
-            true => Some(compaction::spawn(writer.clone())?),
+            true => Some(compaction_slices::spawn(writer.clone())?),
             false => None,
         };
         Ok(Self { writer, worker })
@@ -142,7 +143,8 @@ impl Applier {
         Ok(())
     }
 
-    /// The reason why an outcome since the last call was [`quorate_types::Error::ResponseUnreadable`], if there was one.
+    /// The reason why an outcome since the last call was [`quorate_types::Error::ResponseUnreadable`], if there was
+    /// one.
     pub fn take_unread(&mut self) -> Option<Error> {
         self.writer.lock().unread.take()
     }
@@ -252,7 +254,7 @@ impl Writer {
         let mut step = Step::new(&shared, entry.term, has_waiter);
         let fresh = step.begin(origin, time);
         #[cfg(feature = "planted")]
-        let fresh = fresh || planted::is(Bug::ExecutedTwice);
+        let fresh = fresh || planted_bugs::is(Bug::ExecutedTwice);
         if fresh {
             for (principal, command) in commands {
                 out.push(step.run(&principal, command)?);
@@ -264,7 +266,7 @@ impl Writer {
             shared.learners.store(Arc::new(learners));
         }
         #[cfg(feature = "planted")]
-        if planted::is(Bug::AppliedOutsideCommit) {
+        if planted_bugs::is(Bug::AppliedOutsideCommit) {
             self.push_without_revision(entry, Vec::new(), Vec::new())?;
         }
         shared.backend.push(Change {
@@ -372,7 +374,7 @@ impl Writer {
         self.shared.compaction.restart(wanted);
         old.backend.retire();
         #[cfg(feature = "planted")]
-        if planted::is(Bug::InstallWithoutResync) {
+        if planted_bugs::is(Bug::InstallWithoutResync) {
             return Ok(());
         }
         if old.users() != self.shared.users() {

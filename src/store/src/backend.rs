@@ -67,7 +67,7 @@ pub(crate) use self::snapshot_format::StreamRow;
 pub(crate) use self::snapshot_import::{Import, OnRows};
 use self::view::InUse;
 pub use self::view::View;
-use crate::work::OnWork;
+use crate::simulation_hooks::OnWork;
 
 impl Options {
     /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the

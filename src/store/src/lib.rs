@@ -10,9 +10,11 @@
 //! * [`command`] — the content of a log entry: commands, their encoding, their outcomes, their kinds; [`validate`] —
 //!   checks of a request before it is proposed;
 //! * [`tables`] — replicated state beside the keys: leases, members, alarms, origins of batches;
+//! * [`lease_ttl`] — the limits of the TTL of a lease;
 //! * [`mvcc`] — the index of all versions of all keys;
 //! * [`backend`] — the durable store below all of it: one file, one writer, and consistent views for readers;
-//! * [`event`] — changes in the form in which watchers get them; [`error`]; [`work`] and [`yielding`], for threads.
+//! * [`event`] — changes in the form in which watchers get them; [`error`]; [`simulation_hooks`] and [`yielding`], for
+//!   threads.
 //!
 //! The feature `testing` adds two things for simulations: `testing`, disks in memory that fail on demand, and
 //! `Store::open_stepped`, a store without threads.
@@ -24,9 +26,11 @@ pub mod backend;
 pub mod command;
 pub mod error;
 pub mod event;
+pub mod lease_ttl;
 pub mod mvcc;
 #[cfg(feature = "planted")]
-pub mod planted;
+pub mod planted_bugs;
+mod simulation_hooks;
 mod state;
 #[cfg(any(test, feature = "testing"))]
 mod stepper;
@@ -36,7 +40,6 @@ pub mod tables;
 pub mod testing;
 pub mod validate;
 pub mod watch;
-mod work;
 mod yielding;
 
 pub use apply::Applier;
@@ -53,5 +56,5 @@ pub use store::{
     Contents, Image, MemoryDemand, PartialRange, Piece, RangeResult, ReadPace, RestoredLease, Restorer, Selection,
     Store, StoredVersion, SystemTables, TxnResult, VIEW_BYTES_MAX,
 };
+pub use tables::batch_dedup::Origin;
 pub use tables::leases::LeaseInfo;
-pub use tables::origins::Origin;

@@ -2,11 +2,13 @@
 //!
 //! * [`index`] — ordered in-memory map from key to versions; [`version`] — the metadata of each version; [`leaf`] — how
 //!   it packs the keys; [`index_builder`] — how it is rebuilt at a start;
+//! * [`compaction`] — which versions a compaction keeps;
 //! * [`range_scan`] — selects and orders the pairs that a range returns;
 //! * [`pair`] — encoding of a key-value pair; [`compare`] — compares of transactions;
 //! * [`value_cache`] — cache of values; [`open_reads`] — revisions that compaction must keep because they are being
 //!   read.
 
+mod compaction;
 pub(crate) mod compare;
 pub mod index;
 pub(crate) mod index_builder;

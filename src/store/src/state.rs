@@ -17,18 +17,18 @@
 //!
 //! * [`load`] — loads the state of a file;
 //! * [`new_file`] — the one file that may be written beside the current one;
-//! * [`receive_snapshot`] — receives a snapshot into such a file; [`indexing`] builds its index meanwhile;
+//! * [`receive_snapshot`] — receives a snapshot into such a file; [`snapshot_index`] builds its index meanwhile;
 //! * [`footprint`] — how much memory the state takes;
 //! * [`hash_kv`] — hashes of compacted revisions, to compare members by;
-//! * [`compaction`] — how far the removal of compacted rows is, and who waits for it.
+//! * [`compaction_progress`] — how far the removal of compacted rows is, and who waits for it.
 
-pub(crate) mod compaction;
+pub(crate) mod compaction_progress;
 pub(crate) mod footprint;
 pub(crate) mod hash_kv;
-mod indexing;
 pub(crate) mod load;
 pub(crate) mod new_file;
 pub(crate) mod receive_snapshot;
+mod snapshot_index;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -41,11 +41,11 @@ use crate::backend::{self, Applied, Backend};
 use crate::mvcc::index::Index;
 use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
+use crate::simulation_hooks::OnWork;
 use crate::tables::Tables;
 use crate::tables::v2::Tree;
-use crate::work::OnWork;
 
-use self::compaction::Compaction;
+use self::compaction_progress::Compaction;
 use self::hash_kv::Hashes;
 use self::new_file::NewFileState;
 

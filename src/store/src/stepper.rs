@@ -16,9 +16,9 @@ use crate::apply::{Applier, Writer};
 use crate::backend::disk::Location;
 use crate::error::Error;
 use crate::event::EventSink;
+use crate::simulation_hooks::OnWork;
 use crate::state::{Options, Root};
 use crate::store::Store;
-use crate::work::OnWork;
 
 impl Store {
     /// Like [`Store::open_in`], without any threads, for simulations. `on_work` is called when there may be work

@@ -27,9 +27,9 @@ use crate::state::receive_snapshot::Incoming;
 use crate::state::{Root, Shared};
 use crate::tables::auth::Auth;
 use crate::tables::auth::permissions::{Permissions, Reader};
+use crate::tables::batch_dedup::Origin;
 use crate::tables::leases::LeaseInfo;
 use crate::tables::members::MemberStatus;
-use crate::tables::origins::Origin;
 use crate::tables::v2::Tree;
 
 pub use self::contents::{Contents, StoredVersion};

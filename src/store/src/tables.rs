@@ -4,9 +4,9 @@
 
 pub mod alarms;
 pub mod auth;
+pub mod batch_dedup;
 pub mod leases;
 pub mod members;
-pub mod origins;
 pub mod v2;
 
 use crate::backend::{self, SystemTable};
@@ -14,9 +14,9 @@ use crate::error::Error;
 
 use self::alarms::Alarms;
 use self::auth::Auth;
+use self::batch_dedup::Origins;
 use self::leases::Leases;
 use self::members::Members;
-use self::origins::Origins;
 
 /// Receives the name and the value of each record.
 type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]);

@@ -9,7 +9,6 @@ use quorate_types::proto::etcdserverpb::{self as pb};
 use quorate_types::{Error, KeyRange, RangeEnd};
 
 use crate::mvcc::range_scan::RangeOptions;
-use crate::tables::leases::TTL_SECS_MAX;
 
 pub fn range(request: &pb::RangeRequest) -> Result<(), Error> {
     non_empty(&request.key)?;
@@ -198,20 +197,6 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
         ops.iter().map(cost).sum()
     };
     branch(&request.success).max(branch(&request.failure))
-}
-
-/// The TTL of a new lease: the requested one, but at least the minimum.
-pub fn lease_ttl(requested_secs: i64, min_secs: i64) -> Result<i64, Error> {
-    if requested_secs > TTL_SECS_MAX {
-        return Err(Error::LeaseTtlTooLarge);
-    }
-    Ok(requested_secs.max(min_secs))
-}
-
-/// The shortest TTL of a lease: one and a half election timeouts, as in etcd, rounded up to seconds.
-pub fn lease_ttl_min(election_ticks: u64, heartbeat_ms: u64) -> i64 {
-    let ms = (3 * election_ticks / 2).saturating_mul(heartbeat_ms);
-    i64::try_from(ms.div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
 /// Checks a revision that a client names outside of a transaction.

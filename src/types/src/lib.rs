@@ -6,7 +6,7 @@
 //! * [`code`], [`status`]: a gRPC code, and a code with its text;
 //! * [`error`]: every text that a client can match on, with its code;
 //! * [`url`]: the URLs of members;
-//! * [`founding`]: etcd's hashes for the ids of members and clusters;
+//! * [`id_derivation`]: etcd's hashes for the ids of members and clusters;
 //! * [`encoding`]: decodes text files as editors save them;
 //! * [`go`]: numbers and durations as Go reads and prints them;
 //! * [`txn`]: decodes deeply nested transactions;
@@ -18,8 +18,8 @@
 pub mod code;
 pub mod encoding;
 pub mod error;
-pub mod founding;
 pub mod go;
+pub mod id_derivation;
 pub mod ids;
 pub mod key_range;
 pub mod schema;

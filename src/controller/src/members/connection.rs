@@ -14,7 +14,7 @@ use quorate_types::proto::etcdserverpb::{
 use quorate_types::{ClusterId, MemberId, Url};
 
 use super::{CALL_TIMEOUT, Credentials, Error, Member, MemberList, Network, REPORT_TIMEOUT, Report, ResponseFuture};
-use crate::world::{Alarm, ListedMember};
+use crate::facts::{Alarm, ListedMember};
 
 const CLIENT_PORT: u16 = 2379;
 const METRICS_PORT: u16 = 2381;

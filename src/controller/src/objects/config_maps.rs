@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_types::ClusterId;
 
 use super::{Cluster, names};
+use crate::facts::Ordinal;
 use crate::layout::Layout;
-use crate::world::Ordinal;
 
 pub const INITIAL_CLUSTER: &str = "ETCD_INITIAL_CLUSTER";
 pub const EXPECTED_CLUSTER: &str = "ETCD_EXPECT_CLUSTER_ID";

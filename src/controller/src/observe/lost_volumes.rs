@@ -16,8 +16,8 @@ use kube::{Api, Client, ResourceExt as _};
 use tokio::time::Instant;
 
 use super::resources::{self, Resources};
+use crate::facts::Ordinal;
 use crate::kubernetes::{Error, ErrorKind, with_timeout};
-use crate::world::Ordinal;
 
 /// The taint by which users say that a Node won't come back soon, or not with its disks.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use quorate_types::{ClusterId, MemberId};
 
+use crate::facts::{Alarm, Ordinal};
 use crate::layout::Layout;
 use crate::members::{Credentials, Error, Member, MemberList, Network, Report};
-use crate::world::{Alarm, Ordinal};
 
 /// Connections to the pods of one cluster, which stay open between rounds.
 pub struct MemberClients {

@@ -6,10 +6,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource as _, ResourceExt as _};
 
+use crate::facts::Ordinal;
 use crate::kubernetes::{Error, Namespace};
 use crate::layout::Layout;
 use crate::objects::names;
-use crate::world::Ordinal;
 
 /// The resources that one round has read. Budget and binding are found by name, so they may belong to another
 /// application.

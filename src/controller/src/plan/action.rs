@@ -2,7 +2,7 @@
 
 use quorate_types::{ClusterId, MemberId};
 
-use crate::world::{History, Ordinal, Uid};
+use crate::facts::{History, Ordinal, Uid};
 
 /// One step. The controller may crash after any of them, and may do one again because it decided from old facts. So the
 /// executor passes on the preconditions that are named here, and takes a refusal as a normal response: the next round

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_types::{ClusterId, MemberId};
 
-use crate::world::{Alarm, Member, MemberState, Membership, Ordinal, Phase, Serving, Slot, World};
+use crate::facts::{Alarm, Member, MemberState, Membership, Ordinal, Phase, Serving, Slot, World};
 
 /// A member may be this many log entries behind the leader and count as caught up. The members are queried at slightly
 /// different times, so under load they never name the same entry.

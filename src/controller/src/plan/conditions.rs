@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::cluster::{Cluster, State, majority};
 use super::problems::{Problem, problems, split_brain, summary};
 use super::{Action, outage, pvc_deletion, rollout};
-use crate::world::{Member, MemberState, Membership, Ordinal, Slot, World};
+use crate::facts::{Member, MemberState, Membership, Ordinal, Slot, World};
 
 /// A condition of the status, in the form that Kubernetes knows.
 #[derive(Clone, Debug, PartialEq, Eq)]

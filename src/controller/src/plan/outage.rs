@@ -2,7 +2,7 @@
 
 use super::cluster::majority;
 use super::problems::{MANUAL, Problem, summary};
-use crate::world::{LastEntry, MemberState, Ordinal, Slot, World};
+use crate::facts::{LastEntry, MemberState, Ordinal, Slot, World};
 
 pub(super) fn quorum_lost(world: &World, problems: &[Problem]) -> String {
     let voters: Vec<_> = world.members().iter().filter(|member| !member.is_learner).collect();

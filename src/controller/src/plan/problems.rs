@@ -1,7 +1,7 @@
 //! Describes the problems of members, and their remedies.
 
 use super::cluster::{Cluster, DataFault, State};
-use crate::world::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
+use crate::facts::{Alarm, Member, MemberState, Ordinal, Phase, Slot, World};
 
 /// One thing that is not as it should be.
 pub(super) struct Problem {

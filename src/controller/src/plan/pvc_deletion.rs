@@ -10,7 +10,7 @@
 
 use super::Action;
 use super::cluster::Cluster;
-use crate::world::{Member, MemberState, Ordinal};
+use crate::facts::{Member, MemberState, Ordinal};
 
 /// Marks the claim of a member that is about to be removed. The volume of an unresponsive member stays, because its
 /// contents are unknown.

@@ -2,7 +2,7 @@
 
 use super::Action;
 use super::cluster::majority;
-use crate::world::{Member, MemberState, Membership, Ordinal, Owner, Pod, Slot, World};
+use crate::facts::{Member, MemberState, Membership, Ordinal, Owner, Pod, Slot, World};
 
 pub(super) fn regain(world: &World) -> Option<Action> {
     wake(world)

@@ -10,7 +10,7 @@
 
 use super::cluster::{Cluster, DataFault};
 use super::{Action, scale};
-use crate::world::{Ordinal, World};
+use crate::facts::{Ordinal, World};
 
 /// Goes on with members that have been removed.
 pub(super) fn finish(cluster: &Cluster<'_>) -> Option<Action> {

@@ -5,7 +5,7 @@
 
 use super::Action;
 use super::cluster::Cluster;
-use crate::world::{Member, Ordinal, Pod, Slot, World};
+use crate::facts::{Member, Ordinal, Pod, Slot, World};
 
 pub(super) fn next(cluster: &Cluster<'_>) -> Option<Action> {
     let world = cluster.world;

@@ -3,7 +3,7 @@
 
 use super::Action;
 use super::cluster::Cluster;
-use crate::world::{MemberState, Ordinal, Owner, Phase, Slot, World};
+use crate::facts::{MemberState, Ordinal, Owner, Phase, Slot, World};
 
 /// Sets `replicas`. The user does that for a StatefulSet of the chart, unless the controller has raised the number.
 pub(super) fn to(world: &World, to: u32) -> Option<Action> {

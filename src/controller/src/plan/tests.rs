@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use quorate_types::{ClusterId, MemberId};
 
 use super::{Action, decide};
-use crate::world::{
+use crate::facts::{
     Claim, History, Member, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
     World,
 };

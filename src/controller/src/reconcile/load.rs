@@ -9,10 +9,10 @@ use tracing::info;
 
 use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
 use crate::crd::QuorateCluster;
+use crate::facts::REPLICAS_MAX;
 use crate::layout::Layout;
 use crate::objects::names;
 use crate::observe::resources::{self, Resources};
-use crate::world::REPLICAS_MAX;
 use crate::{apply, bootstrap_guard, pvc_cleanup};
 
 /// The result of loading the objects with the cluster's name.

@@ -10,11 +10,11 @@ use crate::apply;
 use crate::conditions::{ClusterCondition, STALLED};
 use crate::crd::{OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
+use crate::facts::World;
 use crate::observe::Resources;
-use crate::observe::facts::{self, DesiredState};
+use crate::observe::assemble::{self, DesiredState};
 use crate::observe::lost_volumes::{self, NodeFailures};
 use crate::plan::{self, Action};
-use crate::world::World;
 
 impl Reconciler {
     pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
@@ -28,13 +28,13 @@ impl Reconciler {
         };
         let statuses = self
             .clients
-            .poll(&resources.layout, &facts::addresses(&resources))
+            .poll(&resources.layout, &assemble::addresses(&resources))
             .await;
         let statuses = statuses.map_err(|error| RoundError::Stalled {
             reason: "CertificateFault",
             message: error.to_string(),
         })?;
-        let unresponsive = facts::unresponsive(&resources, &statuses);
+        let unresponsive = assemble::unresponsive(&resources, &statuses);
         let node_failures = match self.context.can_read_nodes {
             true => {
                 lost_volumes::find(&self.context.client, &resources, &unresponsive, &mut self.missing_nodes).await?
@@ -42,7 +42,7 @@ impl Reconciler {
             false => NodeFailures::default(),
         };
         let desired = owner.as_ref().map(|owner| desired_state(owner, &resources));
-        let world = facts::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
+        let world = assemble::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
         let action = plan::decide(&world);
         if action.is_some() && !is_fresh {
             // The objects may have changed since they were read.

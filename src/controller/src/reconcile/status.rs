@@ -13,12 +13,12 @@ use super::{Objects, Reconciler, RoundError};
 use crate::apply;
 use crate::conditions::{self, ClusterCondition, headline};
 use crate::crd::{MemberStatus, QuorateCluster, Status};
+use crate::facts::World;
 use crate::kubernetes::Error;
 use crate::members::Report;
 use crate::objects::names;
 use crate::observe::MemberStatuses;
 use crate::observe::resources::{self, Resources};
-use crate::world::World;
 
 impl Reconciler {
     /// Returns the objects as they are afterwards.
@@ -162,7 +162,7 @@ fn members(world: &World, statuses: &MemberStatuses) -> Vec<MemberStatus> {
         let first = letters.next().map(|first| first.to_ascii_uppercase());
         first.into_iter().chain(letters).collect()
     };
-    let member = |member: &crate::world::Member| {
+    let member = |member: &crate::facts::Member| {
         let name = match member.ordinal {
             Some(ordinal) => world.pod_name(ordinal),
             None => member.label.to_string(),

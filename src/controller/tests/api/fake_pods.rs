@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_controller::facts::{Alarm, ListedMember};
 use quorate_controller::members::{Credentials, Error, Member, MemberList, Network, Report, ResponseFuture};
-use quorate_controller::world::{Alarm, ListedMember};
 use quorate_types::{ClusterId, MemberId};
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_controller::world;
-use quorate_controller::world::{
+use quorate_controller::facts;
+use quorate_controller::facts::{
     Alarm, Claim, History, ListedMember, Member, MemberState, Membership, Naming, Node, Ordinal, Phase, Pod, Records,
     Serving, Slot, Uid, World,
 };
@@ -93,10 +93,10 @@ impl Observer {
         World {
             name: self.name.clone(),
             owner: match kube.owner {
-                Owner::User { before_raise } => world::Owner::User {
+                Owner::User { before_raise } => facts::Owner::User {
                     before_raise: before_raise.map(u32::from),
                 },
-                Owner::Controller { desired } => world::Owner::Controller {
+                Owner::Controller { desired } => facts::Owner::Controller {
                     desired: desired.into(),
                 },
             },

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_controller::bootstrap_guard;
+use quorate_controller::facts::{Ordinal, World};
 use quorate_controller::observe::lost_volumes;
 use quorate_controller::plan::{self, Action};
-use quorate_controller::world::{Ordinal, World};
 
 #[derive(Clone, Copy)]
 pub struct Rules {

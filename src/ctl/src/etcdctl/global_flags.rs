@@ -11,7 +11,7 @@ use quorate_types::go;
 use quorate_types::proto::etcdserverpb::MemberListRequest;
 
 use super::{BAD_CONNECTION, FAILED, Failure};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::terminal::help_entry;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use quorate_types::proto::etcdserverpb::*;
 use super::json::{self, Object};
 use super::output::{Format, Printer, Show, Text, quoted};
 use super::{BAD_CONNECTION, CommandResult, FAILED, Failure, Session, text};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 
 #[derive(Debug, Subcommand)]
 pub enum Lease {

@@ -14,7 +14,7 @@ use super::json::Object;
 use super::member::{id, resolve};
 use super::output::{Show, Text};
 use super::{CommandResult, FAILED, Failure, Session, text};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 
 #[derive(Debug, Subcommand)]
 pub enum Alarm {

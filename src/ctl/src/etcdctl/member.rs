@@ -10,7 +10,7 @@ use super::json::{Object, array, text as quoted_text};
 use super::kv::is_serializable;
 use super::output::{Format, Show, Text, quoted};
 use super::{CommandResult, FAILED, Failure, Session, text};
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 
 /// A member as the cluster lists it.
 type MemberInfo = quorate_types::proto::etcdserverpb::Member;

@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::global_flags::{GlobalFlags, prompt_password};
 use super::{CommandResult, FAILED, Failure, Session, text};
-use crate::copy::Copier;
+use crate::key_copier::Copier;
 
 /// How often the number of written keys is shown.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

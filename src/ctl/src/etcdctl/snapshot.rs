@@ -16,7 +16,7 @@ use quorate_types::proto::etcdserverpb::{SnapshotRequest, StatusRequest};
 
 use super::{CommandResult, Failure, GlobalFlags, INTERRUPTED, Session};
 use crate::atomic_file::sync_dir;
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 use crate::v2::client as v2;
 use crate::v2::keys::{parse_response, path};
 use crate::{go_text, progress};

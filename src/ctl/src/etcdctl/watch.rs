@@ -15,7 +15,7 @@ use super::kv::prefix_end;
 use super::output::{Printer, Show, Text, quoted};
 use super::{BAD_INPUT, CommandResult, FAILED, Failure, INTERRUPTED, Session, bytes};
 use crate::bool_flags;
-use crate::dialect::Dialect;
+use crate::error_style::Dialect;
 
 #[derive(Debug, Args)]
 pub struct Watch {

@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout};
 use self::preflight::Preflight;
 use super::{Difference, LiveFlags, SAME_CLUSTER};
 use crate::Output;
-use crate::copy::claim::{self, is_marker, marker_key};
-use crate::copy::{Copier, Pages, range_of};
 use crate::etcdctl::{Failure, GlobalFlags};
+use crate::key_copier::claim::{self, is_marker, marker_key};
+use crate::key_copier::{Copier, Pages, range_of};
 use crate::progress::{self, note};
 use crate::signals::StopSignal;
 

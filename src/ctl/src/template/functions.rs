@@ -13,8 +13,8 @@ use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
 use gtmpl_ng::{Context, Func, FuncError, Limits, Template, Value};
 use quorate_client::srv;
 
-use super::binary::{to_bytes, to_text};
 use super::datetime;
+use super::non_utf8::{to_bytes, to_text};
 use super::path::{self, Pattern};
 
 thread_local! {

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::selection::Selection;
 use super::source::Values;
-use super::{binary, functions, shell};
+use super::{functions, non_utf8, shell};
 use crate::atomic_file::{self, StagedFile};
 use crate::progress::note;
 use crate::text_file;
@@ -46,7 +46,7 @@ impl Resource {
     pub fn update(&self, values: Values, dry_run: bool) -> Result<()> {
         let has_no_keys = values.is_empty() && !self.keys.is_empty();
         let text = functions::render(&text_file::read(&self.src)?, values);
-        let content = binary::to_bytes(&text.with_context(|| format!("render {}", self.src.display()))?);
+        let content = non_utf8::to_bytes(&text.with_context(|| format!("render {}", self.src.display()))?);
         let dest = self.dest.display();
         if !self.is_current(&content) {
             if has_no_keys {

@@ -13,12 +13,12 @@ use tokio::sync::mpsc::Sender;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::binary::to_text;
+use super::non_utf8::to_text;
 use super::resource::Resource;
 use super::selection::{Selection, Subtree};
 use super::{DEBOUNCE, RETRY_DELAY};
-use crate::copy::{Pages, range_of};
 use crate::etcdctl::{Failure, GlobalFlags};
+use crate::key_copier::{Pages, range_of};
 use crate::progress::note;
 use crate::v2::client as v2;
 use crate::v2::keys::{Node, parse_response, path};

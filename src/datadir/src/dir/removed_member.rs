@@ -18,7 +18,7 @@ use std::path::Path;
 use quorate_types::{ClusterId, MemberId};
 use tracing::warn;
 
-use super::{Error, Paths, Promise, Record, atomic_file, entries, identity, is_log_file, lock, promise};
+use super::{Error, Paths, Promise, Record, atomic_file, entries, founding_promise, identity, is_log_file, lock};
 
 /// The directories of the old data and of the new, empty member.
 pub(super) const REMOVED_DIR: &str = "member.removed";
@@ -72,7 +72,7 @@ pub(super) fn finish(paths: &Paths) -> Result<(), Error> {
             list: None,
             belongs_to,
         };
-        promise::write(&next.join("promise.json"), &promise)?;
+        founding_promise::write(&next.join("promise.json"), &promise)?;
         remove(&kept)?;
         // Otherwise a power cut could leave neither directory, and the member would look new.
         sync(&paths.root)?;

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::overhead::Priority;
-use super::queue::Permit;
+use super::waiting_budget::Permit;
 use super::{Admission, Cause, Charge, Refusal, is_due};
 
 /// Estimated memory of a connection without its requests: its task, and the buffers of the HTTP library.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_runtime::memory::anonymous_bytes;
+use quorate_runtime::memory_plan::anonymous_bytes;
 
 use super::Limits;
-use super::meter::{Charge, Meter};
+use super::refusing_budget::{Charge, Meter};
 
 /// How long a measurement of the resident memory is used.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use super::queue::Permit;
 use super::ticket::LongLived;
+use super::waiting_budget::Permit;
 use super::{ANONYMOUS_BYTES_MAX, Cause, Charge, Refusal, Ticket};
 
 /// Bodies up to this length count as overhead of their request, so they never wait behind large ones.

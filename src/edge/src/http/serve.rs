@@ -29,7 +29,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use quorate_runtime::pause;
+use quorate_runtime::pause_detection;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, timeout};
 
@@ -189,7 +189,7 @@ impl Http1 {
         self.state.lock().lingers = is_unread;
         if let Some(upgrade) = upgraded.zip(response.extensions_mut().remove::<Upgrade>()) {
             *self.upgrade.lock() = Some(upgrade);
-        } else if is_unread || is_overloaded || pause::is_stale() {
+        } else if is_unread || is_overloaded || pause_detection::is_stale() {
             response
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));

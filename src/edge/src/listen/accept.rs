@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_runtime::pause;
+use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
 use tracing::warn;
 
@@ -85,10 +85,13 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                     continue;
                 };
                 let (listener, stop) = (Arc::clone(&listener), cohort.stop.child());
-                cohort.stop.tasks.spawn(pause::scope(cohort.epoch.clone(), async move {
-                    connection::run(&listener, socket, address, &admitted, &stop).await;
-                    drop(slot);
-                }));
+                cohort
+                    .stop
+                    .tasks
+                    .spawn(pause_detection::scope(cohort.epoch.clone(), async move {
+                        connection::run(&listener, socket, address, &admitted, &stop).await;
+                        drop(slot);
+                    }));
             }
             Err(error) if is_of_one_connection(&error) => {}
             // The peer port runs on the runtime of consensus, which stops before the port is closed.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_runtime::pause::Detector;
+use quorate_runtime::pause_detection::Detector;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::admission;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::pause::{Detector, Epoch};
+use quorate_runtime::pause_detection::{Detector, Epoch};
 
 use super::Binding;
 use super::socket::BACKLOG;

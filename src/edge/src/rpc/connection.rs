@@ -1,8 +1,8 @@
 //! Serves one HTTP/2 connection in a single task, which reads requests, runs unary calls and writes all replies.
 //!
 //! In each turn the task reads everything that has arrived, starts the calls in it, polls the calls that can make
-//! progress and lets HTTP/2 frame their replies. Only then it writes, once (see `cork`). Streaming calls run in
-//! separate tasks and pass their messages through HTTP/2's queues.
+//! progress and lets HTTP/2 frame their replies. Only then it writes, once (see `write_coalescing`). Streaming calls
+//! run in separate tasks and pass their messages through HTTP/2's queues.
 //!
 //! Invariants: all unary calls of the connection are dropped with it. While more than [`Limits::unwritten_bytes_max`]
 //! of replies wait for the client, no further calls start. Their requests stay in HTTP/2's queue, where flow control
@@ -20,18 +20,18 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::header::CONTENT_TYPE;
 use http::{Method as HttpMethod, Request, Response, StatusCode};
-use quorate_runtime::pause;
+use quorate_runtime::pause_detection;
 use quorate_types::error::transport;
 use quorate_types::{Code, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
 
 use super::connection_state::{ConnectionState, HeaderCharge, path};
-use super::cork::{Cork, cork};
 use super::frame_tracker::FrameTracker;
 use super::framing::MessageReader;
 use super::keepalive::{Keepalive, PingPolicy, TOO_MANY_PINGS};
 use super::payload::Payload;
+use super::write_coalescing::{Cork, cork};
 use super::{Api, CallContext, Kind, Limits, Method, RpcObserver, call, plain_http, stream, trailers, unary};
 use crate::admission::{Connection, WAITING_MAX};
 use crate::http::HttpService;
@@ -192,7 +192,7 @@ where
     let mut taken_up = 0;
     let ended = std::future::poll_fn(|cx| {
         // A client learns that its connection is stale before it gets a refusal, so it retries on a new one.
-        if !draining && (drain.as_mut().poll(cx).is_ready() || pause::is_stale()) {
+        if !draining && (drain.as_mut().poll(cx).is_ready() || pause_detection::is_stale()) {
             draining = true;
             h2.graceful_shutdown();
         }
@@ -246,7 +246,7 @@ where
                                     Kind::ServerStream | Kind::Bidi => {
                                         let serve =
                                             stream::http2::serve(api, conn, method, call, body, respond, headers);
-                                        stop.tasks.spawn(pause::inherit(serve));
+                                        stop.tasks.spawn(pause_detection::inherit(serve));
                                     }
                                 }
                             }
@@ -254,7 +254,7 @@ where
                                 if let Some(http) = http.clone() {
                                     let conn = Arc::clone(&conn);
                                     let serve = plain_http::serve(http, conn, admitted, request, respond, headers);
-                                    stop.tasks.spawn(pause::inherit(serve));
+                                    stop.tasks.spawn(pause_detection::inherit(serve));
                                 }
                             }
                             (Route::Refuse(response), _) => refuse(respond, *response),

@@ -7,7 +7,7 @@
 
 use parking_lot::Mutex;
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use std::io;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -63,7 +63,7 @@ impl Flushed {
     /// will be.
     pub async fn wait(&self, position: u64) -> io::Result<()> {
         #[cfg(feature = "planted")]
-        if planted::is(Bug::ApplyBeforeSync) || planted::is(Bug::AckBeforeSync) {
+        if planted_bugs::is(Bug::ApplyBeforeSync) || planted_bugs::is(Bug::AckBeforeSync) {
             return Ok(());
         }
         loop {

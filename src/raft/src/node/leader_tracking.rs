@@ -13,7 +13,7 @@ use crate::types::{TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::error::Fatal;
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use quorate_store::tables::v2::Tree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,7 +161,7 @@ impl Shared {
             return true;
         }
         #[cfg(feature = "planted")]
-        if planted::is(Bug::LeaseRenewedByDeposed) {
+        if planted_bugs::is(Bug::LeaseRenewedByDeposed) {
             return true;
         }
         let data = self.raft.data_metrics();

@@ -30,8 +30,8 @@ impl Shared {
     /// sets the time limit.
     pub(super) async fn confirm_leadership(&self, term: u64) -> Result<(), LeaseError> {
         #[cfg(feature = "planted")]
-        if quorate_store::planted::is(quorate_store::planted::Bug::LeaseRenewedByDeposed)
-            || quorate_store::planted::is(quorate_store::planted::Bug::StaleLeaseRevoke)
+        if quorate_store::planted_bugs::is(quorate_store::planted_bugs::Bug::LeaseRenewedByDeposed)
+            || quorate_store::planted_bugs::is(quorate_store::planted_bugs::Bug::StaleLeaseRevoke)
         {
             return Ok(());
         }

@@ -2,12 +2,11 @@
 
 use super::leader_tracking::{self, wait_for_exit};
 use super::{
-    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election, lease_checkpoints, lease_expiry, membership,
-    purge, quorum_warnings, unreachable_leader, v2_ticks,
+    LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election_timer, lease_checkpoints, lease_expiry,
+    log_purge, membership, quorum_warnings, unreachable_leader, v2_ticks,
 };
-use crate::barrier::{self, Barrier};
+use crate::feature_levels::Levels;
 use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
-use crate::levels::Levels;
 use crate::log_space::LogSpace;
 use crate::log_store::{self, LogStore};
 use crate::peer::NoPeers;
@@ -15,6 +14,7 @@ use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::network::Peers;
 use crate::peer::purge_holds::PurgeHolds;
 use crate::proposer::{self, Proposer, ProposerId};
+use crate::read_index::{self, Barrier};
 use crate::runtime::{self, watch};
 use crate::state_machine::{Listeners, StateMachine};
 use crate::v2_clock::V2Clock;
@@ -243,12 +243,12 @@ impl Node {
                 leadership: leadership.clone(),
             })),
             runtime::spawn(barrier.run(
-                barrier::RaftLinks::new(member, raft, network, log.voted(), leadership),
+                read_index::RaftLinks::new(member, raft, network, log.voted(), leadership),
                 applied,
             )),
         ];
         let is_new = !shared.raft.is_initialized().await.map_err(StartError::raft)?;
-        tasks.push(runtime::spawn(election::run(shared.clone(), is_new)));
+        tasks.push(runtime::spawn(election_timer::run(shared.clone(), is_new)));
         // The campaign task must run already, because a single voter waits here until it leads.
         shared.found_or_recover(is_new, founders).await?;
         tasks.push(runtime::spawn(lease_expiry::run(shared.clone())));
@@ -269,13 +269,13 @@ impl Node {
             shared.clone(),
             lease(options.election_timeout),
         )));
-        let schedule = purge::Schedule {
+        let schedule = log_purge::Schedule {
             every: options.purge_interval,
             entries: options.snapshot_count,
             reserve: options.catchup_entries,
             holds,
         };
-        tasks.push(runtime::spawn(purge::run(shared.clone(), log, schedule)));
+        tasks.push(runtime::spawn(log_purge::run(shared.clone(), log, schedule)));
         Ok(Arc::new(Self {
             threads: Mutex::default(),
             tasks: Mutex::new(tasks),
@@ -296,7 +296,8 @@ impl Shared {
             return Ok(());
         }
         // Leadership is not restored from the last run. Every entry found in the log is proven to be committed only
-        // when this member has won a vote in a new term (see `election`) and applied the blank entry of that term.
+        // when this member has won a vote in a new term (see `election_timer`) and applied the blank entry of that
+        // term.
         let mut leading = self.leading.subscribe();
         tokio::select! {
             biased;
@@ -318,7 +319,7 @@ impl Shared {
 /// The leader's lease. For this long after a message of the leader, no member votes for another candidate. A leader
 /// that has had no response from a quorum for this long takes no more writes. A heartbeat is sent only when the
 /// previous one is acknowledged, so two round trips and a heartbeat interval must fit in. The lease is shorter than an
-/// election timeout, so that the others may already vote for the first follower that campaigns (see `election`).
+/// election timeout, so that the others may already vote for the first follower that campaigns (see `election_timer`).
 fn lease(election_timeout: Duration) -> Duration {
     election_timeout * 15 / 16
 }
@@ -336,8 +337,8 @@ fn raft_config(options: &Options) -> Result<Config, StartError> {
         election_timeout_max: lease.max(least + 1),
         // Send entries to the followers while they are being written to the local log.
         broadcast_submitted_on_append: Some(true),
-        // The backend commits on its own schedule. Building a snapshot only names the last commit, and `purge` decides
-        // when to do that.
+        // The backend commits on its own schedule. Building a snapshot only names the last commit, and `log_purge`
+        // decides when to do that.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_elect: false,

@@ -8,7 +8,7 @@ use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use openraft::storage::RaftStateMachine;
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use quorate_types::proto::quorate::peer::{Moment, forward_response::ForwardStatus};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,7 +32,7 @@ impl Proposer {
         }
         // Checked last, so that every delay counts, on the way and here.
         #[cfg(feature = "planted")]
-        let since = since.filter(|_| !planted::is(Bug::OldBatchTaken));
+        let since = since.filter(|_| !planted_bugs::is(Bug::OldBatchTaken));
         match since.map(|since| self.clocks.age(since)) {
             Some(Some(age)) if age > self.clocks.proposal_ttl() => return ForwardStatus::TooOld,
             // Dated by the clock of an earlier process of this member. The sender repeats it with a date of the present

@@ -8,7 +8,7 @@ use crate::batch::{Batch, Origin};
 use crate::leadership::Leadership;
 use quorate_store::command::Outcome;
 #[cfg(feature = "planted")]
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -47,7 +47,7 @@ impl InFlightBatch {
     /// its effects would come too late and could undo newer writes.
     pub fn is_expired(&self, proposal_ttl: Duration) -> bool {
         #[cfg(feature = "planted")]
-        if planted::is(Bug::OldBatchTaken) {
+        if planted_bugs::is(Bug::OldBatchTaken) {
             return false;
         }
         self.is_abandoned() || self.queued_at.elapsed() > proposal_ttl

@@ -3,7 +3,7 @@
 use super::{Disks, options, runtime, until};
 use futures_util::FutureExt;
 use quorate_raft::node::NodeIdentity;
-use quorate_raft::node::service::Service;
+use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Response, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_raft::{Node, Options};

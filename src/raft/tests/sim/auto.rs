@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use quorate_raft::Node;
 use quorate_raft::founding::{FounderList, PeerState};
 use quorate_store::command::Command;
-use quorate_store::planted::{Bug, plant};
+use quorate_store::planted_bugs::{Bug, plant};
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_types::proto::quorate::{MemberAdd, MemberRemove};
 use std::collections::{BTreeMap, BTreeSet};

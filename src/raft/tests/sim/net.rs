@@ -21,7 +21,7 @@ use crate::random::SeededRng;
 use crate::trace::Trace;
 use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
-use quorate_raft::node::service::Service;
+use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
 use quorate_raft::runtime::{Process, watch};

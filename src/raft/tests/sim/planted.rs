@@ -3,7 +3,7 @@
 
 use crate::plan::{Faults, Plan};
 use crate::world::run_changed;
-use quorate_store::planted::{Bug, plant};
+use quorate_store::planted_bugs::{Bug, plant};
 use std::sync::Mutex;
 
 type PlanTweak = fn(&mut Plan);

@@ -6,7 +6,7 @@ use crate::machine::ELECTION;
 use crate::world::{World, in_world};
 use quorate_raft::Node;
 use quorate_store::command::Command;
-use quorate_store::planted::{Bug, plant};
+use quorate_store::planted_bugs::{Bug, plant};
 use quorate_types::proto::etcdserverpb::{PutRequest, RangeRequest};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

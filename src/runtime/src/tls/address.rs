@@ -18,7 +18,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::certificate::Certificate;
 use super::names::Names;
-use crate::telemetry::plain_io_error;
+use crate::logging::plain_io_error;
 
 /// etcd lists no more than this.
 const LISTED_MAX: usize = 100;

@@ -6,7 +6,7 @@ use std::io;
 use rustls::{AlertDescription, Error, InvalidMessage, PeerIncompatible};
 
 use super::refusal::{Refusal, Refused};
-use crate::telemetry::plain_io_error;
+use crate::logging::plain_io_error;
 
 /// Describes an error of a TLS connection or of the socket below it.
 pub fn explain(error: &io::Error) -> String {

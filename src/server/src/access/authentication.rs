@@ -5,7 +5,7 @@ use quorate_edge::rpc::{Caller, Method};
 use quorate_types::Error;
 
 use super::sessions::CallerIdentity;
-use super::{catch_up, recovery, requirements};
+use super::{catch_up, login_without_quorum, requirements};
 use crate::member::Member;
 
 /// `Ok` if the caller has valid credentials, or needs none. The error is the response to a request that is too long for
@@ -44,7 +44,7 @@ pub(super) fn identify_by_recovery_token(
     let token = caller.token().filter(|_| member.node.leader().is_none());
     let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
     let user = user.ok_or(Error::InvalidAuthToken)?;
-    if !recovery::allows(method) {
+    if !login_without_quorum::allows(method) {
         return Err(Error::NoLeader);
     }
     Ok(CallerIdentity {

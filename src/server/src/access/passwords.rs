@@ -20,7 +20,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_runtime::bulk;
+use quorate_runtime::background_thread;
 use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 use zeroize::Zeroizing;
@@ -190,7 +190,7 @@ impl Passwords {
             done
         };
         let done = match self.queue.is_throttled() {
-            true => bulk::spawn("password", work).await.ok(),
+            true => background_thread::spawn("password", work).await.ok(),
             false => tokio::task::spawn_blocking(work).await.ok(),
         };
         done.ok_or(Error::Stopped)

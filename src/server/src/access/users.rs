@@ -8,8 +8,8 @@ use quorate_store::Store;
 use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 
+use super::login_without_quorum::RecoveryTokens;
 use super::passwords::{Passwords, Secret};
-use super::recovery::RecoveryTokens;
 use super::sessions::{CallerIdentity, Credential, Session, Sessions};
 use super::tokens::{Login, Tokens};
 use crate::config::Config;

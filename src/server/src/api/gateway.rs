@@ -48,7 +48,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use self::proto_to_json::{Malformed, Writer};
 use self::request::Decoder;
 use self::response::{StreamedBody, json, refuse, refuse_stream};
-use super::ops::state::State;
+use super::ops::node_state::State;
 use super::v3::Services;
 use crate::member::Member;
 

@@ -2,17 +2,17 @@
 //! variables and the member list.
 //!
 //! * [`client`], [`peer`](fn@peer), [`metrics`](fn@metrics) — the endpoints of each port;
-//! * [`node`] — the interface through which the endpoints query the node; [`state`] implements it;
-//! * `health` — `/health`; `checks` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding`;
-//!   `report` — `/quorate/member`.
+//! * [`node_state_trait`] — the interface through which the endpoints query the node; [`node_state`] implements it;
+//! * `health` — `/health`; `livez_readyz` — `/livez` and `/readyz`; `members` — `/members`; `founding` — `/founding`;
+//!   `member_report` — `/quorate/member`.
 
-mod checks;
 mod founding;
 mod health;
+mod livez_readyz;
+mod member_report;
 mod members;
-pub mod node;
-mod report;
-pub mod state;
+pub mod node_state;
+pub mod node_state_trait;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use quorate_edge::http::response::{method_not_allowed, typed};
 use quorate_edge::http::{HttpService, gzip};
 use quorate_types::version::ETCD_VERSION;
 
-use self::node::{NodeState, Probe};
+use self::node_state_trait::{NodeState, Probe};
 use crate::bootstrap::auto::peer_status;
 
 /// Produces the page of `/metrics`: its content type and its bytes.
@@ -54,7 +54,7 @@ pub fn client(ops: Ops, more: Router) -> HttpService {
         .route("/version", any(version))
         .route("/debug/vars", any(debug_vars))
         .with_state(Arc::new(ops));
-    HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX).with_early(report::PATH)
+    HttpService::new(router.merge(more), ANONYMOUS_BYTES_MAX).with_early(member_report::PATH)
 }
 
 /// A peer port: only the endpoints that members query before they are connected, and neither probes nor metrics.
@@ -75,12 +75,13 @@ fn probes() -> Router<Arc<Ops>> {
     let mut router = Router::new()
         .route("/health", any(health::handle))
         .route("/metrics", any(metrics_page))
-        .route(report::PATH, any(report::handle));
+        .route(member_report::PATH, any(member_report::handle));
     for probe in [Probe::Livez, Probe::Readyz] {
-        let all = move |state: State<Arc<Ops>>, request: Request| checks::handle_all(probe, state, request);
+        let all = move |state: State<Arc<Ops>>, request: Request| livez_readyz::handle_all(probe, state, request);
         router = router.route(&format!("/{}", probe.name()), any(all));
         for &check in probe.checks() {
-            let one = move |state: State<Arc<Ops>>, request: Request| checks::handle_one(probe, check, state, request);
+            let one =
+                move |state: State<Arc<Ops>>, request: Request| livez_readyz::handle_one(probe, check, state, request);
             router = router.route(&format!("/{}/{}", probe.name(), check.name()), any(one));
         }
     }

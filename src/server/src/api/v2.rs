@@ -13,13 +13,13 @@ mod auth;
 mod backlog;
 mod body;
 mod clock;
-pub mod counts;
 pub mod discovery_limits;
 mod error;
 pub mod events;
 pub mod form;
 mod keys;
 mod members;
+pub mod operation_counts;
 mod request;
 mod response;
 mod stats;
@@ -45,11 +45,11 @@ use quorate_store::tables::v2::path;
 use quorate_types::Error;
 
 use self::clock::ClockOffset;
-use self::counts::KeyCounts;
 use self::form::{Plus, shown, unescape};
+use self::operation_counts::KeyCounts;
 use self::waiters::Waiters;
 use crate::access::v2::{V2Caller, V2Requirement};
-use crate::api::ops::state::State;
+use crate::api::ops::node_state::State;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
 

@@ -11,15 +11,15 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-mod queue;
 mod range;
 mod reflection;
 mod request_size;
 mod require_leader;
 mod snapshot;
+mod wait_queue;
 mod watch;
 
-use super::ops::state::State;
+use super::ops::node_state::State;
 use crate::access;
 use crate::member::{Member, refuse_if_stale};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Services {
     /// Holds a call back while the member has not begun to serve, unless an operator needs it without a quorum.
     async fn wait_until_serving(&self, method: Method, call: &CallContext) -> Result<(), Status> {
         let member = self.state.started_member().ok_or(Error::Stopped)?;
-        if access::recovery::allows(method) {
+        if access::login_without_quorum::allows(method) {
             return Ok(());
         }
         let serving = tokio::time::timeout(member.limits.request_timeout, self.state.serving_member());

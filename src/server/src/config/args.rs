@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use quorate_client::http::{Location, Proxy};
-use quorate_runtime::telemetry::{Level, Record};
+use quorate_runtime::logging::{Level, Record};
 
+use super::experimental_flags::{Renamed, Successor};
 use super::flags::{TABLE, find};
-use super::renamed::{Renamed, Successor};
 use super::settings::{SettingSource, Settings};
 use super::value::Kind;
 use super::{Exit, usage};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::telemetry::{Level, Record};
+use quorate_runtime::logging::{Level, Record};
 use quorate_types::go::parse_duration;
 
 /// How long a JSON Web Token is valid by default; etcd's value.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Level, Options, Record, Telemetry};
+use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Level, Options, Record, Telemetry};
 
 /// A planned exit of the process. `--help` and `--version` use it, too, with code 0.
 #[derive(Debug, Clone, PartialEq)]

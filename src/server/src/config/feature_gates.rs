@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_runtime::telemetry::{Level, Record};
+use quorate_runtime::logging::{Level, Record};
 use quorate_types::go;
 
 pub const COMPACT_HASH_CHECK: &str = "CompactHashCheck";

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use quorate_runtime::telemetry::plain_io_error;
+use quorate_runtime::logging::plain_io_error;
 
 use super::Exit;
+use super::experimental_flags::{Renamed, Successor};
 use super::flags::{FileKey, Flag, TABLE};
-use super::renamed::{Renamed, Successor};
 use super::settings::{SettingSource, Settings};
 use super::value::{Kind, Value, unique};
 use super::yaml::{Document, Node};

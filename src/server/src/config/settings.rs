@@ -1,10 +1,10 @@
 //! The given settings and where they come from: command line, environment or file.
 
-use quorate_runtime::telemetry::Record;
+use quorate_runtime::logging::Record;
 
+use super::experimental_flags::Renamed;
 use super::feature_gates::Gates;
 use super::flags::{Support, TABLE, find};
-use super::renamed::Renamed;
 use super::value::{Kind, Value};
 use quorate_types::Url;
 
@@ -129,7 +129,7 @@ impl Settings {
 
     /// One warning for each given setting that has no effect.
     pub fn without_effect(&self) -> Vec<Record> {
-        use quorate_runtime::telemetry::Level::Warn;
+        use quorate_runtime::logging::Level::Warn;
         let mut records = Vec::new();
         for (index, (flag, slot)) in TABLE.iter().zip(&self.slots).enumerate() {
             if slot.origin.is_none() {

@@ -1,6 +1,6 @@
 //! The log record with the settings of a starting member. Support staff and etcd's own tests rely on its field names.
 
-use quorate_runtime::telemetry::{Level, Record};
+use quorate_runtime::logging::{Level, Record};
 use quorate_types::go::GoDuration;
 use serde_json::Value;
 

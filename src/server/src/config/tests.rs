@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use quorate_runtime::telemetry::{Format, Output};
+use quorate_runtime::logging::{Format, Output};
 use serde_json::Value as Json;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_store::validate;
+use quorate_store::lease_ttl::lease_ttl_min;
 
 use super::Config;
 
@@ -16,6 +16,6 @@ impl Config {
     pub fn lease_ttl_min_secs(&self) -> i64 {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let heartbeat_ms = millis(self.heartbeat_interval).max(1);
-        validate::lease_ttl_min(millis(self.election_timeout) / heartbeat_ms, heartbeat_ms)
+        lease_ttl_min(millis(self.election_timeout) / heartbeat_ms, heartbeat_ms)
     }
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::telemetry::{Level, Record};
+use quorate_runtime::logging::{Level, Record};
 use quorate_runtime::tls::suites;
 
 use super::settings::Mode;

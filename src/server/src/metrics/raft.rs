@@ -1,7 +1,7 @@
 //! Metrics of consensus: leader, members, committed and applied entries, and ReadIndex requests.
 
 use quorate_raft::Node;
-use quorate_raft::barrier::Barrier;
+use quorate_raft::read_index::Barrier;
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_types::MemberId;
 

@@ -1,6 +1,6 @@
 //! Counts and times requests. Each is recorded when it ends, even if its client has disconnected before.
 
-use super::timed::Timed;
+use super::labelled_histogram::Timed;
 use prometheus::{IntCounter, IntGauge};
 use quorate_runtime::metrics::{Registry, buckets};
 use quorate_store::command::Op;

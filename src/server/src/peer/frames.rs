@@ -4,7 +4,7 @@ use crate::config::REQUEST_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::RecvStream;
 use prost::Message;
-use quorate_runtime::telemetry::plain_io_error;
+use quorate_runtime::logging::plain_io_error;
 use std::io::ErrorKind;
 use std::task::{Context, Poll, ready};
 

@@ -1,10 +1,10 @@
 //! Keeps links to all other members open. This is the [`Network`] that a real node uses.
 
 use super::dial::Dialer;
-use super::lane::{CallSender, Lane};
 use super::local_member::LocalMember;
+use super::outgoing_connection::Call;
+use super::outgoing_lane::{CallSender, Lane};
 use super::send_snapshot;
-use super::session::Call;
 use crate::metrics::peers::{self as counted, Peers};
 use parking_lot::Mutex;
 use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reply, Request, Snapshot};

@@ -1,7 +1,7 @@
 //! This member as its outgoing peer connections see it.
 
 use super::handshake::Handshake;
-use super::port::PeerPort;
+use super::incoming_state::PeerPort;
 use quorate_raft::peer::PROTOCOL;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_types::proto::quorate::peer::Hello;

@@ -1,16 +1,16 @@
 //! Receives a snapshot, on a connection of its own.
 
 use super::frames::{self, Reader};
-use super::port::PeerPort;
+use super::incoming_state::PeerPort;
 use super::protocol::{head, trailers};
 use super::snapshot_slot::SlotGuard;
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use quorate_raft::node::service::IncomingSnapshot;
+use quorate_raft::node::peer_requests::IncomingSnapshot;
 use quorate_raft::peer::Reason;
-use quorate_runtime::bulk;
+use quorate_runtime::background_thread;
 use quorate_store::Incoming;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body};
 use std::sync::Arc;
@@ -95,7 +95,7 @@ async fn take_from(
     let mut incoming = begin(&arrival, &guard).await?;
     info!("applying snapshot: receiving from the leader");
     let (parts, mut queue) = mpsc::channel(PIECES);
-    let writing = bulk::spawn("take snapshot", move || {
+    let writing = background_thread::spawn("take snapshot", move || {
         while let Some(part) = queue.blocking_recv() {
             match part {
                 Part::Piece(piece) => incoming.push(piece)?,

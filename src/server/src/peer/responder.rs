@@ -4,7 +4,7 @@
 //! several in one write.
 
 use super::frames::{self, Reader};
-use super::port::PeerPort;
+use super::incoming_state::PeerPort;
 use super::protocol::{PING_INTERVAL, head, trailers};
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_raft::peer::{PeerError, Snapshot, message};
 use quorate_raft::snapshot::SnapshotData;
 use quorate_raft::types::Vote;
-use quorate_runtime::bulk;
+use quorate_runtime::background_thread;
 use quorate_runtime::tls::Alpn;
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body, snapshot_response};
@@ -68,7 +68,7 @@ impl SnapshotSender {
         let (pieces, mut read) = mpsc::channel(READ_AHEAD);
         let metrics = self.metrics;
         let read_by = metrics.clone();
-        let reading = bulk::spawn("send snapshot", move || {
+        let reading = background_thread::spawn("send snapshot", move || {
             let begun = Instant::now();
             for piece in image.read() {
                 let piece = piece.map(|piece| (piece.len(), part(Body::Piece(piece))));

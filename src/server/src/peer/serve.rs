@@ -1,10 +1,10 @@
 //! Serves an HTTP/2 connection that a peer has opened, and routes its calls. Links run in the task of the connection.
 //! Snapshots have connections and tasks of their own.
 
-use super::port::PeerPort;
+use super::incoming_state::PeerPort;
 use super::protocol::{LINK_PATH, SNAPSHOT_PATH};
 use super::responder::{Progress, Responder};
-use super::{frames, receive_snapshot, reverse};
+use super::{frames, receive_snapshot, reverse_requests};
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use quorate_edge::listen::{Http2Port, Io, Served};
@@ -49,7 +49,7 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
     let mut idle = pin!(tokio::time::sleep(IDLE_TIMEOUT));
     // Each running snapshot transfer holds a clone.
     let receiving = Arc::new(());
-    let offered = reverse::Connection::new(port.clone());
+    let offered = reverse_requests::Connection::new(port.clone());
     std::future::poll_fn(|cx| {
         while idle.as_mut().poll(cx).is_ready() {
             if !links.iter().any(Responder::is_admitted) && Arc::strong_count(&receiving) == 1 {
@@ -91,7 +91,7 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
                                 drop(hold);
                             });
                         }
-                        path => match reverse::lane_of(path) {
+                        path => match reverse_requests::lane_of(path) {
                             Some(lane) => drop(stop.tasks.spawn(offered.accept(lane, body, respond))),
                             None => drop(respond.send_response(not_found(), true)),
                         },

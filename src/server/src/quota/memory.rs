@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_runtime::memory::Plan;
+use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::command::Command;
 use quorate_store::{MemoryDemand, Store};

@@ -1,6 +1,6 @@
 //! The client with which a member without readable data queries DNS, the discovery service, and other members.
 
-use crate::api::ops::state::State;
+use crate::api::ops::node_state::State;
 use crate::bootstrap::Sources;
 use crate::bootstrap::discovery;
 use crate::bootstrap::peers::http::HttpPeers;

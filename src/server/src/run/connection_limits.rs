@@ -5,8 +5,8 @@ use crate::config::Config;
 use anyhow::Context;
 use quorate_edge::listen::ListenLimits;
 use quorate_edge::{admission, rpc};
-use quorate_runtime::memory::Plan;
-use quorate_runtime::pause::Detector;
+use quorate_runtime::memory_plan::Plan;
+use quorate_runtime::pause_detection::Detector;
 
 /// One client address never gets the last 64 connections, so that peers, probes and the operator can still connect.
 const CONNECTIONS_RESERVED: usize = 64;

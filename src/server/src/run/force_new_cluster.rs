@@ -9,7 +9,7 @@
 //! identity file, each start continues the steps, with or without the flag. The other members are of another lineage
 //! from then on. They keep their data, because they may have writes that the survivor lacks.
 
-use super::events::StopReason;
+use super::stop_signals::StopReason;
 use crate::member::Member;
 use crate::peer::handshake::Contact;
 use anyhow::{Context, bail};

@@ -1,13 +1,15 @@
 //! Registers the metrics, and creates the observers through which the member's parts report to them.
 
-use super::events::Reporter;
-use crate::api::ops::state::State;
-use crate::api::v2::counts::KeyCounts;
+use super::stop_signals::Reporter;
+use crate::api::ops::node_state::State;
+use crate::api::v2::operation_counts::KeyCounts;
 use crate::config::{ClusterState, Config, Gates, MetricsLevel};
-use crate::metrics::{self, applied::Applied, counts::Counts, disk::Disk, peers::Peers, requests::Slow, rpc::Rpc};
+use crate::metrics::{
+    self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
+};
 use quorate_datadir::DataDir;
+use quorate_runtime::logging::Telemetry;
 use quorate_runtime::metrics::{Page, Registry, Source};
-use quorate_runtime::telemetry::Telemetry;
 use std::sync::Arc;
 use tracing::warn;
 
@@ -38,7 +40,7 @@ impl Observers {
         let v2_keys = Arc::<KeyCounts>::default();
         let (ranges, txns) = (counts.ranges.clone(), counts.txns.clone());
         let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
-        registry.add_source(Arc::new(metrics::log::Log(telemetry.clone())));
+        registry.add_source(Arc::new(metrics::dropped_log_lines::Log(telemetry.clone())));
         let state = Arc::new(State::new(&config.name, &registry)?);
         metrics::placeholders::register(&registry)?;
         registry.add_source(Arc::new(MemberMetrics {

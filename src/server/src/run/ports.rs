@@ -6,7 +6,7 @@ use crate::api::ops::{self, Ops};
 use crate::api::v2::{self, V2};
 use crate::api::v3::Services;
 use crate::config::{Config, ServeDiscovery};
-use crate::peer::port::PeerPort;
+use crate::peer::incoming_state::PeerPort;
 use quorate_edge::http::{Cors, HostWhitelist, HttpService};
 use quorate_edge::listen::{self, BindError, Binding, Gate, ListenUrl, Server, Service, SocketOptions};
 use quorate_edge::rpc::Rpc;

@@ -1,8 +1,8 @@
 //! Publishes this member to the cluster: founders write the replicated member table, and each member adds its name and
 //! client URLs to its row. Clients are served only afterwards, so no client is served before the cluster has a quorum.
 
-use super::events::StopReason;
-use crate::api::ops::state::State;
+use super::stop_signals::StopReason;
+use crate::api::ops::node_state::State;
 use crate::bootstrap::startup_status::{DiskLoss, Stage, StartupStatus};
 use crate::config::{ClusterState, Config};
 use crate::member::Member;

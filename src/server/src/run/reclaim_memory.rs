@@ -3,7 +3,7 @@
 //! After a crowd of clients has left, the allocator keeps their memory for the threads that served them. Other threads
 //! can't use it, and admission would take it for memory in use.
 
-use quorate_runtime::memory::{Limit, anonymous_bytes};
+use quorate_runtime::memory_plan::{Limit, anonymous_bytes};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use super::exit_by_signal;
 use crate::config::Config;
 use quorate_datadir::DataDir;
 use quorate_os::exec;
-use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
+use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Telemetry};
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;

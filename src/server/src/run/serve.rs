@@ -1,12 +1,12 @@
 //! Serves clients and runs the member's background tasks, until an event terminates the process.
 
-use super::bind::Frontend;
-use super::events::{Events, StopReason};
+use super::start_frontend::Frontend;
+use super::stop_signals::{Events, StopReason};
 use super::{stop_wait, systemd, watch_hub};
 use crate::config::{COMPACT_HASH_CHECK, Config};
 use crate::integrity::{periodic_check, quarantine};
 use crate::member::Member;
-use crate::{access, compactor, defragment, quota};
+use crate::{access, auto_compaction, defragment, quota};
 use signal_hook::consts::SIGTERM;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,8 +30,8 @@ pub(super) async fn serve(
         member.hub.clone(),
         config.watch_progress_notify_interval,
     ));
-    tasks.spawn(compactor::run(member.clone(), config.auto_compaction));
-    tasks.spawn(compactor::report(member.clone()));
+    tasks.spawn(auto_compaction::run(member.clone(), config.auto_compaction));
+    tasks.spawn(auto_compaction::report(member.clone()));
     tasks.spawn(access::background::run(member.clone()));
     tasks.spawn(defragment::below_quota(member.clone()));
     if config.auto_disarm_nospace {

@@ -1,10 +1,10 @@
 //! Stops the member from the outside in, within a time limit.
 
-use super::bind::Frontend;
-use super::events::StopReason;
+use super::start_frontend::Frontend;
+use super::stop_signals::StopReason;
 use super::{exit_by_signal, fatal};
 use crate::member::Member;
-use quorate_runtime::telemetry::{LOG_FLUSH_TIMEOUT, Telemetry};
+use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Telemetry};
 use signal_hook::consts::SIGTERM;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_edge::listen::{Gate, Server, Service, bind};
 use quorate_runtime::metrics::Registry;
-use quorate_server::internals::ops::node::{Alarm, Check, NodeState, Probe, ProbeFuture};
+use quorate_server::internals::ops::node_state_trait::{Alarm, Check, NodeState, Probe, ProbeFuture};
 use quorate_server::internals::ops::{self, Ops};
 use quorate_server::internals::{Membership, PeerMetrics, PeerPort};
 use quorate_types::Error;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use quorate_edge::listen::{Server, Service, bind};
 use quorate_server::internals::Membership;
 use quorate_server::internals::ops;
-use quorate_server::internals::ops::node::Alarm;
+use quorate_server::internals::ops::node_state_trait::Alarm;
 use quorate_types::ClusterId;
 use quorate_types::proto::etcdserverpb::Member;
 

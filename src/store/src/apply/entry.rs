@@ -21,7 +21,7 @@ use crate::event::{Event, EventBatch};
 use crate::mvcc::version::Version;
 use crate::state::{Mvcc, Shared};
 use crate::tables::Tables;
-use crate::tables::origins::Origin;
+use crate::tables::batch_dedup::Origin;
 use crate::tables::v2::Tree;
 use crate::tables::v2::event::Change;
 
@@ -308,7 +308,7 @@ impl<'s> Step<'s> {
     /// another term does nothing, because that leader may have missed a renewal.
     fn revoke(&mut self, id: i64, expired_in_term: u64) -> Result<Reply, Error> {
         #[cfg(feature = "planted")]
-        let expired_in_term = match crate::planted::is(crate::planted::Bug::StaleLeaseRevoke) {
+        let expired_in_term = match crate::planted_bugs::is(crate::planted_bugs::Bug::StaleLeaseRevoke) {
             true => 0,
             false => expired_in_term,
         };

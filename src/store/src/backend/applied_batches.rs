@@ -1,4 +1,4 @@
-//! The record from which the state machine recognises repeated batches, see [`crate::tables::origins`].
+//! The record from which the state machine recognises repeated batches, see [`crate::tables::batch_dedup`].
 
 use bytes::Bytes;
 

@@ -15,7 +15,7 @@ use super::error::Error;
 use super::shared::{Control, Queued, Role, Shared, Stop};
 use super::view::{InUse, Published};
 use super::{CommitStats, Options};
-use crate::work::Stopwatch;
+use crate::simulation_hooks::Stopwatch;
 
 pub(super) struct Committer {
     pub db: Database,
@@ -167,7 +167,7 @@ impl Committer {
         for change in &control.queue {
             share += change.cost.share;
             #[cfg(feature = "planted")]
-            if count > 0 && crate::planted::is(crate::planted::Bug::AppliedOutsideCommit) {
+            if count > 0 && crate::planted_bugs::is(crate::planted_bugs::Bug::AppliedOutsideCommit) {
                 break;
             }
             if count > 0 && share > self.options.commit_bytes {

@@ -18,7 +18,7 @@ use super::error::Error;
 use super::pending::{Chunk, Pending};
 use super::snapshot_export::Image;
 use super::view::Published;
-use crate::work::OnWork;
+use crate::simulation_hooks::OnWork;
 
 /// A queued change. Its rows are in [`Pending`] too.
 #[derive(Debug)]

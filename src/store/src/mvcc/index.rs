@@ -14,8 +14,9 @@ use std::ops::Bound;
 
 use quorate_types::{KeyRange, RangeEnd};
 
+use super::compaction::Compacted;
 use super::leaf::{self, Leaf};
-use super::version::{Compacted, Record, Version};
+use super::version::{Record, Version};
 use crate::backend::RowId;
 
 /// The start of the next slice.

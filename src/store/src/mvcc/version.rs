@@ -71,30 +71,20 @@ impl Version {
 /// [`More`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    main: i64,
+    pub main: i64,
     create: i64,
-    version: i64,
-    more: Option<Box<More>>,
+    pub version: i64,
+    pub more: Option<Box<More>>,
     sub: u32,
     value_len: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct More {
+pub(super) struct More {
     /// The lease of the newest version.
-    lease: i64,
+    pub lease: i64,
     /// In ascending order. A deque, because compaction removes from the front, one slice at a time.
-    older: VecDeque<Version>,
-}
-
-/// The result of compacting a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Compacted {
-    Done,
-    /// All versions were removed, so the key can be removed too.
-    Removed,
-    /// The slice was full before the record was done.
-    Unfinished,
+    pub older: VecDeque<Version>,
 }
 
 impl Record {
@@ -187,53 +177,6 @@ impl Record {
         self.heap_bytes() - before
     }
 
-    /// Removes what compaction at `floor` takes: all versions before `floor`, except the one that is visible at
-    /// `floor`. Versions written at `floor` itself stay, deletions included, so that a watch can start there. Removes
-    /// at most `room` versions, the oldest first, so that reads at `floor` or above see the same data between slices.
-    pub fn compact(&mut self, floor: i64, room: usize, removed: &mut Vec<RowId>) -> Compacted {
-        let all_below = self.main < floor;
-        let ends = all_below && self.version == 0;
-        let Some(more) = &mut self.more else {
-            return if ends { self.end(room, removed) } else { Compacted::Done };
-        };
-        let older = &mut more.older;
-        let drop = if all_below {
-            older.len()
-        } else {
-            let below = older.partition_point(|version| version.main < floor);
-            // The last version below the floor is visible at the floor, unless it is a tombstone or the key was changed
-            // at the floor.
-            let next = older.get(below).map_or(self.main, |next| next.main);
-            let last = below.checked_sub(1).map(|last| older[last]);
-            let stands = next != floor && last.is_some_and(|last| !last.is_tombstone());
-            below - usize::from(stands)
-        };
-        let now = drop.min(room);
-        removed.extend(older.drain(..now).map(|version| version.row()));
-        if now < drop {
-            return Compacted::Unfinished;
-        }
-        if older.is_empty() && more.lease == 0 {
-            self.more = None;
-        } else if drop > 0 {
-            older.shrink_to_fit();
-        }
-        if ends {
-            self.end(room - now, removed)
-        } else {
-            Compacted::Done
-        }
-    }
-
-    /// Removes the newest version too, which is a tombstone.
-    fn end(&mut self, room: usize, removed: &mut Vec<RowId>) -> Compacted {
-        if room == 0 {
-            return Compacted::Unfinished;
-        }
-        removed.push(self.newest().row());
-        Compacted::Removed
-    }
-
     /// Bytes on the heap. A very long history counts twice, because it exists twice while it grows or shrinks.
     pub fn heap_bytes(&self) -> usize {
         self.more.as_ref().map_or(0, |more| {
@@ -248,6 +191,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::mvcc::compaction::Compacted;
 
     fn version(main: i64, live: bool) -> Version {
         let mut version = Version::tombstone(RowId { main, sub: 0 });

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use super::compaction::Compaction;
+use super::compaction_progress::Compaction;
 use super::footprint::Gauges;
 use super::hash_kv::Hashes;
 use super::{Mvcc, Options, Shared};
@@ -67,7 +67,7 @@ impl Restored {
         let fresh = recovered.revision == 0;
         let revision = recovered.revision.max(1);
         #[cfg(feature = "planted")]
-        let revision = match crate::planted::is(crate::planted::Bug::LowerRevisionAfterCrash) {
+        let revision = match crate::planted_bugs::is(crate::planted_bugs::Bug::LowerRevisionAfterCrash) {
             true => (revision - 1).max(1),
             false => revision,
         };

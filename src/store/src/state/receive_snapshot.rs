@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::indexing::IndexThread;
 use super::load::{Restored, expected_bytes};
 use super::new_file::Slot;
+use super::snapshot_index::IndexThread;
 use super::{Root, Shared};
 use crate::backend::{Applied, Backend, Import};
 use crate::error::Error;

@@ -11,11 +11,11 @@ use crate::backend::Backend;
 use crate::backend::disk::{FileLocation, Location};
 use crate::error::Error;
 use crate::event::EventSink;
-use crate::state::compaction::Compaction;
+use crate::simulation_hooks::OnWork;
+use crate::state::compaction_progress::Compaction;
 use crate::state::load::Restored;
 use crate::state::new_file::NewFileState;
 use crate::state::{Options, Root};
-use crate::work::OnWork;
 
 impl Store {
     /// Opens the file at `path`, or creates it.

@@ -10,9 +10,7 @@ use quorate_types::{Error as ApiError, LeaseId};
 
 use super::auth::permissions::Permissions;
 use crate::backend::{SystemTable, SystemWrite};
-
-/// The longest TTL that can be granted.
-pub const TTL_SECS_MAX: i64 = 9_000_000_000;
+use crate::lease_ttl::TTL_SECS_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {

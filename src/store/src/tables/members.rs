@@ -10,12 +10,12 @@
 //!
 //! Whether a change is allowed is decided here, when it is applied, from applied state and the command alone. So two
 //! concurrent changes can't both pass a check that only one of them satisfies, and all members decide alike. Which
-//! members are connected is not applied state. That is checked before a change is proposed: see [`reconfig`].
+//! members are connected is not applied state. That is checked before a change is proposed: see [`quorum_checks`].
 //!
 //! Invariants: the id of a removed member is never used again. There is always a voter, and after one has started,
 //! always a started one. No two members share a peer URL, unless the cluster was created so.
 
-pub mod reconfig;
+pub mod quorum_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -176,7 +176,7 @@ impl Members {
             strict,
         } = add;
         let peer_urls = normal(peer_urls);
-        if strict && !is_learner && !reconfig::may_add_voter(self.by_id.values()) {
+        if strict && !is_learner && !quorum_checks::may_add_voter(self.by_id.values()) {
             return Err(ApiError::MemberNotEnoughStarted);
         }
         if id == 0 || self.removed.contains_key(&id) {
@@ -216,7 +216,7 @@ impl Members {
     pub fn promote(&mut self, promote: MemberPromote, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberPromote { id, strict } = promote;
         let mut member = self.find(id)?.clone();
-        if strict && !reconfig::may_promote(self.by_id.values()) {
+        if strict && !quorum_checks::may_promote(self.by_id.values()) {
             return Err(ApiError::MemberNotEnoughStarted);
         }
         if !member.is_learner {
@@ -229,13 +229,13 @@ impl Members {
 
     pub fn remove(&mut self, remove: MemberRemove, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
         let MemberRemove { id, strict } = remove;
-        if strict && !reconfig::may_remove(self.by_id.values(), id) {
+        if strict && !quorum_checks::may_remove(self.by_id.values(), id) {
             return Err(ApiError::MemberNotEnoughStarted);
         }
         let removed = self.find(id)?.clone();
         // Checked even without `strict`: an operator may risk the quorum, but without any started voter the cluster
         // could never commit again.
-        if reconfig::would_end_cluster(self.by_id.values(), id) {
+        if quorum_checks::would_end_cluster(self.by_id.values(), id) {
             return Err(ApiError::MemberNotEnoughStarted);
         }
         self.by_id.remove(&id);

@@ -1,4 +1,5 @@
 use super::*;
+use crate::lease_ttl::{TTL_SECS_MAX, lease_ttl, lease_ttl_min};
 use quorate_types::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };

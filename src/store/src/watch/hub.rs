@@ -6,7 +6,7 @@ use super::inbox::{Inbox, WakeReason};
 use super::outbox::Totals;
 use super::{History, Options, WatchStream};
 use crate::event::{EventBatch, EventSink};
-use crate::work::OnWork;
+use crate::simulation_hooks::OnWork;
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::catch_up::Reply;
 use super::outbox::Outbox;
 use crate::command::Principal;
 use crate::event::{Event, EventBatch, EventKind};
-use crate::work::OnWork;
+use crate::simulation_hooks::OnWork;
 use parking_lot::{Condvar, Mutex};
 use quorate_types::proto::etcdserverpb::WatchCreateRequest;
 use quorate_types::{Revision, Status};

@@ -1,6 +1,6 @@
 use super::*;
+use crate::facts::{Alarm, LastEntry};
 use crate::plan::{ConditionType, conditions};
-use crate::world::{Alarm, LastEntry};
 
 /// `True Reason: message`, or `False …`.
 fn reports(world: &World, kind: ConditionType) -> String {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::world::Alarm;
+use crate::facts::Alarm;
 
 fn lost_disk() -> World {
     healthy(3).reports(1, MemberState::Waiting { lost_disk: true })

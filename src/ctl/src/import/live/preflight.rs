@@ -8,9 +8,9 @@ use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::{ChangeStream, compare, delete_key, text};
-use crate::copy::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
-use crate::copy::{Copier, Pages};
 use crate::import::{LiveFlags, occupied};
+use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
+use crate::key_copier::{Copier, Pages};
 use crate::progress::note;
 
 /// The state of both clusters before the import writes anything.

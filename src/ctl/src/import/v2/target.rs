@@ -11,9 +11,9 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
 
 use super::{Entries, Entry, all, top_names, v2_error};
-use crate::copy::claim::{self, conflict};
-use crate::copy::{Pages, range_of};
 use crate::import::live::text;
+use crate::key_copier::claim::{self, conflict};
+use crate::key_copier::{Pages, range_of};
 use crate::v2::client::{Body, Client, Error};
 use crate::v2::keys::{KeysResponse, encoded, parse_response, path};
 

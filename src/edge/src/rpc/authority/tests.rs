@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use super::block::put_integer;
 use super::text::CODES;
 use super::*;
-use crate::rpc::cork::{CorkIo, cork};
 use crate::rpc::frame_tracker::FrameTracker;
 use crate::rpc::keepalive::PingPolicy;
+use crate::rpc::write_coalescing::{CorkIo, cork};
 
 /// Values that released clients send, and some that they might send.
 const ODD: [&str; 14] = [

@@ -5,7 +5,7 @@ use crate::machine::Machine;
 use quorate_raft::founding::{
     ClusterView, FounderList, Newcomer, PeerState, Probe, Row, Verdict, decide, is_complete_list,
 };
-use quorate_types::founding::cluster_id;
+use quorate_types::id_derivation::cluster_id;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::{Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, serve};
 use parking_lot::Mutex;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::{PeerError, Reason, Request, Response};
-use quorate_store::planted::{self, Bug};
+use quorate_store::planted_bugs::{self, Bug};
 use quorate_types::proto::quorate::peer::{Hello, Ping, Refused};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl Lane {
             Ok(Some((_, Response::Welcome(welcome)))) => {
                 // A member that came back without its data must not speak for what it had acknowledged.
                 let is_same = (self.is_known)(to, welcome.incarnation);
-                if !is_same && !planted::is(Bug::WipedCounted) {
+                if !is_same && !planted_bugs::is(Bug::WipedCounted) {
                     return Err(Closed::Disconnected);
                 }
                 self.clocks.record(to, welcome.now);

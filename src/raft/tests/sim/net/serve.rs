@@ -3,7 +3,7 @@
 use super::Net;
 use super::pipe::{Receiver, Sender};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_raft::node::service::Service;
+use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer::Hello;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::pipe::{Receiver, Sender, pipe};
 use super::{Net, PEER_TIMEOUT};
 use bytes::Bytes;
-use quorate_raft::node::service::Service;
+use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{PeerError, Reason, Snapshot, message};
 use quorate_raft::snapshot::SnapshotData;
 use quorate_raft::types::Vote;

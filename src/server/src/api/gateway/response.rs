@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
-use quorate_runtime::pause;
+use quorate_runtime::pause_detection;
 use quorate_types::{Code, Error, Status};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -135,7 +135,7 @@ impl StreamedBody {
         let (sender, parts) = mpsc::channel(1);
         // Boxed, because the task would have room for two copies of it.
         let work = Box::pin(produce(BodySender(sender.clone())));
-        let task = tokio::spawn(pause::inherit(async move {
+        let task = tokio::spawn(pause_detection::inherit(async move {
             let ended = work.await;
             // An error means that the client has disconnected.
             let _ = sender.send(Part::End(ended)).await;

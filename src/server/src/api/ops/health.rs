@@ -10,7 +10,7 @@ use quorate_edge::http::response::{method_not_allowed, plain, plain_error};
 use quorate_types::Error;
 
 use super::Ops;
-use super::node::NodeState;
+use super::node_state_trait::NodeState;
 
 pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Response {
     if request.method() != Method::GET {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use quorate_store::tables::v2::event::{Action, Change};
 use tokio::sync::mpsc;
 
-use super::counts::KeyCounts;
+use super::operation_counts::KeyCounts;
 use super::waiters::Waiters;
-use crate::api::ops::state::State;
+use crate::api::ops::node_state::State;
 
 enum Update {
     Changed(Vec<Change>),

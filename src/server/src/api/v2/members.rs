@@ -19,7 +19,7 @@ use super::body::read_json;
 use super::{response, with_cluster_id};
 use crate::access::v2::{V2Caller, V2Requirement};
 use crate::member::Member;
-use crate::reconfigure;
+use crate::member_changes;
 
 /// Longest body. A member has a few URLs.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -109,7 +109,7 @@ fn show(out: &mut String, member: &pb::Member) {
 
 async fn add(member: &Arc<Member>, principal: &Principal, request: Request<RequestBody>) -> HandlerResult {
     let peer_urls = read_urls(request).await?;
-    let added = reconfigure::add(member, principal, peer_urls, false).await;
+    let added = member_changes::add(member, principal, peer_urls, false).await;
     let added = added.map_err(refused)?.0;
     let mut body = String::new();
     show(&mut body, &added);
@@ -121,7 +121,7 @@ async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Handler
     if member.store.is_removed(MemberId(id)) {
         return Err(response::error(410, &format!("Member permanently removed: {id:x}")));
     }
-    let removed = reconfigure::remove(member, principal, id).await;
+    let removed = member_changes::remove(member, principal, id).await;
     removed.map_err(|error| unknown_or_refused(id, error))?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
@@ -131,7 +131,7 @@ async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: R
     if member.store.is_removed(MemberId(id)) {
         return Err(response::error(500, "Internal Server Error"));
     }
-    let updated = reconfigure::update(member, principal, id, peer_urls).await;
+    let updated = member_changes::update(member, principal, id, peer_urls).await;
     updated.map_err(|error| unknown_or_refused(id, error))?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
@@ -181,7 +181,7 @@ async fn read_urls(request: Request<RequestBody>) -> Result<Vec<String>, Respons
         }
         Some(other) => return Err(bad(&wrong_type(other, "[]string"))),
     };
-    reconfigure::stored_urls(&urls).map_err(|_| {
+    member_changes::stored_urls(&urls).map_err(|_| {
         let reason = urls.iter().find_map(|url| Url::parse(url).err());
         bad(&reason.unwrap_or_else(|| "no valid URLs given".to_owned()))
     })

@@ -5,7 +5,7 @@ use super::mismatched;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use quorate_edge::rpc::{PieceFuture, Reply, ReplyBody};
-use quorate_runtime::budget::Reserved;
+use quorate_runtime::memory_budget::Reserved;
 use quorate_store::{Piece, RangeResult};
 use quorate_types::{Error, Status};
 use std::collections::VecDeque;

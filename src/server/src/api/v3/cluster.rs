@@ -1,10 +1,10 @@
-//! Cluster membership. [`reconfigure`] makes the changes. Headers have no revision, because membership is not part of
-//! the store's history.
+//! Cluster membership. [`member_changes`] makes the changes. Headers have no revision, because membership is not part
+//! of the store's history.
 
 use super::{decode_command, reply};
 use crate::access;
 use crate::member::Member;
-use crate::reconfigure;
+use crate::member_changes;
 use bytes::Bytes;
 use quorate_edge::rpc::{Caller, Method, Reply as RpcReply};
 use quorate_types::proto::etcdserverpb as pb;
@@ -28,8 +28,8 @@ pub async fn member_list(member: &Arc<Member>, caller: Caller<'_>, message: Byte
 pub async fn member_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::MemberAddRequest, _) =
         decode_command(member, caller, Method::ClusterMemberAdd, message)?;
-    let peer_urls = reconfigure::stored_urls(&request.peer_ur_ls)?;
-    let (added, members) = reconfigure::add(member, &principal, peer_urls, request.is_learner).await?;
+    let peer_urls = member_changes::stored_urls(&request.peer_ur_ls)?;
+    let (added, members) = member_changes::add(member, &principal, peer_urls, request.is_learner).await?;
     reply(&pb::MemberAddResponse {
         header: header(member),
         member: Some(added),
@@ -40,7 +40,7 @@ pub async fn member_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes
 pub async fn member_remove(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (pb::MemberRemoveRequest { id }, principal) =
         decode_command(member, caller, Method::ClusterMemberRemove, message)?;
-    let members = reconfigure::remove(member, &principal, id).await?;
+    let members = member_changes::remove(member, &principal, id).await?;
     reply(&pb::MemberRemoveResponse {
         header: header(member),
         members,
@@ -51,8 +51,8 @@ pub async fn member_remove(member: &Arc<Member>, caller: Caller<'_>, message: By
 pub async fn member_update(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::MemberUpdateRequest, _) =
         decode_command(member, caller, Method::ClusterMemberUpdate, message)?;
-    let peer_urls = reconfigure::stored_urls(&request.peer_ur_ls)?;
-    let members = reconfigure::update(member, &principal, request.id, peer_urls).await?;
+    let peer_urls = member_changes::stored_urls(&request.peer_ur_ls)?;
+    let members = member_changes::update(member, &principal, request.id, peer_urls).await?;
     reply(&pb::MemberUpdateResponse {
         header: header(member),
         members,
@@ -62,7 +62,7 @@ pub async fn member_update(member: &Arc<Member>, caller: Caller<'_>, message: By
 pub async fn member_promote(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (pb::MemberPromoteRequest { id }, principal) =
         decode_command(member, caller, Method::ClusterMemberPromote, message)?;
-    let members = reconfigure::promote(member, &principal, id).await?;
+    let members = member_changes::promote(member, &principal, id).await?;
     reply(&pb::MemberPromoteResponse {
         header: header(member),
         members,

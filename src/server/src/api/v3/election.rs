@@ -1,6 +1,6 @@
-//! The election service: the first in a [queue](super::queue) leads, and its value is its proclamation.
+//! The election service: the first in a [queue](super::wait_queue) leads, and its value is its proclamation.
 
-use super::queue::{self, Queue, QueueEntry, hold_lease, is_created_at, without_code};
+use super::wait_queue::{self, Queue, QueueEntry, hold_lease, is_created_at, without_code};
 use super::{decode, decode_streamed, reply, require_leader};
 use crate::access;
 use crate::member::Member;
@@ -49,8 +49,8 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
             lease,
             ..Default::default()
         });
-        let txn = queue::txn(Some(is_created_at(&leader.key, leader.rev)), vec![put]);
-        let response = queue::write(member, caller, txn).await?;
+        let txn = wait_queue::txn(Some(is_created_at(&leader.key, leader.rev)), vec![put]);
+        let response = wait_queue::write(member, caller, txn).await?;
         match response.succeeded {
             true => Ok(response.header),
             false => Err(Error::ElectionNotLeader.into()),
@@ -65,8 +65,8 @@ pub async fn resign(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
     let request: pb::ResignRequest = decode(member, caller, Method::ElectionResign, message)?;
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
     let leads = is_created_at(&leader.key, leader.rev);
-    let txn = queue::txn(Some(leads), vec![queue::delete(&leader.key)]);
-    let response = queue::write(member, caller, txn).await.map_err(without_code)?;
+    let txn = wait_queue::txn(Some(leads), vec![wait_queue::delete(&leader.key)]);
+    let response = wait_queue::write(member, caller, txn).await.map_err(without_code)?;
     reply(&pb::ResignResponse {
         header: response.header,
     })

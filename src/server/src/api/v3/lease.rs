@@ -3,12 +3,13 @@
 use super::{decode, decode_command, decode_streamed, mismatched, reply, require_leader};
 use crate::access;
 use crate::member::{Member, refuse_if_stale};
-use crate::metrics::counts::StreamApi;
+use crate::metrics::operation_counts::StreamApi;
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply as RpcReply};
 use quorate_raft::LeaseError;
 use quorate_store::command::{Command, Principal, Reply};
+use quorate_store::lease_ttl::lease_ttl;
 use quorate_store::validate;
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
@@ -30,7 +31,7 @@ pub async fn granted(
     request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     member.check_quota(validate::LEASE_COST)?;
-    let ttl_secs = validate::lease_ttl(request.ttl, member.limits.lease_ttl_min_secs)?;
+    let ttl_secs = lease_ttl(request.ttl, member.limits.lease_ttl_min_secs)?;
     loop {
         let id = if request.id == 0 { random_id() } else { request.id };
         let grant = Command::LeaseGrant(wire::LeaseGrant { id, ttl_secs });

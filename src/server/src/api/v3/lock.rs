@@ -1,6 +1,6 @@
-//! The lock service: the first in a [queue](super::queue) owns the lock.
+//! The lock service: the first in a [queue](super::wait_queue) owns the lock.
 
-use super::queue::{self, QueueEntry, without_code};
+use super::wait_queue::{self, QueueEntry, without_code};
 use super::{decode, reply};
 use crate::member::Member;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ pub async fn lock(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> R
 
 pub async fn unlock(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::UnlockRequest = decode(member, caller, Method::LockUnlock, message)?;
-    let txn = queue::txn(None, vec![queue::delete(&request.key)]);
-    let deleted = queue::write(member, caller, txn).await.map_err(without_code)?;
+    let txn = wait_queue::txn(None, vec![wait_queue::delete(&request.key)]);
+    let deleted = wait_queue::write(member, caller, txn).await.map_err(without_code)?;
     reply(&pb::UnlockResponse { header: deleted.header })
 }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
-use quorate_runtime::budget::Reserved;
+use quorate_runtime::memory_budget::Reserved;
 use quorate_store::command::Principal;
 use quorate_store::{Piece, RangeResult, ReadPace, Selection, validate};
 use quorate_types::error::transport;

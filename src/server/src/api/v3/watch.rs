@@ -8,7 +8,7 @@
 use super::require_leader;
 use crate::access;
 use crate::member::Member;
-use crate::metrics::counts::{StreamApi, WatchResponseKind};
+use crate::metrics::operation_counts::{StreamApi, WatchResponseKind};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};

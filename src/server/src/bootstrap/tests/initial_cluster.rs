@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorate_datadir::initial_cluster::*;
-use quorate_types::founding::member_id;
+use quorate_types::id_derivation::member_id;
 
 use crate::config::{Config, load};
 

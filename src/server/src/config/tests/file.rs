@@ -104,7 +104,7 @@ peer-transport-security:
     );
     // An empty list of outputs does not turn logging off.
     let config = from_file("log-outputs: []").unwrap().config;
-    assert_eq!(config.log, telemetry::Options::default());
+    assert_eq!(config.log, logging::Options::default());
     for empty in ["", "---\n", "# nothing\n", "{}", "~"] {
         assert_eq!(from_file(empty).unwrap().config.name, "default");
     }

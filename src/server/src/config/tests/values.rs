@@ -70,7 +70,7 @@ fn defaults_are_etcds() {
         warning_apply_duration: Duration::from_millis(100),
         warning_unary_request_duration: Duration::from_millis(300),
         metrics: MetricsLevel::Basic,
-        log: telemetry::Options::default(),
+        log: logging::Options::default(),
     };
     assert_eq!(config, expected);
     assert_eq!(notices[0].msg, "'data-dir' was empty; using default");
@@ -263,7 +263,7 @@ fn every_supported_flag_takes_effect() {
         ("--bootstrap-defrag-threshold-megabytes=3", |c| {
             c.bootstrap_defrag_threshold == Some(ByteSize(3 << 20))
         }),
-        ("--logger=zap", |c| c.log == telemetry::Options::default()),
+        ("--logger=zap", |c| c.log == logging::Options::default()),
         ("--version=false", |_| true),
         ("--config-file=", |_| true),
     ];

@@ -112,7 +112,7 @@ impl Step<'_> {
     pub(in crate::apply) fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
         #[cfg(feature = "planted")]
-        let range = match crate::planted::is(crate::planted::Bug::RangeCutShort) {
+        let range = match crate::planted_bugs::is(crate::planted_bugs::Bug::RangeCutShort) {
             true => KeyRange::new(request.key.clone(), Bytes::new()),
             false => range,
         };

@@ -19,7 +19,7 @@ impl Dispatcher {
             }
             let gap = batch.revision > self.dispatched.next();
             #[cfg(feature = "planted")]
-            let gap = gap && !crate::planted::is(crate::planted::Bug::InstallWithoutResync);
+            let gap = gap && !crate::planted_bugs::is(crate::planted_bugs::Bug::InstallWithoutResync);
             if gap {
                 self.flush(&mut touched);
                 self.skip_to(Revision(batch.revision.0 - 1));

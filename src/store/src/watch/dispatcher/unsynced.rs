@@ -244,7 +244,7 @@ impl Dispatcher {
             Err(HistoryError::Compacted { at }) => {
                 let compacted = self.history.compacted().max(at);
                 #[cfg(feature = "planted")]
-                if crate::planted::is(crate::planted::Bug::EventDroppedAtCompaction) {
+                if crate::planted_bugs::is(crate::planted_bugs::Bug::EventDroppedAtCompaction) {
                     let through = Revision(compacted);
                     return members
                         .into_iter()

@@ -1,0 +1,93 @@
+//! Decides when this member stands for election. openraft's own election timer is off: it draws one random timeout for
+//! everything, and starts the next campaign when that is over, even if the responses to the last one can't have arrived
+//! yet.
+//!
+//! ```text
+//!   last message of a leader ─── 1 to 1¼ election timeouts ────► campaign
+//!   a vote given or requested ── measured time of an election, plus 3/8 to 5/8 of a timeout ──► the next campaign
+//! ```
+//!
+//! A campaign begins with a pre-vote: this member asks the others whether they would vote for it. While they have
+//! contact with a leader they refuse, and no term changes.
+
+use super::Shared;
+use crate::runtime::random_up_to;
+use crate::types::TypeConfig;
+use openraft::async_runtime::WatchReceiver;
+use openraft::error::Fatal;
+#[cfg(feature = "planted")]
+use quorate_store::planted_bugs::{self, Bug};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// After a restart, the first campaign waits for one to two times this long, at random, so that members that start
+/// together don't campaign together.
+const START_JITTER: Duration = Duration::from_millis(20);
+
+/// Campaigns while no member leads, until consensus ends. `founds`: this start creates the cluster, so its other
+/// members may not be running yet.
+pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
+    let mut metrics = shared.raft.server_metrics();
+    let mut jitter = random_up_to(shared.election_timeout / 4);
+    let first = match founds {
+        true => retry_delay(shared.election_timeout, jitter),
+        false => START_JITTER + random_up_to(START_JITTER),
+    };
+    let first = Instant::now() + first;
+    loop {
+        let (voters, leads) = {
+            let metrics = WatchReceiver::borrow_and_update(&mut metrics);
+            let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+            (voters, metrics.state.is_leader())
+        };
+        let at = shared.next_campaign(&voters, jitter);
+        let is_only_voter = voters.iter().eq([&shared.identity.member]);
+        let at = if is_only_voter { at } else { at.max(Some(first)) };
+        if leads || at.is_some_and(|at| at > Instant::now()) {
+            tokio::select! {
+                biased;
+                changed = WatchReceiver::changed(&mut metrics) => if changed.is_err() { return },
+                // Compute the time again before a campaign, because the leader may have sent a message meanwhile.
+                () = sleep_until(at.unwrap_or(first)), if !leads => {}
+            }
+            continue;
+        }
+        jitter = random_up_to(shared.election_timeout / 4);
+        if shared.campaign(!is_only_voter).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The shortest pause between two campaigns, without the measured time of an election.
+fn retry_delay(election_timeout: Duration, jitter: Duration) -> Duration {
+    election_timeout * 3 / 8 + jitter
+}
+
+impl Shared {
+    /// The earliest time of the next campaign. `None` if this member knows of no leader and no election.
+    fn next_campaign(&self, voters: &BTreeSet<u64>, jitter: Duration) -> Option<Instant> {
+        let own = self.identity.member;
+        let over = self
+            .timings
+            .next_campaign_at(own, voters, retry_delay(self.election_timeout, jitter));
+        if voters.iter().eq([&own]) {
+            // No other member can lead.
+            return over;
+        }
+        let last_contact = self
+            .last_contact
+            .lock()
+            .map(|last_contact| last_contact.at + self.election_timeout + jitter);
+        last_contact.max(over)
+    }
+
+    async fn campaign(&self, pre_vote: bool) -> Result<(), Fatal<TypeConfig>> {
+        self.timings.campaign_started();
+        #[cfg(feature = "planted")]
+        let pre_vote = pre_vote && !planted_bugs::is(Bug::NoPreVote);
+        self.raft.trigger().elect(pre_vote).await
+    }
+}

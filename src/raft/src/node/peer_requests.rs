@@ -1,0 +1,465 @@
+//! Handles peers' requests.
+
+use super::resync::{Resync, ResyncTransfer};
+use super::{LeaseError, Shared};
+use crate::lessor::TimeToLive;
+use crate::peer::message::{self, Malformed};
+use crate::peer::{PROTOCOL, Reason, Request, Response};
+use crate::snapshot::received_snapshot;
+use crate::types::{Entry, TypeConfig, Vote, position};
+use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+#[cfg(feature = "planted")]
+use quorate_store::planted_bugs::{self, Bug};
+use quorate_store::{Incoming, Received};
+use quorate_types::proto::quorate::peer::{self as pb, forward_response::ForwardStatus, in_sync_response};
+use quorate_types::{ClusterId, MemberId};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The response to a refused request: a reason and a text.
+pub type Refusal = pb::Refused;
+
+pub(crate) fn refusal(reason: Reason, text: impl Into<String>) -> Refusal {
+    pb::Refused {
+        reason: reason as i32,
+        text: text.into(),
+    }
+}
+
+fn malformed(error: &Malformed) -> Refusal {
+    refusal(Reason::Malformed, error.to_string())
+}
+
+/// Handles peers' requests. Cheap to clone.
+#[derive(Clone)]
+pub struct Service {
+    shared: Arc<Shared>,
+}
+
+impl Service {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self { shared }
+    }
+
+    /// The response to a hello that was admitted.
+    pub fn welcome(&self) -> Response {
+        Response::Welcome(pb::Welcome {
+            protocol: PROTOCOL,
+            incarnation: self.shared.identity.incarnation,
+            now: Some(self.shared.clocks.now()),
+            level: self.shared.levels.own(),
+        })
+    }
+
+    /// Whether the sender of this hello may talk to this member. Checked first on every link, and again for every
+    /// request, because members can be removed meanwhile.
+    pub fn admit(&self, hello: &pb::Hello) -> Result<(), Refusal> {
+        self.check_sender(hello, false)
+    }
+
+    /// `is_request`: the sender has continued after the welcome, so its data directory counts from now on. A hello
+    /// alone may come from a member of an earlier cluster with the same ids, which would lock its successor out.
+    fn check_sender(&self, hello: &pb::Hello, is_request: bool) -> Result<(), Refusal> {
+        let own = &self.shared.identity;
+        if hello.protocol != PROTOCOL {
+            let text = format!("speaks peer protocol {}, this member speaks {PROTOCOL}", hello.protocol);
+            return Err(refusal(Reason::OtherProtocol, text));
+        }
+        if hello.cluster_id != own.cluster {
+            let (theirs, ours) = (ClusterId(hello.cluster_id), ClusterId(own.cluster));
+            let text = format!("is of cluster {theirs}, this member is of cluster {ours}");
+            return Err(refusal(Reason::OtherCluster, text));
+        }
+        if hello.to != own.member {
+            let (meant, found) = (MemberId(hello.to), MemberId(own.member));
+            let text = format!("this is member {found} and not member {meant}: check the peer URL");
+            return Err(refusal(Reason::WrongMember, text));
+        }
+        if let Some(text) = self.shared.levels.refusal(hello.from, hello.level) {
+            return Err(refusal(Reason::OlderVersion, text));
+        }
+        let from = MemberId(hello.from);
+        let status = self.shared.store.member_status(from);
+        // The incarnation in the members table, or else the first one that this member has seen.
+        let known = || status.incarnation.or_else(|| self.shared.seen.get(hello.from));
+        if status.is_removed {
+            // A removed member may still be a raft voter. Accept its requests if its data was not wiped, because its
+            // vote may be needed to commit its own removal.
+            let is_leaving =
+                known().is_none_or(|known| known == hello.incarnation) && self.shared.is_in_membership(hello.from);
+            #[cfg(feature = "planted")]
+            let is_leaving = is_leaving && !planted_bugs::is(Bug::RemovedCutOff);
+            if is_leaving {
+                return Ok(());
+            }
+            return Err(refusal(
+                Reason::Removed,
+                format!("member {from} has been removed from the cluster"),
+            ));
+        }
+        let is_known = status.is_member || own.known.contains(&hello.from);
+        // Only the leader can tell that the sender is not a member. The members table of another member may be older
+        // than the sender's membership, and the sender may be the leader or candidate from which it would learn of
+        // that. etcd's members decide alike.
+        if hello.from == own.member || !is_known && self.shared.leads() {
+            return Err(refusal(
+                Reason::UnknownMember,
+                format!("member {from} is not known here"),
+            ));
+        }
+        let known = known().unwrap_or(hello.incarnation);
+        if is_request && is_known && status.incarnation.is_none() {
+            self.shared.seen.note(hello.from, hello.incarnation);
+        }
+        #[cfg(feature = "planted")]
+        let known = if planted_bugs::is(Bug::WipedCounted) {
+            hello.incarnation
+        } else {
+            known
+        };
+        if known == hello.incarnation {
+            return Ok(());
+        }
+        let text = format!(
+            "member {from} has another data directory and has lost what it had acknowledged: remove the member \
+             and add it again"
+        );
+        Err(refusal(Reason::OtherIncarnation, text))
+    }
+
+    /// Tells a peer that this member is alive.
+    pub fn pong(&self) -> Response {
+        Response::Pong(pb::Pong {
+            now: Some(self.shared.clocks.now()),
+        })
+    }
+
+    /// Handles a request. An append enters openraft's queue when the future is first polled. So the caller must first
+    /// poll the futures in the order of the requests.
+    pub async fn handle(&self, from: &pb::Hello, request: Request) -> Response {
+        let inside = self.shared.request_gate.try_read();
+        // Check `stopping` as well: if a request in progress never ends, the stopping node gives up its write lock, and
+        // consensus ends all the same.
+        if inside.is_err() || self.shared.stopping.load(Ordering::Acquire) {
+            return Response::Refused(refusal(Reason::NotReady, "this member is stopping"));
+        }
+        if let Err(refused) = self.check_sender(from, true) {
+            return Response::Refused(refused);
+        }
+        self.shared.levels.report(from.from, from.level);
+        match self.dispatch(from, request).await {
+            Ok(response) => response,
+            Err(refused) => Response::Refused(refused),
+        }
+    }
+
+    async fn dispatch(&self, from: &pb::Hello, request: Request) -> Result<Response, Refusal> {
+        let raft = &self.shared.raft;
+        let ended = |_| refusal(Reason::NotReady, "consensus has ended here");
+        Ok(match request {
+            Request::Hello(_) => return Err(refusal(Reason::Malformed, "a second hello")),
+            Request::Ping(_) => self.pong(),
+            Request::Append(append) => {
+                let request = message::get_append(append).map_err(|error| malformed(&error))?;
+                self.check_append(from, &request)?;
+                // Record the leader's message before openraft handles it. Otherwise `leader_tracking` could see the new
+                // leader first, and take it for one that this member has had no contact with.
+                self.shared
+                    .record_leader_contact(request.vote.leader_id.term, from.from);
+                let response = self.shared.append(request).await.map_err(ended)?;
+                Response::Append(message::put_append_response(&response))
+            }
+            Request::Vote(request) => {
+                let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
+                check_candidate(from, &request.vote)?;
+                let response = raft.vote(request).await.map_err(ended)?;
+                Response::Vote(message::put_vote_response(&response))
+            }
+            Request::PreVote(request) => {
+                let request = message::get_vote_request(request).map_err(|error| malformed(&error))?;
+                check_candidate(from, &request.vote)?;
+                let response = raft.pre_vote(request).await.map_err(ended)?;
+                if response.vote_granted {
+                    self.shared.timings.record_pre_vote(from.from);
+                }
+                Response::PreVote(message::put_vote_response(&response))
+            }
+            Request::Transfer(request) => {
+                let request = message::get_transfer(request).map_err(|error| malformed(&error))?;
+                check_candidate(from, request.from_leader())?;
+                let response = raft
+                    .handle_transfer_leader(request)
+                    .await
+                    .map_err(|_| refusal(Reason::NotReady, "consensus has ended here"))?;
+                Response::Transfer(pb::TransferResponse {
+                    accepted: response.is_ok(),
+                    reason: response.err().map(|error| error.to_string()).unwrap_or_default(),
+                })
+            }
+            Request::Forward(forward) => {
+                let batch = message::get_forwarded(forward.batch).map_err(|error| malformed(&error))?;
+                if batch.origin().member != from.from || batch.origin().boot != from.boot {
+                    return Err(refusal(Reason::Malformed, "a batch of another origin"));
+                }
+                let status = if self.shared.leads() {
+                    let proposer = self.shared.proposer.clone();
+                    proposer
+                        .accept(raft.clone(), batch, forward.grows_store, forward.since)
+                        .await
+                } else {
+                    ForwardStatus::NotLeader
+                };
+                Response::Forward(pb::ForwardResponse { status: status as i32 })
+            }
+            Request::Reach(_) => Response::Reach(self.shared.reach(from.from)),
+            Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
+            Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),
+            Request::Copy(_) => Response::Copy(self.shared.send_copy(from.from)),
+            Request::ReadIndex(query) => {
+                let index = if self.shared.leads() {
+                    self.shared
+                        .barrier
+                        .index_for(raft, from.from, query.voted)
+                        .await
+                        .unwrap_or(0)
+                } else {
+                    0
+                };
+                let voted = self.shared.voted.term();
+                Response::ReadIndex(pb::ReadIndexResponse { index, voted })
+            }
+            Request::LeaseRenew(query) => {
+                let renewed = self
+                    .shared
+                    .serve_lease_request(query, |shared, id| shared.renew_here(id))
+                    .await;
+                let full = |secs: i64| TimeToLive {
+                    granted_secs: secs,
+                    remaining_secs: secs,
+                };
+                Response::Lease(lease_response(renewed.map(|renewed| renewed.map(full))))
+            }
+            Request::LeaseTimeToLive(query) => {
+                let left = self
+                    .shared
+                    .serve_lease_request(query, |shared, id| shared.time_to_live_here(id))
+                    .await;
+                Response::Lease(lease_response(left))
+            }
+            Request::InSync(query) => {
+                let state = match self.shared.is_in_sync_here(query.id) {
+                    None => in_sync_response::State::NotLeader,
+                    Some(true) => in_sync_response::State::Yes,
+                    Some(false) => in_sync_response::State::No,
+                };
+                Response::InSync(pb::InSyncResponse { state: state as i32 })
+            }
+        })
+    }
+
+    /// Refuses entries that this member can't apply. It could not remove them from its log again.
+    fn check_levels(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
+        let own = self.shared.levels.own();
+        let level = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(batch) => batch.level(),
+            _ => 0,
+        };
+        match request.entries.iter().map(level).max() {
+            Some(level) if level > own => {
+                let text = format!("an entry needs feature level {level}, and this version has level {own}");
+                Err(refusal(Reason::Malformed, text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses what no correct member sends: entries that contradict committed ones, and an append in the name of
+    /// another leader.
+    fn check_append(&self, from: &pb::Hello, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
+        check_candidate(from, &request.vote)?;
+        self.check_levels(request)?;
+        let (Some(first), Some(committed)) = (request.entries.first(), self.shared.wal.committed()) else {
+            return Ok(());
+        };
+        // The sender was deposed and does not know it yet. Its uncommitted entries may differ from those here, and
+        // openraft's response tells it of the newer vote.
+        if request.vote < self.shared.raft.server_metrics().borrow_watched().vote {
+            return Ok(());
+        }
+        let known = position(first.log_id.index)..committed.index.saturating_add(1);
+        if known.is_empty() {
+            return Ok(());
+        }
+        // These entries are committed here already and were sent again. Purged ones can't be compared, and openraft
+        // ignores them.
+        let (purged, _) = self.shared.wal.state();
+        let known = known.start.max(purged.map_or(0, |purged| purged.index) + 1)..known.end;
+        if known.is_empty() {
+            return Ok(());
+        }
+        let sent: HashMap<u64, u64> = request
+            .entries
+            .iter()
+            .map(|entry| (position(entry.log_id.index), entry.log_id.leader_id.term))
+            .collect();
+        let here = self
+            .shared
+            .wal
+            .read(known, COMPARED_BYTES)
+            .map_err(|error| refusal(Reason::NotReady, format!("the log can't be read: {error}")))?;
+        let other = here
+            .iter()
+            .find(|entry| sent.get(&entry.pos.index).is_some_and(|term| *term != entry.pos.term));
+        match other {
+            None => Ok(()),
+            Some(entry) => Err(refusal(
+                Reason::Malformed,
+                format!(
+                    "entry {} is committed here with term {}",
+                    entry.pos.index, entry.pos.term
+                ),
+            )),
+        }
+    }
+
+    /// Checks the head of a snapshot that a peer wants to send.
+    pub fn snapshot(&self, head: pb::SnapshotHead) -> Result<IncomingSnapshot, Refusal> {
+        let hello = head
+            .hello
+            .ok_or(Malformed::Missing("hello"))
+            .map_err(|error| malformed(&error))?;
+        self.check_sender(&hello, true)?;
+        let vote = message::get_vote(head.vote).map_err(|error| malformed(&error))?;
+        check_candidate(&hello, &vote)?;
+        if !vote.committed {
+            return Err(malformed(&Malformed::NotCommitted));
+        }
+        let last = head
+            .last
+            .ok_or(Malformed::Missing("last"))
+            .and_then(message::get_log_id);
+        let last = last.map_err(|error| malformed(&error))?;
+        let index = position(last.index);
+        if last.leader_id.term > vote.leader_id.term {
+            return Err(malformed(&Malformed::Future {
+                index,
+                term: last.leader_id.term,
+                leader: vote.leader_id.term,
+            }));
+        }
+        Ok(IncomingSnapshot {
+            resync: self.shared.take_resync_request(last),
+            shared: self.shared.clone(),
+            vote,
+            last,
+        })
+    }
+}
+
+/// The response about a lease: its remaining time, or that it does not exist, or that this member can't tell.
+fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseResponse {
+    use pb::lease_response::State;
+    let (state, left) = match left {
+        Ok(Some(left)) => (State::Alive, Some(left)),
+        Ok(None) => (State::Gone, None),
+        Err(_) => (State::NotLeader, None),
+    };
+    pb::LeaseResponse {
+        state: state as i32,
+        granted_secs: left.map_or(0, |left| left.granted_secs),
+        remaining_secs: left.map_or(0, |left| left.remaining_secs),
+    }
+}
+
+/// Maximum bytes of committed entries that are read to compare them with entries that were sent again.
+const COMPARED_BYTES: usize = 4 << 20;
+
+/// Checks that the sender is the leader or candidate that its vote names.
+fn check_candidate(from: &pb::Hello, vote: &Vote) -> Result<(), Refusal> {
+    if vote.leader_id.voted_for == from.from {
+        return Ok(());
+    }
+    Err(refusal(Reason::Malformed, "the vote names another member"))
+}
+
+/// A snapshot that a peer wants to send. Receiving it writes and syncs files, so call [`IncomingSnapshot::begin`], and
+/// push and finish the data, off the async threads.
+pub struct IncomingSnapshot {
+    shared: Arc<Shared>,
+    vote: Vote,
+    last: crate::types::LogId,
+    /// Set if this member has requested it.
+    resync: Option<ResyncTransfer>,
+}
+
+impl IncomingSnapshot {
+    /// The term of the leader that sends it.
+    pub fn term(&self) -> u64 {
+        self.vote.leader_id.term
+    }
+
+    /// Starts to receive the data. `None`: another snapshot is being received, or a defragmentation has to end first.
+    pub fn begin(&self) -> Result<Option<Incoming>, Refusal> {
+        match self.shared.store.receive() {
+            Ok(incoming) => Ok(Some(incoming)),
+            Err(quorate_store::Error::Receiving | quorate_store::Error::Defragmenting) => Ok(None),
+            Err(error) => Err(refusal(
+                Reason::NotReady,
+                format!("this member can't receive a snapshot: {error}"),
+            )),
+        }
+    }
+
+    /// Installs the received snapshot, and returns this member's vote for the sender.
+    pub async fn install(mut self, received: Received) -> Result<pb::Vote, Refusal> {
+        let resync = self.resync.take();
+        if let Some(resync) = resync {
+            return self.deliver_resync(resync, received).await;
+        }
+        self.install_in_place(received).await
+    }
+
+    /// Gives the snapshot to the caller that has requested it. openraft would ignore it, because it believes that this
+    /// member has the same data already. Only a snapshot that is newer than this member's log is for openraft.
+    async fn deliver_resync(self, resync: ResyncTransfer, received: Received) -> Result<pb::Vote, Refusal> {
+        let applied = received.applied();
+        if (applied.index, applied.term) == (position(self.last.index), self.last.leader_id.term)
+            && self.shared.log_continues(self.last)
+        {
+            let vote = message::put_vote(&self.vote);
+            resync.complete(Resync::Ready(Box::new(received)));
+            return Ok(vote);
+        }
+        let installed = self.install_in_place(received).await?;
+        resync.complete(Resync::Installed);
+        Ok(installed)
+    }
+
+    async fn install_in_place(self, received: Received) -> Result<pb::Vote, Refusal> {
+        let snapshot = received_snapshot(received)
+            .map_err(|error| refusal(Reason::Malformed, format!("the snapshot can't be read: {error}")))?;
+        if snapshot.meta.last_log_id != Some(self.last) {
+            return Err(refusal(Reason::Malformed, "the snapshot does not match its head"));
+        }
+        // openraft panics on a snapshot that contradicts committed entries. No correct member sends one.
+        if let Some(committed) = self.shared.wal.committed() {
+            let (index, term) = (position(self.last.index), self.last.leader_id.term);
+            let newer = (term, index) > (committed.term, committed.index);
+            if newer && index <= committed.index {
+                let text = format!(
+                    "entry {} is committed here with term {}",
+                    committed.index, committed.term
+                );
+                return Err(refusal(Reason::Malformed, text));
+            }
+        }
+        let installed = self.shared.raft.install_full_snapshot(self.vote, snapshot).await;
+        match installed {
+            Ok(response) => Ok(message::put_vote(&response.vote)),
+            Err(_) => Err(refusal(Reason::NotReady, "consensus has ended here")),
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! ReadIndex: finds the log position that a linearizable read has to wait for.
+//!
+//! ```text
+//!   pass ──► waiting ──round──► who leads? ──┬─ this member: a quorum says it still does ─► position
+//!   index ──►                                └─ another: ReadIndex to it ─────────────────► position
+//!                                                              applied here up to it ─► pass returns
+//! ```
+//!
+//! [`quorum`] explains how a leader makes sure that it still leads.
+//!
+//! A read joins only a round that has not been sent yet; later reads form the next one. A round that fails is retried
+//! from the start, so that no response from an earlier term can vouch for a later read.
+
+mod quorum;
+
+use crate::handle::RaftHandle;
+use crate::leadership::{Leadership, LeadershipWatch};
+use crate::log_store::VotedTerm;
+use crate::peer::{Lane, Network, Request, Response};
+use crate::runtime::watch;
+use crate::sole_voter::SoleVoter;
+use parking_lot::Mutex;
+#[cfg(feature = "planted")]
+use quorate_store::planted_bugs::{self, Bug};
+use quorate_types::proto::quorate::peer::ReadIndex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+
+use quorum::{Quorum, ReadIndexResult};
+
+/// Timeout of one ReadIndex request to the leader; then it is retried. A follower gets its response after up to three
+/// round trips. A broken link or a change of the leader ends the request at once.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Callers that are released together tend to send their next reads together. So a round waits until it has as many
+/// reads as the last one, because it costs as much for one read as for a hundred. It waits no longer than the last
+/// round took, within these bounds.
+const LINGER_MIN: Duration = Duration::from_millis(1);
+const LINGER_MAX: Duration = Duration::from_millis(10);
+
+/// A leader that could not respond is queried again after this time, or earlier if another leader is known.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Why a read could not be made linearizable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BarrierError {
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+/// Receives the log position up to which entries must be applied before the read.
+type Waiter = oneshot::Sender<u64>;
+
+/// Reads that wait until this member has applied the entries up to `upto`.
+struct AwaitingApply {
+    upto: u64,
+    waiters: Vec<oneshot::Sender<()>>,
+}
+
+#[derive(Default)]
+struct PendingReads {
+    /// Callers that need only the position.
+    index: Vec<Waiter>,
+    /// Callers that also wait until this member has applied the entries up to it.
+    applied: Vec<oneshot::Sender<()>>,
+    /// The caller that brings the number of waiting reads to this value wakes [`Barrier::rounds`]. 0: no caller does.
+    wake_at: usize,
+}
+
+impl PendingReads {
+    fn drop_abandoned(&mut self) {
+        self.index.retain(|waiter| !waiter.is_closed());
+        self.applied.retain(|waiter| !waiter.is_closed());
+    }
+
+    fn len(&self) -> usize {
+        self.index.len() + self.applied.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn append(&mut self, mut other: Self) {
+        self.index.append(&mut other.index);
+        self.applied.append(&mut other.applied);
+    }
+}
+
+/// Shared by all request handlers.
+pub struct Barrier {
+    waiting: Mutex<PendingReads>,
+    wake: Notify,
+    stopped: AtomicBool,
+    sole_voter: Arc<SoleVoter>,
+    /// A read that waits for longer than this counts as slow.
+    slow_after: Duration,
+    failed: AtomicU64,
+    slow: AtomicU64,
+}
+
+/// The handles with which a round reaches the leader, or the other voters if this member leads.
+pub(crate) struct RaftLinks {
+    quorum: Quorum,
+    voted: VotedTerm,
+    leadership: LeadershipWatch,
+}
+
+impl RaftLinks {
+    pub fn new(
+        member: u64,
+        raft: RaftHandle,
+        network: Arc<dyn Network>,
+        voted: VotedTerm,
+        leadership: LeadershipWatch,
+    ) -> Self {
+        let quorum = Quorum {
+            member,
+            raft,
+            network,
+            rotation: 0,
+        };
+        Self {
+            quorum,
+            voted,
+            leadership,
+        }
+    }
+}
+
+impl Barrier {
+    pub(crate) fn new(sole_voter: Arc<SoleVoter>, slow_after: Duration) -> Self {
+        Self {
+            waiting: Mutex::default(),
+            wake: Notify::new(),
+            stopped: AtomicBool::new(false),
+            sole_voter,
+            slow_after,
+            failed: AtomicU64::new(0),
+            slow: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns once this member has applied everything that was acknowledged, anywhere, before the call. The caller
+    /// sets its own time limit.
+    pub async fn pass(&self) -> Result<(), BarrierError> {
+        // A sole voter needs no response from another member. Its own apply preceded every acknowledgement, so local
+        // state has all acknowledged writes. And no other member can lead without an entry in this member's log.
+        if self.sole_voter.is_active() {
+            return Ok(());
+        }
+        let (tx, rx) = oneshot::channel();
+        self.join(|waiting| waiting.applied.push(tx))?;
+        rx.await.map_err(|_| BarrierError::Stopped)
+    }
+
+    /// The log position up to which the caller has to apply entries before a linearizable read. Also an error if
+    /// another member leads. The caller sets its own time limit.
+    pub async fn index(&self) -> Result<u64, BarrierError> {
+        let (tx, rx) = oneshot::channel();
+        self.join(|waiting| waiting.index.push(tx))?;
+        rx.await.map_err(|_| BarrierError::Stopped)
+    }
+
+    /// Like [`Barrier::index`], for another member, whose last vote is of the term `voted`. In a cluster of three that
+    /// vote and this member's own are a quorum, so the leader mostly responds without a request to others.
+    pub(crate) async fn index_for(&self, raft: &RaftHandle, member: u64, voted: u64) -> Result<u64, BarrierError> {
+        match quorum::committed(raft, voted, vec![member]).await {
+            Ok(Some(upto)) => Ok(upto),
+            Ok(None) => self.index().await,
+            Err(_) => Err(BarrierError::Stopped),
+        }
+    }
+
+    fn join(&self, join: impl FnOnce(&mut PendingReads)) -> Result<(), BarrierError> {
+        let is_enough = {
+            let mut waiting = self.waiting.lock();
+            if self.stopped.load(Ordering::Acquire) {
+                return Err(BarrierError::Stopped);
+            }
+            join(&mut waiting);
+            waiting.len() == waiting.wake_at
+        };
+        if is_enough {
+            self.wake.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Whether at least `wake_at` reads wait. If not, the caller that completes that number wakes [`Barrier::rounds`].
+    fn has_reads(&self, wake_at: usize) -> bool {
+        let mut waiting = self.waiting.lock();
+        waiting.wake_at = wake_at;
+        waiting.len() >= wake_at || self.stopped.load(Ordering::Acquire)
+    }
+
+    /// Returns when a read waits. Soon after a round with several reads it waits for as many again, for a limited time.
+    async fn linger(&self, last: Round) {
+        while !self.has_reads(1) {
+            self.wake.notified().await;
+        }
+        if last.reads > 1 && last.ended.elapsed() < LINGER_MAX {
+            let more = async {
+                while !self.has_reads(last.reads) {
+                    self.wake.notified().await;
+                }
+            };
+            let _ = tokio::time::timeout(last.took.clamp(LINGER_MIN, LINGER_MAX), more).await;
+        }
+    }
+
+    /// Takes the waiting reads. Later reads form the next round, and wake no task until [`Barrier::has_reads`] is
+    /// called again.
+    fn take(&self) -> PendingReads {
+        std::mem::take(&mut *self.waiting.lock())
+    }
+
+    /// Rounds that a change of the leader interrupted. They are repeated, so the reads get no error.
+    pub fn failed(&self) -> u64 {
+        self.failed.load(Ordering::Relaxed)
+    }
+
+    /// Times that reads got no response until all callers had given up, or for longer than a proposal may live.
+    pub fn slow(&self) -> u64 {
+        self.slow.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn close(&self) {
+        self.sole_voter.close();
+        {
+            let mut waiting = self.waiting.lock();
+            self.stopped.store(true, Ordering::Release);
+            *waiting = PendingReads::default();
+        }
+        self.wake.notify_one();
+    }
+
+    /// Releases the waiting reads, one round after the other.
+    pub(crate) async fn run(self: Arc<Self>, mut links: RaftLinks, applied: watch::Receiver<u64>) {
+        let (behind, awaiting_apply) = mpsc::unbounded_channel();
+        tokio::join!(
+            self.rounds(&mut links, &applied, behind),
+            release_when_applied(applied.clone(), awaiting_apply)
+        );
+    }
+
+    async fn rounds(
+        &self,
+        links: &mut RaftLinks,
+        applied: &watch::Receiver<u64>,
+        behind: mpsc::UnboundedSender<AwaitingApply>,
+    ) {
+        let mut last = Round {
+            reads: 0,
+            took: Duration::ZERO,
+            ended: Instant::now(),
+        };
+        // The start of the first round that the waiting callers got no response from.
+        let mut failing_since: Option<Instant> = None;
+        while !self.stopped.load(Ordering::Acquire) {
+            self.linger(last).await;
+            let mut round = self.take();
+            round.drop_abandoned();
+            let has_given_up = |since: &Instant| round.is_empty() || since.elapsed() > self.slow_after;
+            if failing_since.take_if(|since| has_given_up(since)).is_some() {
+                self.slow.fetch_add(1, Ordering::Relaxed);
+            }
+            if round.is_empty() {
+                continue;
+            }
+            let (reads, began) = (round.len(), Instant::now());
+            let leadership = *links.leadership.borrow_and_update();
+            if leadership.leader.is_some_and(|leader| leader != links.quorum.member) {
+                // Callers of `index` need this member's confirmation as the leader, so they get an error if another one
+                // leads. If their request was passed on, two members that take each other for the leader, as they do
+                // for a moment during a transfer of leadership, would wait for each other.
+                round.index.clear();
+                if round.is_empty() {
+                    failing_since = None;
+                    continue;
+                }
+            }
+            match links.read_index(leadership).await {
+                ReadIndexResult::Position(upto) => {
+                    failing_since = None;
+                    #[cfg(feature = "planted")]
+                    if planted_bugs::is(Bug::BarrierJoinedLate) {
+                        round.append(self.take());
+                    }
+                    for waiter in round.index {
+                        let _ = waiter.send(upto);
+                    }
+                    if *applied.borrow() >= upto {
+                        release(round.applied);
+                    } else if !round.applied.is_empty() {
+                        let waiters = round.applied;
+                        let _ = behind.send(AwaitingApply { upto, waiters });
+                    }
+                }
+                ReadIndexResult::Unconfirmed => {
+                    failing_since.get_or_insert(began);
+                    let now = *links.leadership.borrow();
+                    if now != leadership && now.leader.is_some() {
+                        self.failed.fetch_add(1, Ordering::Relaxed);
+                    }
+                    // Callers that still wait join the next round, with the reads that have arrived meanwhile.
+                    self.waiting.lock().append(round);
+                    if *links.leadership.borrow() == leadership {
+                        let _ = tokio::time::timeout(RETRY_INTERVAL, links.leadership.changed()).await;
+                    }
+                }
+                ReadIndexResult::Stopped => return,
+            }
+            last = Round {
+                reads,
+                took: began.elapsed(),
+                ended: Instant::now(),
+            };
+        }
+    }
+}
+
+/// Size and duration of the last round. They decide how long the next one waits for more reads.
+#[derive(Clone, Copy)]
+struct Round {
+    reads: usize,
+    took: Duration,
+    ended: Instant,
+}
+
+impl RaftLinks {
+    async fn read_index(&mut self, leadership: Leadership) -> ReadIndexResult {
+        let Some(leader) = leadership.leader else {
+            return ReadIndexResult::Unconfirmed;
+        };
+        let Self { quorum, voted, .. } = self;
+        let result = async {
+            if leader == quorum.member {
+                read_index_as_leader(quorum, leadership.term).await
+            } else {
+                read_index_from_leader(&*quorum.network, leader, voted.term()).await
+            }
+        };
+        tokio::select! {
+            biased;
+            result = tokio::time::timeout(READ_INDEX_TIMEOUT, result) => result.unwrap_or(ReadIndexResult::Unconfirmed),
+            // The member that was queried has lost its leadership or is about to learn so.
+            () = leader_changed(&mut self.leadership, leadership) => ReadIndexResult::Unconfirmed,
+        }
+    }
+}
+
+/// Returns when the leader or its term is no longer `leadership`.
+async fn leader_changed(now: &mut LeadershipWatch, leadership: Leadership) {
+    let changed = now.wait_for(|now| *now != leadership).await.is_ok();
+    if !changed {
+        std::future::pending::<()>().await;
+    }
+}
+
+async fn read_index_as_leader(quorum: &mut Quorum, term: u64) -> ReadIndexResult {
+    #[cfg(feature = "planted")]
+    if planted_bugs::is(Bug::ReadIndexUnconfirmed) {
+        let metrics = quorum.raft.data_metrics();
+        let committed = openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).cluster_committed;
+        return committed.map_or(ReadIndexResult::Unconfirmed, |id| {
+            ReadIndexResult::Position(crate::types::position(id.index))
+        });
+    }
+    quorum.read_index(term).await
+}
+
+/// `voted`: the term of this member's last vote, read after all reads of this round had begun.
+async fn read_index_from_leader(network: &dyn Network, leader: u64, voted: u64) -> ReadIndexResult {
+    let request = Request::ReadIndex(ReadIndex { voted });
+    match network.call(leader, Lane::Control, request).await {
+        Ok(Ok(Response::ReadIndex(response))) if response.index > 0 => ReadIndexResult::Position(response.index),
+        _ => ReadIndexResult::Unconfirmed,
+    }
+}
+
+/// Releases reads when this member has applied the entries that they wait for.
+async fn release_when_applied(mut applied: watch::Receiver<u64>, mut reads: mpsc::UnboundedReceiver<AwaitingApply>) {
+    // Positions only grow, so the reads are ready in the order of their arrival.
+    while let Some(AwaitingApply { upto, waiters }) = reads.recv().await {
+        if applied.wait_for(|applied| *applied >= upto).await.is_err() {
+            return;
+        }
+        release(waiters);
+    }
+}
+
+fn release(waiters: Vec<oneshot::Sender<()>>) {
+    for waiter in waiters {
+        let _ = waiter.send(());
+    }
+}

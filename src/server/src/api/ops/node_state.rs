@@ -1,0 +1,321 @@
+//! The node's state for its HTTP endpoints. It exists from the start of the process, because probes and scrapers send
+//! requests long before the member is ready.
+
+use super::member_report::{Report, Serving};
+use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
+use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
+use crate::bootstrap::peers::Membership;
+use crate::bootstrap::startup_status::StartupStatus;
+use crate::member::Member;
+use parking_lot::Mutex;
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
+use quorate_runtime::metrics::Registry;
+use quorate_store::Store;
+use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
+use quorate_types::{ClusterId, Error, MemberId, version};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::SetOnce;
+
+/// Shared by all listeners. The member is added when it is ready to serve.
+pub struct State {
+    /// `--name`
+    name: String,
+    member: SetOnce<Arc<Member>>,
+    /// The member from the moment when its consensus runs, which is before it serves.
+    started: OnceLock<Arc<Member>>,
+    member_source: OnceLock<MemberSource>,
+    /// The member's status for its peers while it has no data.
+    peer_status: Mutex<Option<PeerStatus>>,
+    /// The member's status until it serves.
+    startup_status: Mutex<StartupStatus>,
+    health_ok: IntCounter,
+    health_failed: IntCounter,
+    check: IntGaugeVec,
+    checks: IntCounterVec,
+}
+
+/// The members of the cluster. They are known before this member serves, and even if it never does.
+pub struct MemberSource {
+    pub cluster: ClusterId,
+    /// The members that founded the cluster, or those that this member was given when it joined. Used until the store
+    /// has applied the member table.
+    pub initial_members: Vec<pb::Member>,
+    /// The incarnations that this member founded the cluster with.
+    pub founded_with: BTreeMap<u64, u64>,
+    pub store: Store,
+}
+
+impl State {
+    pub fn new(name: &str, registry: &Registry) -> prometheus::Result<Self> {
+        Ok(Self {
+            name: name.to_owned(),
+            member: SetOnce::new(),
+            started: OnceLock::new(),
+            member_source: OnceLock::new(),
+            peer_status: Mutex::default(),
+            startup_status: Mutex::default(),
+            health_ok: registry.counter(
+                "etcd_server_health_success",
+                "Calls of /health that returned a success.",
+            )?,
+            health_failed: registry.counter("etcd_server_health_failures", "Calls of /health that failed.")?,
+            check: registry.gauge_vec(
+                "etcd_server_healthcheck",
+                "Last result of each check of /livez and /readyz.",
+                &["type", "name"],
+            )?,
+            checks: registry.counter_vec(
+                "etcd_server_healthchecks_total",
+                "Runs of each check of /livez and /readyz.",
+                &["type", "name", "status"],
+            )?,
+        })
+    }
+
+    /// From now on [`NodeState::membership`] returns the members.
+    pub fn opened(&self, member_source: MemberSource) {
+        let _ = self.member_source.set(member_source);
+    }
+
+    /// Sets the result of [`NodeState::founding`] until the member has data.
+    pub fn publish_peer_status(&self, peer_status: Option<PeerStatus>) {
+        *self.peer_status.lock() = peer_status;
+    }
+
+    /// Sets the result of [`NodeState::report`] until the member serves.
+    pub fn publish_startup_status(&self, startup_status: StartupStatus) {
+        *self.startup_status.lock() = startup_status;
+    }
+
+    /// From now on the member serves requests.
+    pub fn ready(&self, member: Arc<Member>) {
+        let _ = self.member.set(member);
+    }
+
+    /// From now on the member reports the position of its log, even if it never finds a quorum.
+    pub fn started(&self, member: Arc<Member>) {
+        let _ = self.started.set(member);
+    }
+
+    pub fn started_member(&self) -> Option<&Arc<Member>> {
+        self.started.get()
+    }
+
+    /// Waits until the member serves.
+    pub async fn serving_member(&self) -> &Arc<Member> {
+        self.member.wait().await
+    }
+
+    pub fn member(&self) -> Option<&Arc<Member>> {
+        self.member.get()
+    }
+}
+
+/// How long a quorum may take to confirm the members table for a member without data, which retries later.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads a single key, the cheapest read. A range would count all its keys, whatever its limit.
+fn probe() -> RangeRequest {
+    RangeRequest {
+        key: vec![0].into(),
+        keys_only: true,
+        ..Default::default()
+    }
+}
+
+impl NodeState for State {
+    fn alarms(&self) -> Vec<Alarm> {
+        let Some(member) = self.member() else { return Vec::new() };
+        let kind = |kind| match kind {
+            AlarmType::Nospace => Alarm::NoSpace,
+            AlarmType::Corrupt => Alarm::Corrupt,
+            AlarmType::None => Alarm::Unknown,
+        };
+        let mut alarms: Vec<_> = member.store.alarms().iter().map(|alarm| kind(alarm.alarm())).collect();
+        // The alarm may be disarmed already, while this member still waits for a copy of the data.
+        if member.node.is_quarantined() && !alarms.contains(&Alarm::Corrupt) {
+            alarms.push(Alarm::Corrupt);
+        }
+        alarms
+    }
+
+    fn serves(&self) -> bool {
+        self.member().is_some()
+    }
+
+    fn has_leader(&self) -> bool {
+        self.member().is_some_and(|member| member.node.leader().is_some())
+    }
+
+    fn is_learner(&self) -> bool {
+        self.member().is_some_and(|member| member.is_learner())
+    }
+
+    fn probe_linearizable(&self) -> ProbeFuture<'_> {
+        Box::pin(async {
+            let member = self.member().ok_or(Error::Timeout)?;
+            member.linearize().await?;
+            member.store.range(&probe())?;
+            Ok(())
+        })
+    }
+
+    fn probe_serializable(&self) -> ProbeFuture<'_> {
+        Box::pin(async {
+            // The process is alive before the member is ready, so the probe succeeds although there is nothing to read.
+            if let Some(member) = self.member() {
+                member.store.range(&probe())?;
+            }
+            Ok(())
+        })
+    }
+
+    fn cluster_version(&self) -> Option<String> {
+        self.member().map(|member| format!("{}.0", member.cluster_version()))
+    }
+
+    fn storage_version(&self) -> Option<String> {
+        self.cluster_version()
+    }
+
+    fn membership(&self) -> Option<Membership> {
+        let member_source = self.member_source.get()?;
+        let is_applied = member_source.store.cluster_id().is_some();
+        let mut members = if is_applied {
+            member_source.store.members()
+        } else {
+            member_source.initial_members.clone()
+        };
+        members.sort_by_key(|member| member.id);
+        Some(Membership {
+            cluster: member_source.cluster,
+            members,
+        })
+    }
+
+    fn founding(&self) -> FoundingFuture<'_> {
+        Box::pin(async {
+            let Some(member_source) = self.member_source.get() else {
+                return self.peer_status.lock().clone();
+            };
+            let hex = |(id, incarnation): (&u64, &u64)| (Hex(*id), Hex(*incarnation));
+            let members = match self.member() {
+                Some(member) => {
+                    let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, member.linearize()).await;
+                    let listed = |row: pb::Member| {
+                        let incarnation = member.node.incarnation(row.id);
+                        MemberRow::new(row, incarnation)
+                    };
+                    let table = || member_source.store.members().into_iter().map(listed).collect();
+                    matches!(confirmed, Ok(Ok(()))).then(table)
+                }
+                None => None,
+            };
+            let removed = |id| (Hex(id), member_source.store.incarnation(MemberId(id)).map(Hex));
+            Some(PeerStatus::Member {
+                removed: Some(member_source.store.removed_members().into_iter().map(removed).collect()),
+                cluster_id: Hex(member_source.cluster.0),
+                founded_with: member_source.founded_with.iter().map(hex).collect(),
+                members,
+            })
+        })
+    }
+
+    fn report(&self) -> Report {
+        let Some(member) = self.member() else {
+            let report = Report::of(&self.name, &self.startup_status.lock());
+            return match self.started_member() {
+                Some(member) => report.with_log_of(member),
+                None => report,
+            };
+        };
+        let raft = member.node.status();
+        let mut alarms: Vec<_> = self.alarms().into_iter().map(Alarm::name).collect();
+        alarms.sort_unstable();
+        alarms.dedup();
+        let serving = Serving {
+            leader: raft.leader.map(|leader| MemberId(leader).to_string()),
+            is_learner: member.is_learner(),
+            differs: member.node.is_quarantined(),
+            committed_index: raft.committed,
+            revision: member.store.revision().0,
+            alarms,
+            version: version::QUORATE_VERSION,
+        };
+        Report::serves(&self.name, member.cluster, member.id, serving).with_log_of(member)
+    }
+
+    fn raft_status(&self) -> serde_json::Value {
+        let Some(member) = self.member() else {
+            return serde_json::json!({});
+        };
+        let raft = member.node.status();
+        serde_json::json!({
+            "id": member.id.to_string(),
+            "term": raft.term,
+            "vote": raft.leader.map_or_else(|| "0".to_owned(), |leader| format!("{leader:x}")),
+            "commit": raft.committed,
+            "lead": raft.leader.map_or_else(|| "0".to_owned(), |leader| format!("{leader:x}")),
+            "raftState": if raft.leader == Some(member.id.0) { "StateLeader" } else { "StateFollower" },
+            "applied": raft.applied,
+            "progress": {},
+            "leadtransferee": "0",
+        })
+    }
+
+    fn observe_health(&self, ok: bool) {
+        if ok { &self.health_ok } else { &self.health_failed }.inc();
+    }
+
+    fn observe_check(&self, probe: Probe, check: Check, ok: bool) {
+        self.check
+            .with_label_values(&[probe.name(), check.name()])
+            .set(i64::from(ok));
+        let status = if ok { "success" } else { "error" };
+        self.checks
+            .with_label_values(&[probe.name(), check.name(), status])
+            .inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct NullSink;
+
+    impl quorate_store::EventSink for NullSink {
+        fn publish(&self, _: Vec<Arc<quorate_store::event::EventBatch>>) {}
+
+        fn replaced(&self) {}
+    }
+
+    /// Founding members need each other's member list before any of them has applied the member table.
+    #[test]
+    fn the_initial_members_are_listed_until_the_table_is_applied() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("store.redb");
+        let (store, _applier) = Store::open(&path, quorate_store::Options::default(), Box::new(NullSink)).unwrap();
+        let state = State::new("m1", &Registry::new()).unwrap();
+        assert_eq!(state.membership(), None);
+        let member = |id| pb::Member {
+            id,
+            name: format!("m{id}"),
+            ..Default::default()
+        };
+        state.opened(MemberSource {
+            cluster: ClusterId(0xc1),
+            initial_members: vec![member(2), member(1)],
+            founded_with: BTreeMap::new(),
+            store,
+        });
+        let membership = state.membership().unwrap();
+        assert_eq!(
+            (membership.cluster, membership.members),
+            (ClusterId(0xc1), vec![member(1), member(2)])
+        );
+        assert_eq!(state.cluster_version(), None, "unknown before the member serves");
+    }
+}

@@ -1,0 +1,85 @@
+//! Builds the options of logging from `--log-level`, `--log-outputs` and related flags.
+
+use std::path::PathBuf;
+
+use quorate_runtime::logging::{self, Format, Level, Output, Rotation};
+
+use crate::config::flags::find;
+use crate::config::settings::{SettingSource, Settings};
+use crate::config::{Exit, validate};
+
+pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit> {
+    match settings.text("logger").as_str() {
+        "zap" => {}
+        "capnslog" => return Err(Exit::refused("--logger=capnslog is removed in v3.5")),
+        other => {
+            return Err(Exit::refused(format_args!("unknown logger option {other:?}")));
+        }
+    }
+    let outputs = settings.list("log-outputs");
+    if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
+        return Err(Exit::refused("multi logoutput for \"default\" is not supported yet"));
+    }
+    let rotation = match settings.bool("enable-log-rotation") {
+        true => Some(rotation(&outputs, &settings.text("log-rotation-config-json")).map_err(Exit::refused)?),
+        false => None,
+    };
+    if outputs.len() > 1 && outputs.iter().any(|output| output == "systemd/journal") {
+        return Err(Exit::refused(format_args!(
+            "running with systemd/journal but other '--log-outputs' values ({}) are configured with 'default'; \
+             override 'default' value with something else",
+            validate::quoted(&outputs)
+        )));
+    }
+    let output = |output: String| match output.as_str() {
+        "default" | "stderr" => Output::Stderr,
+        "stdout" => Output::Stdout,
+        "systemd/journal" => Output::Journal,
+        _ => Output::File(PathBuf::from(output)),
+    };
+    let outputs: Vec<_> = outputs.into_iter().map(output).collect();
+    let level = settings.text("log-level");
+    let Some(level) = Level::parse(&level) else {
+        return Err(bad_log_level(settings, &level));
+    };
+    let format = match settings.text("log-format").as_str() {
+        "json" => Format::Json,
+        "console" => Format::Console,
+        other => {
+            let text = format!("unknown log format: {other}, supported values json, console");
+            return Err(Exit::refused(text));
+        }
+    };
+    Ok(logging::Options {
+        level,
+        format,
+        // A file may contain an empty list, but a node must log somewhere.
+        outputs: if outputs.is_empty() {
+            vec![Output::Stderr]
+        } else {
+            outputs
+        },
+        rotation,
+    })
+}
+
+/// Only a single log file can be rotated.
+fn rotation(outputs: &[String], json: &str) -> Result<Rotation, String> {
+    let is_file = |output: &&String| !matches!(output.as_str(), "default" | "stderr" | "stdout" | "systemd/journal");
+    match outputs.iter().filter(is_file).count() {
+        1 => Rotation::parse(json).map_err(|error| error.to_string()),
+        _ => Err("--log-outputs requires a single file path when --log-rotate-config-json is defined".to_owned()),
+    }
+}
+
+/// The exit code is 2 for flags, variables and files, as in etcd.
+fn bad_log_level(settings: &Settings, level: &str) -> Exit {
+    let owner = match find("log-level").and_then(|index| settings.origin(index)) {
+        Some(SettingSource::Environment) => "ETCD_LOG_LEVEL",
+        Some(SettingSource::File) => "log-level in the configuration file",
+        Some(SettingSource::CommandLine) | None => "flag -log-level",
+    };
+    Exit::usage(&format!(
+        "invalid value {level:?} for {owner}: unrecognized level: {level:?}, use debug, info, warn, error, dpanic, panic or fatal"
+    ))
+}

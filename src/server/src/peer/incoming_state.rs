@@ -1,0 +1,87 @@
+//! The state that all incoming peer connections share, and the check of a peer's hello.
+
+use super::handshake::Handshake;
+use super::reverse_streams::Offers;
+use super::snapshot_slot::SnapshotSlot;
+use crate::metrics::peers::Peers;
+use quorate_raft::node::peer_requests::Service;
+use quorate_raft::peer::{Reason, Response};
+use quorate_types::proto::quorate::peer as pb;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Serves the peer ports. It refuses requests until consensus runs.
+#[derive(Clone)]
+pub struct PeerPort {
+    running: Arc<OnceLock<(Service, Arc<Handshake>)>>,
+    has_data: Arc<AtomicBool>,
+    pub(super) metrics: Arc<Peers>,
+    pub(super) receiving: Arc<SnapshotSlot>,
+    pub(super) offers: Arc<Offers>,
+}
+
+impl PeerPort {
+    pub fn new(metrics: Arc<Peers>) -> Self {
+        Self {
+            running: Arc::default(),
+            has_data: Arc::default(),
+            metrics,
+            receiving: Arc::default(),
+            offers: Arc::default(),
+        }
+    }
+
+    /// From now on peers learn that this member is opening its data, so that none forces a new cluster meanwhile.
+    pub fn opening(&self) {
+        self.has_data.store(true, Ordering::Relaxed);
+    }
+
+    pub fn ready(&self, service: Service, handshake: Arc<Handshake>) {
+        let _ = self.running.set((service, handshake));
+    }
+
+    /// Returns the welcome for a peer that may open a link.
+    pub(super) fn admit(&self, hello: &pb::Hello, state: Option<pb::MemberState>) -> Result<Response, pb::Refused> {
+        let (service, handshake) = self.running()?;
+        let admitted = service.admit(hello);
+        // The lineage comes first, because the members table says nothing about a member of another history.
+        if !admitted.as_ref().is_err_and(is_other_cluster) {
+            handshake.check(hello.from, state)?;
+        }
+        admitted.map(|()| service.welcome())
+    }
+
+    /// Wraps a response to a peer, with this member's state where the protocol has it.
+    pub(super) fn response(&self, peer: u64, number: u64, body: Response) -> pb::Response {
+        let has_state = match &body {
+            Response::Welcome(_) | Response::Pong(_) => true,
+            Response::Refused(refused) => refused.reason() != Reason::Malformed,
+            _ => false,
+        };
+        let state = has_state.then(|| match self.running.get() {
+            Some((_, handshake)) => handshake.state_for(peer),
+            None => Box::new(pb::MemberState {
+                opening: self.has_data.load(Ordering::Relaxed),
+                ..Default::default()
+            }),
+        });
+        let body = Some(body);
+        pb::Response { number, body, state }
+    }
+
+    pub(super) fn service(&self) -> Result<&Service, pb::Refused> {
+        Ok(&self.running()?.0)
+    }
+
+    fn running(&self) -> Result<&(Service, Arc<Handshake>), pb::Refused> {
+        self.running.get().ok_or_else(|| pb::Refused {
+            reason: Reason::NotReady as i32,
+            text: "this member is not ready yet".to_owned(),
+        })
+    }
+}
+
+/// Whether the refused peer does not even share the protocol and the cluster id.
+fn is_other_cluster(refused: &pb::Refused) -> bool {
+    matches!(refused.reason(), Reason::OtherProtocol | Reason::OtherCluster)
+}

@@ -1,0 +1,291 @@
+//! One lane of a link, on the requesting side. It keeps a connection open, sends requests on it and hands out the
+//! responses.
+//!
+//! ```text
+//!   call ─► queue ─┐  one task: requests framed together ─► HTTP/2 stream ─► peer
+//!   reply ◄────────┴─ responses by their number ◄────────────────┘
+//! ```
+//!
+//! Without a connection, calls fail at once with an error that says that nothing was sent. If the connection ends,
+//! pending calls fail with an error that says that their outcome is unknown. A peer that can't be dialled gets requests
+//! on a connection that it opened itself ([`reverse_requests`](super::reverse_requests)).
+
+use super::dial::Dialer;
+use super::local_member::LocalMember;
+use super::outgoing_connection::{Call, Session, SessionEnd, SessionOptions};
+use crate::metrics::peers::Peer;
+use parking_lot::Mutex;
+use quorate_raft::peer::{self, PeerError, Reason, Response};
+use quorate_runtime::tls::Alpn;
+use quorate_store::command::FIRST_LEVEL;
+use quorate_types::Url;
+use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+/// Pause before the next connection attempt. It doubles after each failure, up to the maximum.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// Maximum number of different connection errors that are logged before the peer is reached again.
+const LOGGED_REASONS_MAX: usize = 8;
+
+/// How long a peer may take to respond to the hello.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After this time without a connection, requests are sent on a connection that the peer opened, if there is one. With
+/// a distant peer, the handshakes of TCP, TLS and HTTP/2 alone take more than a second.
+const REVERSE_DELAY: Duration = Duration::from_secs(2);
+
+/// Pause between attempts to dial the peer while its own connection is in use.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Passes calls to the lane's connection, or refuses them while there is none.
+pub struct CallSender {
+    open: Mutex<Result<mpsc::UnboundedSender<Call>, String>>,
+}
+
+impl Default for CallSender {
+    fn default() -> Self {
+        Self {
+            open: Mutex::new(Err("not connected yet".to_owned())),
+        }
+    }
+}
+
+impl CallSender {
+    /// Returns false if there is no connection. The caller has then received an error.
+    pub fn call(&self, to: u64, call: Call) -> bool {
+        let unsent = match &*self.open.lock() {
+            Ok(calls) => match calls.send(call) {
+                Ok(()) => return true,
+                Err(mpsc::error::SendError(call)) => (call, "the connection was closed".to_owned()),
+            },
+            Err(reason) => (call, reason.clone()),
+        };
+        let (call, reason) = unsent;
+        let _ = call.reply.send(Err(PeerError::Unreachable { to, reason }));
+        false
+    }
+
+    fn close(&self, reason: String) {
+        *self.open.lock() = Err(reason);
+    }
+}
+
+/// Keeps one lane to a peer open.
+pub struct Lane {
+    pub to: u64,
+    pub kind: peer::Lane,
+    pub local: Arc<LocalMember>,
+    pub dialer: Dialer,
+    pub urls: watch::Receiver<Vec<Url>>,
+    pub sender: Arc<CallSender>,
+    /// When the current connection was opened.
+    pub up_since: Arc<Mutex<Option<Instant>>>,
+    pub metrics: Arc<Peer>,
+    /// A connection on which the peer does not respond for this long is closed.
+    pub idle_timeout: Duration,
+}
+
+impl Lane {
+    /// Keeps the connection open until the future is dropped.
+    pub async fn run(mut self) {
+        let mut pause = BACKOFF_MIN;
+        let mut logged = BTreeSet::new();
+        let mut attempt = 0;
+        // The peer closed the last connection gracefully, as a member does that stops. Failing to reconnect is then
+        // expected.
+        let mut closed_gracefully = false;
+        loop {
+            let ended = self.session(&mut attempt).await;
+            let was_up = self.up_since.lock().take().is_some();
+            self.sender.close(ended.to_string());
+            if was_up {
+                pause = BACKOFF_MIN;
+                logged.clear();
+                closed_gracefully = matches!(ended, SessionEnd::Closed);
+            }
+            let expected = match &ended {
+                SessionEnd::Dial(_) => closed_gracefully,
+                SessionEnd::Refused(refused) => refused.reason() == Reason::NotReady,
+                _ => false,
+            };
+            self.log_end(&ended, was_up, expected, &mut logged);
+            tokio::select! {
+                () = sleep(pause) => {}
+                // The peer's URLs have changed, so retry at once. The sender is dropped only when this task is aborted.
+                _ = self.urls.changed() => {}
+            }
+            pause = (pause * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Logs each connection error once, not for every attempt and not for both lanes.
+    fn log_end(&self, ended: &SessionEnd, was_up: bool, expected: bool, logged: &mut BTreeSet<String>) {
+        let to = format!("{:x}", self.to);
+        let is_new = was_up || logged.len() < LOGGED_REASONS_MAX && logged.insert(ended.to_string());
+        if !is_new || self.kind == peer::Lane::Log {
+            debug!(peer = %to, lane = ?self.kind, reason = %ended, "no connection to a peer");
+        } else if was_up {
+            info!(peer = %to, reason = %ended, "lost the connection to a peer");
+        } else if expected {
+            info!(peer = %to, reason = %ended, "a peer is not serving now; retrying");
+        } else {
+            warn!(peer = %to, reason = %ended, "no connection to a peer; retrying");
+        }
+    }
+
+    /// Opens one connection and uses it until it ends. Each attempt uses the next URL of the peer.
+    async fn session(&mut self, attempt: &mut usize) -> SessionEnd {
+        let session = match self.connect(attempt).await {
+            Ok(session) => session,
+            Err(ended) => return ended,
+        };
+        let session = match session.replaced() {
+            None => session,
+            Some(replaced) => match self.run_reverse(attempt, session, &replaced).await {
+                Ok(dialled) => dialled,
+                Err(ended) => return ended,
+            },
+        };
+        let queue = self.open();
+        *self.up_since.lock() = Some(Instant::now());
+        // A peer counts as active while its control lane is open, as in
+        // `Network::connected`.
+        let _up = (self.kind == peer::Lane::Control).then(|| {
+            info!(peer = format_args!("{:x}", self.to), "connected to a peer");
+            self.metrics.link_up(self.local.member)
+        });
+        session.run(queue).await
+    }
+
+    fn session_options(&self) -> SessionOptions<'_> {
+        SessionOptions {
+            to: self.to,
+            local: &self.local,
+            metrics: &self.metrics,
+            idle_timeout: self.idle_timeout,
+        }
+    }
+
+    fn open(&self) -> mpsc::UnboundedReceiver<Call> {
+        let (calls, queue) = mpsc::unbounded_channel();
+        *self.sender.open.lock() = Ok(calls);
+        queue
+    }
+
+    /// Sends requests on a connection that the peer opened, until the peer can be dialled. Meanwhile the peer does not
+    /// count as connected: other members can't dial it either, and a member that all can reach should lead.
+    async fn run_reverse(
+        &mut self,
+        attempt: &mut usize,
+        session: Session,
+        replaced: &CancellationToken,
+    ) -> Result<Session, SessionEnd> {
+        if self.kind == peer::Lane::Control {
+            info!(
+                peer = format_args!("{:x}", self.to),
+                "can't dial a peer; sending requests on a connection that it opened"
+            );
+        }
+        let mut running = pin!(session.run(self.open()));
+        let dialled = async {
+            loop {
+                sleep(REDIAL_INTERVAL).await;
+                if let Ok(dialled) = self.dial(attempt).await {
+                    return dialled;
+                }
+            }
+        };
+        let dialled = tokio::select! {
+            ended = &mut running => return Err(ended),
+            dialled = dialled => dialled,
+        };
+        replaced.cancel();
+        running.await;
+        Ok(dialled)
+    }
+
+    async fn connect(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
+        let offers = self.local.port.offers.clone();
+        let (to, kind) = (self.to, self.kind);
+        let offered = tokio::select! {
+            dialled = self.dial(attempt) => match dialled {
+                Ok(session) => return Ok(session),
+                Err(ended @ (SessionEnd::Refused(_) | SessionEnd::OtherIncarnation | SessionEnd::OlderVersion)) => return Err(ended),
+                Err(ended) => offers.take(to, kind).ok_or(ended)?,
+            },
+            offered = offers.wait(to, kind, REVERSE_DELAY) => offered,
+        };
+        let mut session = Session::reverse(offered, self.session_options());
+        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, self.greet(&mut session)).await;
+        welcomed.unwrap_or(Err(SessionEnd::TimedOut)).map(|()| session)
+    }
+
+    async fn greet(&self, session: &mut Session) -> Result<(), SessionEnd> {
+        let handshake = &self.local.handshake;
+        let response = session.greet(self.local.hello(self.to)).await?;
+        let state = response.state.map(|state| *state);
+        match response.body {
+            Some(Response::Welcome(welcome)) => {
+                let accepted = self.accept(&welcome, state);
+                // It has no reason code, because the refusal is this member's and proves nothing against it.
+                let refusal = accepted.as_ref().err().map(|ended| Refused {
+                    text: ended.to_string(),
+                    ..Refused::default()
+                });
+                handshake.record(self.to, state, refusal);
+                accepted
+            }
+            Some(Response::Refused(refused)) => {
+                handshake.refused(self.to, state, &refused);
+                Err(SessionEnd::Refused(refused))
+            }
+            _ => Err(SessionEnd::Protocol),
+        }
+    }
+
+    fn accept(&self, welcome: &Welcome, state: Option<MemberState>) -> Result<(), SessionEnd> {
+        self.local
+            .handshake
+            .check(self.to, state)
+            .map_err(SessionEnd::Refused)?;
+        if welcome.level.max(FIRST_LEVEL) < (self.local.needed_level)() {
+            return Err(SessionEnd::OlderVersion);
+        }
+        if !(self.local.is_known)(self.to, welcome.incarnation) {
+            return Err(SessionEnd::OtherIncarnation);
+        }
+        self.local.clocks.record(self.to, welcome.now);
+        Ok(())
+    }
+
+    async fn dial(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
+        let url = {
+            let urls = self.urls.borrow_and_update();
+            *attempt += 1;
+            urls.get(*attempt % urls.len().max(1))
+                .cloned()
+                .ok_or(SessionEnd::NoUrl)?
+        };
+        let io = self.dialer.dial_for(&url, Alpn::H2).await?;
+        let welcomed = async {
+            let (mut session, calls) = Session::open(io, self.session_options()).await?;
+            self.greet(&mut session).await?;
+            // Offer the connection only now, because the peer would rely on it although the hello may still fail.
+            session.offer(&self.local, self.kind, calls);
+            Ok(session)
+        };
+        let welcomed = tokio::time::timeout(WELCOME_TIMEOUT, welcomed).await;
+        welcomed
+            .unwrap_or(Err(SessionEnd::TimedOut))
+            .map_err(|ended| ended.before_welcome(&url))
+    }
+}

@@ -1,0 +1,378 @@
+//! Opens the files and starts consensus.
+
+use super::connection_limits::message_bytes_max;
+use super::failure::Failure;
+use super::observers::Observers;
+use super::stop_signals::{Reporter, StopReason};
+use super::{force_new_cluster, watch_hub};
+use crate::access::users::Users;
+use crate::api::ops::node_state::MemberSource;
+use crate::api::v2::events::KeyEvents;
+use crate::bootstrap::Prepared;
+use crate::config::{ByteSize, ClusterState, Config};
+use crate::member::Member;
+use crate::metrics::operation_counts::Counts;
+use crate::peer::dial::Dialer;
+use crate::peer::handshake::{Handshake, Verdict};
+use crate::peer::incoming_state::PeerPort;
+use crate::peer::link::{Links, PeerUrls};
+use crate::peer::local_member::{IsKnown, LocalMember};
+use crate::request_limits::RequestLimits;
+use anyhow::Context;
+use quorate_datadir::open::{self, Files};
+use quorate_datadir::{DataDir, InitialMembers};
+use quorate_raft::Node;
+use quorate_raft::lessor::Monotonic;
+use quorate_raft::node::RaftRuntime;
+use quorate_raft::peer::clocks::Clocks;
+use quorate_raft::peer::incarnations::SeenIncarnations;
+use quorate_raft::proposer::QUEUED_BYTES;
+use quorate_runtime::memory_plan::Plan;
+use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
+use quorate_store::event::EventBatch;
+use quorate_store::tables::v2::event::Change;
+use quorate_store::watch::Hub;
+use quorate_store::{EventSink, Store};
+use quorate_types::Url;
+use quorate_types::proto::etcdserverpb as pb;
+use quorate_types::proto::quorate::ClusterInit;
+use quorate_types::{ClusterId, MemberId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Once, OnceLock};
+use std::time::Duration;
+use tracing::{error, info, warn};
+
+/// How often the log is checked for segments that can be purged.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Everything a member is built from, besides its files.
+pub(super) struct Starting {
+    pub config: Config,
+    pub plan: Plan,
+    pub users: Users,
+    pub observers: Observers,
+    /// Receives the changes of v2 keys.
+    pub keys: KeyEvents,
+    pub peers: PeerPort,
+    pub dialer: Dialer,
+    /// The node takes these threads over.
+    pub threads: RaftRuntime,
+    pub reporter: Reporter,
+}
+
+impl Starting {
+    /// Opens store and log, replays the log, and starts the peer links. Blocks.
+    pub(super) fn open(self, prepared: &Prepared) -> Result<Arc<Member>, Failure> {
+        let Prepared {
+            data_dir,
+            identity,
+            record,
+            ..
+        } = prepared;
+        let config = &self.config;
+        let hub: Arc<OnceLock<Hub>> = Arc::default();
+        let Files {
+            store,
+            applier,
+            wal,
+            is_quarantined,
+        } = open::open(data_dir, record, self.file_options(data_dir, hub.clone()))?;
+        if let Some(threshold) = config.bootstrap_defrag_threshold {
+            defragment(&store, threshold);
+        }
+        self.observers.state.opened(MemberSource {
+            cluster: identity.cluster,
+            initial_members: record.origin.members().to_vec(),
+            founded_with: record.founded_with.clone(),
+            store: store.clone(),
+        });
+        if record.history.forcing {
+            force_new_cluster::become_sole_voter(&wal, &store, identity.member)?;
+        }
+        let on_verdict = on_verdict(config, self.reporter.clone());
+        let handshake = Arc::new(Handshake::new(
+            prepared,
+            store.clone(),
+            wal.clone(),
+            config.election_timeout,
+            on_verdict,
+        ));
+        let options = self.raft_options(prepared, &store, &handshake);
+        let node = Node::start(self.threads, options, wal, store.clone(), applier)
+            .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
+        handshake.attach(&node);
+        if is_quarantined {
+            node.quarantine();
+            warn!(
+                "this member's data differ from the cluster's, so it serves none; disarm the CORRUPT alarm to let it take \
+                 a copy of the leader's"
+            );
+        }
+        let hub = watch_hub::start(
+            Arc::new(store),
+            watch_hub::options(message_bytes_max(config), self.plan.events),
+            &hub,
+        )?;
+        let member = Member::new(
+            *identity,
+            first_command(identity.cluster, record.origin.members(), &record.founded_with),
+            node,
+            handshake,
+            config.data_dir.clone(),
+            hub,
+            RequestLimits::new(config),
+            self.users,
+            self.observers.counts,
+            &self.plan,
+        );
+        Ok(Arc::new(member))
+    }
+
+    fn file_options(&self, data_dir: &DataDir, hub: Arc<OnceLock<Hub>>) -> open::Options {
+        let Self {
+            config,
+            plan,
+            observers,
+            ..
+        } = self;
+        let mut store = quorate_store::Options::default();
+        store.backend.observer = observers.disk.clone();
+        if let Some(interval) = config.backend_batch_interval {
+            store.backend.commit_interval = interval;
+        }
+        store.backend.cache_bytes = plan.pages;
+        store.backend.commit_bytes = plan.commit;
+        store.backend.pending_bytes_max = plan.pending;
+        store.state_bytes = plan.state;
+        store.v2_history_bytes = plan.v2_history;
+        store.value_cache_bytes = plan.values;
+        store.range_bytes_max = store.range_bytes_max.min(plan.responses);
+        let mut log = quorate_wal::Options::new(data_dir.wal());
+        log.cache_bytes = plan.log;
+        log.observer = observers.disk.clone();
+        let on_fatal = self.reporter.on_fatal();
+        // `{:#}` adds the causes, which the text of the error itself leaves out.
+        log.on_fatal = Arc::new(move |error| on_fatal(format!("log: {:#}", anyhow::Error::new(error.clone()))));
+        let (counts, keys) = (observers.counts.clone(), self.keys.clone());
+        open::Options {
+            store,
+            log,
+            events: Box::new(EventPublisher {
+                hub,
+                counts,
+                keys,
+                reporter: self.reporter.clone(),
+            }),
+            // Only with `auto` does a member continue when this finds corruption.
+            verify: config.initial_cluster_state == ClusterState::Auto,
+        }
+    }
+
+    /// Also starts the links to the peers.
+    fn raft_options(&self, prepared: &Prepared, store: &Store, handshake: &Arc<Handshake>) -> quorate_raft::Options {
+        let (config, identity, origin) = (&self.config, prepared.identity, &prepared.record.origin);
+        let reporter = self.reporter.clone();
+        let on_removed = Arc::new(move || reporter.report(StopReason::Removed));
+        let ids = |members: &[pb::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
+        let founders = match origin {
+            InitialMembers::Founded(members) => ids(members),
+            InitialMembers::Joined(_) => BTreeSet::new(),
+        };
+        let level = feature_level();
+        // A command may take effect only as long as its caller can wait for it.
+        let clocks = Arc::new(Clocks::new(identity.boot, config.request_timeout()));
+        let seen = SeenIncarnations::default();
+        let network = Links::new(
+            LocalMember {
+                cluster: identity.cluster.0,
+                member: identity.member.0,
+                incarnation: identity.incarnation,
+                boot: identity.boot,
+                level,
+                handshake: handshake.clone(),
+                is_known: is_known(store.clone(), seen.clone()),
+                needed_level: {
+                    let store = store.clone();
+                    Arc::new(move || store.level())
+                },
+                port: self.peers.clone(),
+                clocks: clocks.clone(),
+            },
+            self.dialer.clone(),
+            self.observers.peers.clone(),
+            peer_urls(store.clone(), origin.members().to_vec(), handshake.clone()),
+            config.election_timeout,
+            self.threads.handle().clone(),
+        );
+        quorate_raft::Options {
+            identity: quorate_raft::node::NodeIdentity {
+                cluster: identity.cluster.0,
+                member: identity.member.0,
+                incarnation: identity.incarnation,
+                boot: identity.boot,
+                known: ids(origin.members()),
+            },
+            founders,
+            heartbeat: config.heartbeat_interval,
+            election_timeout: config.election_timeout,
+            snapshot_count: config.snapshot_count,
+            catchup_entries: config.snapshot_catchup_entries,
+            observer: self.observers.applied.clone(),
+            purge_interval: PURGE_INTERVAL,
+            lease_checkpoint_period: quorate_raft::lessor::CHECKPOINT_PERIOD,
+            on_fatal: self.reporter.on_fatal(),
+            on_removed,
+            network: Arc::new(network),
+            seen,
+            clock: Arc::new(Monotonic::default()),
+            clocks,
+            // Up to twice the budget of pending writes, because callers that give up return their share while their
+            // commands are still queued.
+            queued_bytes: QUEUED_BYTES.min(self.plan.writes * 2),
+            read_bytes: self.plan.entries,
+            level,
+        }
+    }
+}
+
+/// Lets a test play a member of an older version in a cluster.
+const TEST_LEVEL_VARIABLE: &str = "QUORATE_TEST_FEATURE_LEVEL";
+
+pub(super) fn feature_level() -> u32 {
+    let played = std::env::var(TEST_LEVEL_VARIABLE)
+        .ok()
+        .and_then(|level| level.parse().ok());
+    played.unwrap_or(LEVEL_MAX).clamp(FIRST_LEVEL, LEVEL_MAX)
+}
+
+/// The first command of the cluster, which every founder proposes.
+fn first_command(cluster: ClusterId, members: &[pb::Member], founded_with: &BTreeMap<u64, u64>) -> ClusterInit {
+    let incarnation = |member: &pb::Member| founded_with.get(&member.id).copied().unwrap_or(0);
+    let are_known = !founded_with.is_empty() && feature_level() >= FOUNDERS_KNOWN;
+    ClusterInit {
+        cluster_id: cluster.0,
+        members: members.to_vec(),
+        incarnations: match are_known {
+            true => members.iter().map(incarnation).collect(),
+            false => Vec::new(),
+        },
+    }
+}
+
+/// Returns the peer URLs of the other members: from the replicated table, or from this member's origin while there is
+/// none.
+fn peer_urls(store: Store, initial_members: Vec<pb::Member>, handshake: Arc<Handshake>) -> PeerUrls {
+    Arc::new(move |counted| {
+        let members = match store.cluster_id() {
+            // The table still lists the members that a forced start leaves behind. They must not get its entries.
+            _ if handshake.lineage.history().forcing => Vec::new(),
+            Some(_) => store.members_and_leaving(counted),
+            None => initial_members.clone(),
+        };
+        let urls = |member: pb::Member| {
+            let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
+            (member.id, urls.collect())
+        };
+        members.into_iter().map(urls).collect::<BTreeMap<_, _>>()
+    })
+}
+
+fn is_known(store: Store, seen: SeenIncarnations) -> IsKnown {
+    Arc::new(move |member, incarnation| seen.accepts(store.incarnation(MemberId(member)), member, incarnation))
+}
+
+/// Terminates the process on a verdict of the handshake.
+fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
+    let (is_auto, data_dir) = (
+        config.initial_cluster_state == ClusterState::Auto,
+        config.data_dir.clone(),
+    );
+    let rolled_back = Once::new();
+    move |verdict| match verdict {
+        Verdict::Removed(reason) => {
+            info!(reason, "a peer says that this member has been removed");
+            reporter.report(StopReason::Removed);
+        }
+        // It waits until it is removed. The link logs the reason.
+        Verdict::LostDisk(_) if is_auto => {}
+        Verdict::LostDisk(reason) => reporter.report(StopReason::Fatal(reason)),
+        Verdict::RolledBack(evidence) => rolled_back.call_once(|| {
+            error!(evidence, "this member's data directory is an older copy");
+            // A later start may no longer find the evidence.
+            if let Err(error) = DataDir::set_rolled_back(&data_dir, true) {
+                warn!(%error, "could not mark the data directory as rolled back");
+            }
+            reporter.report(StopReason::RolledBack);
+        }),
+    }
+}
+
+/// `--bootstrap-defrag-threshold-megabytes`. If the defragmentation fails the member starts all the same, with its file
+/// unchanged.
+fn defragment(store: &Store, threshold: ByteSize) {
+    let before = store.sizes();
+    if before.total_bytes.saturating_sub(before.in_use_bytes) < threshold.0 {
+        info!(
+            "current-db-size-bytes" = before.total_bytes,
+            "current-db-size-in-use-bytes" = before.in_use_bytes,
+            "bootstrap-defrag-threshold-bytes" = threshold.0,
+            "Skipping defragmentation"
+        );
+        return;
+    }
+    match store.defragment() {
+        Ok(()) => info!(
+            "current-db-size-bytes" = store.sizes().total_bytes,
+            "current-db-size-bytes-before" = before.total_bytes,
+            "finished defragment"
+        ),
+        Err(error) => warn!(%error, "failed to defragment"),
+    }
+}
+
+/// Passes applied events on to the hub. Events from before the hub's start are not lost, because watchers read them
+/// from history.
+struct EventPublisher {
+    reporter: Reporter,
+    hub: Arc<OnceLock<Hub>>,
+    counts: Arc<Counts>,
+    keys: KeyEvents,
+}
+
+impl EventSink for EventPublisher {
+    fn needs_restart(&self) {
+        /// The leader must get the response first, or it sends another snapshot.
+        const DELAY: Duration = Duration::from_millis(250);
+        warn!("the snapshot does not fit into memory beside the current state; restarting to load it");
+        let reporter = self.reporter.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(DELAY).await;
+            reporter.report(StopReason::Restart);
+        });
+    }
+
+    fn publish(&self, batches: Vec<Arc<EventBatch>>) {
+        self.counts.applied(&batches);
+        if let Some(hub) = self.hub.get() {
+            hub.publish(batches);
+        }
+    }
+
+    fn publish_v2(&self, changes: Vec<Change>) {
+        self.keys.changed(changes);
+    }
+
+    fn auth_changed(&self) {
+        self.keys.users_changed();
+        if let Some(hub) = self.hub.get() {
+            hub.reauthorize_all();
+        }
+    }
+
+    fn replaced(&self) {
+        self.keys.replaced();
+        if let Some(hub) = self.hub.get() {
+            hub.resync_all();
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The first step of the start: checks the certificates, binds the TCP ports and puts the services behind them. It
+//! comes first so that a bad certificate or a taken port leaves no files behind.
+
+use super::connection_limits::{listen_limits, rpc_limits};
+use super::descriptors;
+use super::observers::Observers;
+use super::ports::{self, Ports};
+use super::start_consensus::{self, Starting};
+use super::stop_signals::Reporter;
+use crate::access::users::Users;
+use crate::api::gateway::Gateway;
+use crate::api::ops::Ops;
+use crate::api::ops::node_state::State;
+use crate::api::ops::node_state_trait::NodeState;
+use crate::api::v2::V2;
+use crate::api::v2::events::KeyEvents;
+use crate::api::v2::waiters::Waiters;
+use crate::api::v3::Services;
+use crate::config::{Config, ServeDiscovery};
+use crate::metrics::admission::AdmissionMetrics;
+use crate::peer::dial::Dialer;
+use crate::peer::incoming_state::PeerPort;
+use crate::{metrics, tls};
+use quorate_edge::http::HttpService;
+use quorate_edge::listen::{Gate, GateKey, Server};
+use quorate_edge::rpc::Rpc;
+use quorate_edge::stop::Signal;
+use quorate_raft::node::RaftRuntime;
+use quorate_runtime::logging::Telemetry;
+use quorate_runtime::memory_plan::{Limit, Plan};
+use quorate_runtime::metrics::Registry;
+use quorate_store::command::V2_KNOWN;
+use std::sync::Arc;
+use tracing::info;
+
+/// The parts that face clients and peers. They exist before the member does.
+pub(super) struct Frontend {
+    pub ports: Ports,
+    pub state: Arc<State>,
+    /// Admits clients.
+    pub gate: GateKey,
+    /// The long polls of the v2 API.
+    pub waiters: Arc<Waiters>,
+    /// Ends the streams of the gateway.
+    pub stopping: Signal,
+}
+
+/// The caller has entered the runtime that serves clients.
+pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -> anyhow::Result<(Frontend, Starting)> {
+    let plan = plan_memory(config);
+    descriptors::check(descriptors::limit())?;
+    let tls = tls::client_listeners(config)?;
+    let metrics_tls = tls::metrics_listeners(config, &tls)?;
+    let peer_tls = tls::peer_listeners(config)?;
+    let dialer = Dialer::new(config)?;
+    let users = Users::open(config)?;
+    let bound = ports::bind_tcp(config)?;
+    // Consensus and the peer links run on their own threads, so that heartbeats are never delayed by client requests.
+    let threads = RaftRuntime::start()?;
+
+    let observers = Observers::new(config, telemetry, &reporter)?;
+    let (registry, state) = (&observers.registry, observers.state.clone());
+    let listeners = [("client", &tls), ("peer", &peer_tls)];
+    let certificates: Vec<_> = listeners
+        .into_iter()
+        .filter_map(|(listener, tls)| Some((listener, tls.clone()?)))
+        .collect();
+    tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
+    registry.add_source(Arc::new(metrics::tls::Certificates(certificates)));
+    let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
+    let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());
+    tokio::spawn(changes.run(state.clone()));
+
+    let (key, gate) = Gate::closed();
+    let ops = ops(config, &state, registry);
+    let server = Server::new(listen_limits(config, &plan)?);
+    registry.add_source(Arc::new(AdmissionMetrics(server.admission().clone())));
+    let stopping = Signal::default();
+    let services = Services::new(state.clone(), config.enable_grpc_reflection);
+    let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config, &plan));
+    let peers = PeerPort::new(observers.peers.clone());
+    let ports = Ports {
+        peer_server: server.with_shared_limits(),
+        server,
+        http: client_http(config, &observers, &ops, &rpc, &waiters, &stopping),
+        rpc,
+        split: !config.listen_client_http_urls.is_empty(),
+        only_http: config.serve_discovery == ServeDiscovery::Only,
+        ops,
+        tls,
+        metrics_tls,
+        peer_tls,
+        gate,
+        peers: peers.clone(),
+        peer_runtime: threads.handle().clone(),
+    };
+    ports.serve(bound);
+    let frontend = Frontend {
+        ports,
+        state,
+        gate: key,
+        waiters,
+        stopping,
+    };
+    let starting = Starting {
+        config: config.clone(),
+        plan,
+        users,
+        observers,
+        keys,
+        peers,
+        dialer,
+        threads,
+        reporter,
+    };
+    Ok((frontend, starting))
+}
+
+fn plan_memory(config: &Config) -> Plan {
+    let plan = Plan::new(Limit::find(config.memory_limit.map(|limit| limit.0)));
+    info!(
+        limit_bytes = plan.limit.bytes,
+        limit_of = %plan.limit.source,
+        state_bytes = plan.state,
+        v2_keys_bytes = plan.v2_keys,
+        values_bytes = plan.values,
+        pages_bytes = plan.pages,
+        writes_bytes = plan.writes,
+        answers_bytes = plan.responses,
+        "planned memory"
+    );
+    plan
+}
+
+fn client_http(
+    config: &Config,
+    observers: &Observers,
+    ops: &Ops,
+    rpc: &Arc<Rpc<Services>>,
+    waiters: &Arc<Waiters>,
+    stopping: &Signal,
+) -> HttpService {
+    let Observers {
+        state, v2_keys, peers, ..
+    } = observers;
+    let needs_v2 = config.enable_v2 || config.serve_discovery != ServeDiscovery::No;
+    let v2 = (needs_v2 && start_consensus::feature_level() >= V2_KNOWN).then(|| {
+        let mut v2 = V2::new(state.clone(), waiters.clone(), v2_keys.clone(), peers.clone());
+        v2.registry = (config.serve_discovery != ServeDiscovery::No).then(Default::default);
+        Arc::new(v2)
+    });
+    let gateway = Gateway::new(
+        state.clone(),
+        rpc.clone(),
+        config.max_concurrent_streams,
+        config.client_tls.client_cert_auth,
+        stopping.clone(),
+    );
+    ports::client_http(config, ops.clone(), v2, gateway)
+}
+
+fn ops(config: &Config, state: &Arc<State>, registry: &Arc<Registry>) -> Ops {
+    let node: Arc<dyn NodeState> = state.clone();
+    let registry = registry.clone();
+    let page = move || {
+        let content_type = quorate_runtime::metrics::CONTENT_TYPE.to_owned();
+        (content_type, bytes::Bytes::from(registry.scrape()))
+    };
+    Ops {
+        node,
+        metrics: Arc::new(page),
+        probe_deadline: config.request_timeout(),
+        fd_limit: descriptors::limit(),
+    }
+}

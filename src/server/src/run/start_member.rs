@@ -1,0 +1,110 @@
+//! The second step of the start: decides the member's ids, opens its data, and waits until the cluster has accepted it.
+
+use super::bootstrap_client::BootstrapClient;
+use super::failure::Failure;
+use super::pending_open::Opening;
+use super::start_consensus::Starting;
+use super::start_frontend::Frontend;
+use super::stop_signals::StopReason;
+use super::{force_new_cluster, ports, publish, reexec};
+use crate::bootstrap::startup_status::StartupStatus;
+use crate::bootstrap::{self, Sources, auto};
+use crate::config::{Config, INITIAL_CORRUPT_CHECK};
+use crate::integrity::initial_check;
+use crate::member::Member;
+use anyhow::Context;
+use quorate_datadir::DataDir;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::runtime::Handle;
+use tracing::info;
+
+/// Returns the member when it may serve clients, or why the process exits instead.
+pub(super) async fn open(
+    config: &Config,
+    frontend: &Frontend,
+    starting: Starting,
+    opening: Arc<Opening>,
+) -> Result<ControlFlow<StopReason, Arc<Member>>, Failure> {
+    let Frontend { ports, state, .. } = frontend;
+    let client = BootstrapClient {
+        runtime: Handle::current(),
+        dialer: starting.dialer.clone(),
+        state: state.clone(),
+    };
+    let settings = config.clone();
+    if let Some(cause) = reexec::corruption() {
+        let wait = move |sources: &Sources<'_>| auto::corrupt_data::wait(&settings, sources, &cause);
+        client.run(wait).await??;
+        return Ok(ControlFlow::Break(StopReason::Restart));
+    }
+    let prepare = move |sources: &Sources<'_>| bootstrap::prepare(&settings, sources);
+    let prepared = client.run(prepare).await??;
+    state.publish_startup_status(StartupStatus::starting(
+        prepared.identity.cluster,
+        prepared.identity.member,
+    ));
+    let was_here = prepared.start == bootstrap::Start::Restart;
+    ports.peers.opening();
+    ports.serve(ports::bind_unix(config).map_err(anyhow::Error::from)?);
+    let open = move || {
+        let member = starting.open(&prepared)?;
+        opening.done(&member, prepared.data_dir);
+        Ok::<_, Failure>(member)
+    };
+    let member = tokio::task::spawn_blocking(open).await.context("start the member")??;
+    state.started(member.clone());
+    let joined = tokio::select! {
+        joined = join(&member, config, frontend, was_here) => joined?,
+        never = admit_operators(&member, frontend), if was_here => match never {},
+    };
+    Ok(joined.map_continue(|()| member))
+}
+
+/// Waits until the member is part of a cluster with a quorum: its own, or one that it has forced.
+async fn join(
+    member: &Arc<Member>,
+    config: &Config,
+    frontend: &Frontend,
+    was_here: bool,
+) -> anyhow::Result<ControlFlow<StopReason>> {
+    let Frontend { ports, state, .. } = frontend;
+    let serve_peers = || ports.peers.ready(member.node.service(), member.handshake.clone());
+    if member.handshake.lineage.history().forcing {
+        let introduced = publish::publish(member, config, state).await?;
+        if introduced.is_continue() {
+            force_new_cluster::finish(member).await?;
+            serve_peers();
+        }
+        return Ok(introduced);
+    }
+    let may_force = config.force_new_cluster && was_here;
+    member.handshake.may_force.store(may_force, Ordering::Relaxed);
+    // Serve peers before waiting for a leader, because the members may need this member's vote to elect one.
+    serve_peers();
+    if !may_force {
+        DataDir::set_forced(&config.data_dir, false)?;
+    } else if let Some(ended) = force_new_cluster::begin(member).await? {
+        return Ok(ControlFlow::Break(ended));
+    }
+    if was_here && config.gates.is_on(INITIAL_CORRUPT_CHECK) {
+        initial_check::check(member).await?;
+    }
+    publish::publish(member, config, state).await
+}
+
+/// Opens the client ports for gRPC if the quorum is lost, so that an operator gets the status and a snapshot. They stay
+/// closed while another member serves, because clients use only the endpoints that accept their connections.
+async fn admit_operators(member: &Member, frontend: &Frontend) -> Infallible {
+    loop {
+        tokio::time::sleep(member.limits.election_timeout * 3 / 2).await;
+        let others_serve = member.handshake.contacts().values().any(|peer| peer.state.serving);
+        if member.node.has_lost_quorum() && !others_serve {
+            info!("no quorum responds; until one does, clients get only the status, the member list and snapshots");
+            frontend.gate.open_for_grpc();
+            return std::future::pending().await;
+        }
+    }
+}
