@@ -6,7 +6,7 @@
 //!   request ─► requirements, key_ranges ──────────────────┴─► authorize ─► principal ─► log ─► checked again at apply
 //! ```
 //!
-//! * [`users`] — identifies the caller; [`tokens`], [`passwords`], [`sessions`];
+//! * [`authentication`] — identifies the caller; [`tokens`], [`passwords`], [`sessions`];
 //! * `authentication` — whether a caller is known, before its request is read;
 //! * [`login_without_quorum`] — logins without a quorum;
 //! * [`background`] — tasks that run while the member serves;
@@ -22,8 +22,9 @@
 //! * A read is authorized again if users or roles have changed by the time it has its data, see [`recheck`].
 //! * A refusal counts only after this member has caught up, see [`is_final`] and [`admit`].
 
-mod authentication;
+pub mod authentication;
 pub mod background;
+mod caller_admission;
 mod key_ranges;
 pub mod login_without_quorum;
 mod passwords;
@@ -32,7 +33,6 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod tokens;
-pub mod users;
 pub mod v2;
 
 use std::num::NonZeroU64;
@@ -41,13 +41,13 @@ use quorate_edge::rpc::{Caller, Method};
 use quorate_store::command::Principal;
 use quorate_types::{Error, Status};
 
-use self::authentication::identify_by_recovery_token;
+use self::caller_admission::identify_by_recovery_token;
 use self::key_ranges::Leases;
 use self::requirements::Requirement;
 use self::sessions::CallerIdentity;
 use crate::member::Member;
 
-pub use self::authentication::authenticate;
+pub use self::caller_admission::authenticate;
 pub use self::key_ranges::Access;
 pub use self::passwords::Secret;
 pub use self::requirements::Request;

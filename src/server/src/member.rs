@@ -1,7 +1,7 @@
 //! This member as its request handlers see it: consensus, store, watch hub, the configured limits, and the header of
 //! every response.
 
-use crate::access::users::Users;
+use crate::access::authentication::Users;
 use crate::bootstrap::Identity;
 use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;

@@ -1,55 +1,117 @@
-//! Recognises a caller before its request is read, so that admission can keep anonymous callers within their budget.
-//! This grants no permission: each handler still calls [`check`](super::check).
+//! Identifies users: by a token, or else by the certificate of the client's own connection.
 
-use quorate_edge::rpc::{Caller, Method};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use quorate_edge::rpc::Caller;
+use quorate_store::Store;
+use quorate_store::tables::auth::Password;
 use quorate_types::Error;
 
-use super::sessions::CallerIdentity;
-use super::{catch_up, login_without_quorum, requirements};
-use crate::member::Member;
+use super::login_without_quorum::RecoveryTokens;
+use super::passwords::{Passwords, Secret};
+use super::sessions::{CallerIdentity, Credential, Session, Sessions};
+use super::tokens::{Login, Tokens};
+use crate::config::Config;
 
-/// `Ok` if the caller has valid credentials, or needs none. The error is the response to a request that is too long for
-/// an anonymous caller. Clients log in again when they get it, so it is the one that `check` would return.
-pub async fn authenticate(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), Error> {
-    match identify(member, caller, method) {
-        Ok(()) => Ok(()),
-        Err(_) if requirements::is_open(method) => Err(Error::RequestTooLarge),
-        // This member may not know a new user yet.
-        Err(_) if member.node.leader().is_some() => {
-            Box::pin(catch_up(member)).await;
-            identify(member, caller, method)
+pub struct Users {
+    pub tokens: Tokens,
+    pub recovery: RecoveryTokens,
+    passwords: Arc<Passwords>,
+    /// The sessions of callers with a certificate. `None`: certificates name no users.
+    certificates: Option<Sessions>,
+}
+
+impl Users {
+    /// Reads the files that the settings name.
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
+        let by_certificate = config.client_tls.client_cert_auth;
+        Ok(Self {
+            tokens: Tokens::open(&config.auth_token)?,
+            recovery: RecoveryTokens::default(),
+            passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
+            certificates: by_certificate.then(Sessions::default),
+        })
+    }
+
+    /// The user who makes a request; `None` if the caller names none. `revision` is the store's auth revision.
+    pub fn identify(&self, store: &Store, revision: u64, caller: Caller<'_>) -> Result<Option<CallerIdentity>, Error> {
+        let session = match caller.token() {
+            Some(token) => self
+                .tokens
+                .session(store, token.expose())
+                .ok_or(Error::InvalidAuthToken)?,
+            None => match (&self.certificates, caller.common_name()) {
+                (Some(sessions), Some(name)) => of_certificate(sessions, name),
+                _ => return Ok(None),
+            },
+        };
+        session.identity(store, revision).map(Some)
+    }
+
+    /// Checks a password, and returns what the user's token follows from. `from` is the client's address.
+    pub async fn log_in<'a>(
+        &self,
+        store: &Store,
+        from: Option<IpAddr>,
+        user: &'a str,
+        password: Secret,
+    ) -> Result<Login<'a>, Error> {
+        loop {
+            let (stored, auth_revision) = store.auth(|auth| (auth.password(user), auth.revision()));
+            let (password_hash, password_revision) = match &stored {
+                Some(Password::Hash(hash, revision)) => (hash.clone(), *revision),
+                _ => Default::default(),
+            };
+            self.passwords.check(from, user, password.clone(), stored).await?;
+            // A token that names an old revision would be of no use.
+            if store.auth(|auth| auth.revision()) == auth_revision {
+                return Ok(Login {
+                    user,
+                    password_hash,
+                    password_revision,
+                    auth_revision,
+                });
+            }
         }
-        refused => refused,
+    }
+
+    /// Whether certificates name users.
+    pub fn accepts_certificates(&self) -> bool {
+        self.certificates.is_some()
+    }
+
+    /// Checks the password of a user of the v2 API. `hash` is `None` if there is no such user.
+    pub async fn check_v2(
+        &self,
+        from: Option<IpAddr>,
+        user: &str,
+        password: Secret,
+        hash: Option<bytes::Bytes>,
+    ) -> Result<(), Error> {
+        let stored = hash.map(|hash| Password::Hash(hash, 0));
+        self.passwords.check(from, &v2_account(user), password, stored).await
+    }
+
+    /// The hash of a new password.
+    pub async fn hash(&self, from: Option<IpAddr>, user: &str, password: Secret) -> Result<bytes::Bytes, Error> {
+        self.passwords.hash(from, user, password).await
+    }
+
+    /// [`hash`](Self::hash) for a user of the v2 API.
+    pub async fn hash_v2(&self, from: Option<IpAddr>, user: &str, password: Secret) -> Result<bytes::Bytes, Error> {
+        self.passwords.hash(from, &v2_account(user), password).await
     }
 }
 
-fn identify(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), Error> {
-    let Some(revision) = member.store.auth_revision() else {
-        return Ok(());
-    };
-    let identity = match member.users.identify(&member.store, revision.get(), caller) {
-        Err(Error::InvalidAuthToken) => identify_by_recovery_token(member, revision.get(), caller, method)?,
-        identified => identified?.ok_or(Error::UserEmpty)?,
-    };
-    identity.permissions.map(drop).ok_or(Error::PermissionDenied)
+/// Users of the v3 API may have the same name.
+fn v2_account(user: &str) -> String {
+    format!("v2/{user}")
 }
 
-/// Recognises a caller whose token is not a regular one. With a leader the token is invalid, so clients log in again.
-pub(super) fn identify_by_recovery_token(
-    member: &Member,
-    auth_revision: u64,
-    caller: Caller<'_>,
-    method: Method,
-) -> Result<CallerIdentity, Error> {
-    let token = caller.token().filter(|_| member.node.leader().is_none());
-    let user = token.and_then(|token| member.users.recovery.user(token.expose().as_ref(), auth_revision));
-    let user = user.ok_or(Error::InvalidAuthToken)?;
-    if !login_without_quorum::allows(method) {
-        return Err(Error::NoLeader);
-    }
-    Ok(CallerIdentity {
-        permissions: member.store.user_permissions(user.as_bytes()),
-        is_stale: false,
-        is_ahead: false,
+fn of_certificate(sessions: &Sessions, name: &str) -> Arc<Session> {
+    sessions.find(name, "").unwrap_or_else(|| {
+        let user = bytes::Bytes::copy_from_slice(name.as_bytes());
+        sessions.insert(name, Session::new("", user, Credential::Certificate))
     })
 }

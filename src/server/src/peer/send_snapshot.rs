@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::info;
 
-/// Number of pieces that are read ahead. Each has about 256 KiB.
+/// Number of pieces that are read ahead. The store sets their size in `snapshot_export::PIECE_BYTES`.
 const READ_AHEAD: usize = 4;
 
 /// Maximum bytes per second. A faster transfer would take too much disk and CPU time from writes.

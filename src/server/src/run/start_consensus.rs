@@ -5,7 +5,7 @@ use super::failure::Failure;
 use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
 use super::{force_new_cluster, watch_hub};
-use crate::access::users::Users;
+use crate::access::authentication::Users;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::bootstrap::Prepared;

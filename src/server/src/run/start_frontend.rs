@@ -7,7 +7,7 @@ use super::observers::Observers;
 use super::ports::{self, Ports};
 use super::start_consensus::{self, Starting};
 use super::stop_signals::Reporter;
-use crate::access::users::Users;
+use crate::access::authentication::Users;
 use crate::api::gateway::Gateway;
 use crate::api::ops::Ops;
 use crate::api::ops::node_state::State;
