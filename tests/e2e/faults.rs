@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate_kit::tools;
 use quorate_kit::wait::until_async;
 use quorate_kit::{Config, Node, Stderr, latency, requires};
 use quorate_types::proto::etcdserverpb::{
@@ -35,7 +34,7 @@ async fn disk_full_recovers_by_itself_with_copy_on_write() {
     requires!(Mounts);
     let (dir, image) = (TestDir::new(), TestDir::new());
     let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {
-        return tools::skip("this kernel has no btrfs");
+        return quorate_kit::tools::skip("this kernel has no btrfs");
     };
     let node = dir.path().join("node");
     std::fs::create_dir(&node).unwrap();
