@@ -42,7 +42,6 @@ mod stop_order;
 mod unreachable_leader;
 mod v2_ticks;
 
-use self::peer_requests::Service;
 use crate::feature_levels::Levels;
 use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, LeadershipWatch};
@@ -62,6 +61,7 @@ use crate::v2_clock::V2Clock;
 use crate::vote_latencies::ElectionTimings;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use quorate_store::Reservation;
 use quorate_store::Store;
 use quorate_store::command::{Command, Outcome, Principal};
 use quorate_types::MemberId;
@@ -240,18 +240,23 @@ impl Node {
     /// up does not learn whether the command takes effect; it can still do so until [`Clocks::proposal_ttl`] is over,
     /// but not later.
     pub async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command, || false).await
+        self.propose_for(&Principal::Unnamed, command, None, || false).await
     }
 
     /// Like [`Node::propose`], for a command that a principal has given. If `is_stale` says that the request may have
-    /// waited through a pause of the process, the command ends like one that has expired.
+    /// waited through a pause of the process, the command ends like one that has expired. The reservation outlives a
+    /// caller that gives up, because the command may still be applied.
     pub async fn propose_for(
         &self,
         principal: &Principal,
         command: &Command,
+        reservation: Option<Reservation>,
         is_stale: fn() -> bool,
     ) -> Result<Outcome, ProposeError> {
-        let response = self.shared.proposer.propose_for(principal, command, is_stale)?;
+        let response = self
+            .shared
+            .proposer
+            .propose_for(principal, command, reservation, is_stale)?;
         response.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
@@ -284,11 +289,6 @@ impl Node {
     pub fn incarnation(&self, member: u64) -> Option<u64> {
         let published = self.shared.store.incarnation(MemberId(member));
         published.or_else(|| self.shared.seen.get(member))
-    }
-
-    /// The handler of peers' requests.
-    pub fn service(&self) -> Service {
-        Service::new(self.shared.clone())
     }
 
     /// The current term.

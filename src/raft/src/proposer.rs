@@ -28,9 +28,10 @@ mod queue;
 use crate::log_space::LogSpace;
 use crate::peer::clocks::Clocks;
 use crate::v2_clock::V2Clock;
-use in_flight::InFlight;
+use in_flight::{InFlight, Waiter};
 use parking_lot::Mutex;
 use queue::{Queue, Slots};
+use quorate_store::Reservation;
 use quorate_store::command::{Command, Effect, Outcome, Principal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -116,7 +117,7 @@ impl Proposer {
     /// Queues a command. The receiver gets the outcome when this member has applied the command. Dropping the receiver
     /// does not cancel the command.
     pub fn propose(&self, command: &Command) -> Result<OutcomeReceiver, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command, || false)
+        self.propose_for(&Principal::Unnamed, command, None, || false)
     }
 
     /// Like [`Proposer::propose`], for a command that a principal has given. Only members of feature level
@@ -125,9 +126,10 @@ impl Proposer {
         &self,
         principal: &Principal,
         command: &Command,
+        reservation: Option<Reservation>,
         is_stale: fn() -> bool,
     ) -> Result<OutcomeReceiver, ProposeError> {
-        let (tx, rx) = oneshot::channel();
+        let (waiter, outcome) = Waiter::new(reservation);
         let grows_store = Effect::of(command) == Effect::Grows;
         let wakes = {
             let mut queue = self.queue.lock();
@@ -145,12 +147,12 @@ impl Proposer {
                 return Err(refused);
             }
             self.pending.fetch_add(1, Ordering::Relaxed);
-            queue.push(principal, command, grows_store, tx, now)
+            queue.push(principal, command, grows_store, waiter, now)
         };
         if wakes {
             self.wake.notify_one();
         }
-        Ok(rx)
+        Ok(outcome)
     }
 
     /// Called with the queue locked, so that several callers cannot all claim the same last room.
@@ -236,6 +238,7 @@ impl Proposer {
 mod tests {
     use super::queue::tests::put;
     use super::*;
+    use quorate_store::{MemoryDemand, ReservedMemory};
 
     fn proposer(space: LogSpace) -> Proposer {
         let id = ProposerId { member: 1, boot: 1 };
@@ -289,6 +292,18 @@ mod tests {
         assert!(!proposer.is_log_full());
         assert_eq!(take(&put(1 << 20)), Ok(()));
         assert_eq!((proposer.pending(), taken.len()), (41, 41));
+    }
+
+    #[test]
+    fn a_reservation_outlives_its_caller_until_the_command_ends() {
+        let (proposer, memory) = (proposer(LogSpace::unlimited()), Arc::<ReservedMemory>::default());
+        let reserved = || memory.reserve(MemoryDemand::default()).1.growth;
+        let (reservation, _) = memory.reserve(MemoryDemand { growth: 7, deletion: 0 });
+        drop(proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false));
+        let sequence = proposer.next_batch().unwrap();
+        assert_eq!(reserved(), 7);
+        proposer.fail(sequence, ProposeError::Unknown);
+        assert_eq!(reserved(), 0);
     }
 
     /// However commands end, the number of those that wait returns to exactly 0.

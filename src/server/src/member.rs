@@ -6,14 +6,14 @@ use crate::bootstrap::Identity;
 use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
-use crate::quota::memory::{MemoryQuota, Reservation};
+use crate::quota::memory::MemoryQuota;
 use crate::request_limits::RequestLimits;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::memory_budget::Budget;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
-use quorate_store::Store;
+use quorate_store::{Reservation, Store};
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
@@ -163,13 +163,13 @@ impl Member {
     /// Sends a command through the log and waits until this member has applied it. The principal comes from
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
-        let _reserved = self.reserve_state(command).await?;
+        let reservation = self.reserve_state(command).await?;
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
             let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
             self.node
-                .propose_for(principal, command, pause_detection::is_stale)
+                .propose_for(principal, command, Some(reservation), pause_detection::is_stale)
                 .await
         };
         let result = tokio::time::timeout(self.limits.request_timeout, proposed).await;
@@ -191,7 +191,7 @@ impl Member {
     }
 
     /// Reserves the memory that the state needs for a command.
-    async fn reserve_state(&self, command: &Command) -> Result<Reservation<'_>, Status> {
+    async fn reserve_state(&self, command: &Command) -> Result<Reservation, Status> {
         let (quota, store) = (&self.memory_quota, &self.store);
         if let Ok(reservation) = quota.reserve(store, command) {
             return Ok(reservation);

@@ -5,6 +5,7 @@ mod contents;
 mod defragment;
 mod history;
 mod memory_demand;
+mod memory_reservation;
 mod open;
 mod range_result;
 mod read;
@@ -34,6 +35,7 @@ use crate::tables::v2::Tree;
 
 pub use self::contents::{Contents, StoredVersion};
 pub use self::memory_demand::MemoryDemand;
+pub use self::memory_reservation::{Reservation, ReservedMemory};
 pub use self::range_result::{Piece, RangeResult};
 pub use self::read::{PartialRange, ReadPace, Selection, TxnResult, VIEW_BYTES_MAX};
 pub use self::restore::{RestoredLease, Restorer, SystemTables};
@@ -209,8 +211,12 @@ impl Store {
     }
 
     /// Bytes that the file will need for everything applied so far. Cheap enough to call for every request.
-    pub fn in_use_bytes(&self) -> u64 {
-        self.root.current.load().backend.in_use_bytes()
+    ///
+    /// The v2 history does not count, because only v2 writes can shrink it, and a full quota refuses those.
+    pub fn quota_used_bytes(&self) -> u64 {
+        let shared = self.root.current.load();
+        let v2_history = shared.footprint.v2_history_stored() as u64;
+        shared.backend.in_use_bytes().saturating_sub(v2_history)
     }
 
     pub fn sizes(&self) -> Sizes {

@@ -1,7 +1,8 @@
 //! Handles peers' requests.
 
+use super::leases::LeaseError;
 use super::resync::{Resync, ResyncTransfer};
-use super::{LeaseError, Shared};
+use super::{Node, Shared};
 use crate::lessor::TimeToLive;
 use crate::peer::message::{self, Malformed};
 use crate::peer::{PROTOCOL, Reason, Request, Response};
@@ -39,11 +40,15 @@ pub struct Service {
     shared: Arc<Shared>,
 }
 
-impl Service {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
+impl Node {
+    /// The handler of peers' requests.
+    pub fn service(&self) -> Service {
+        let shared = self.shared.clone();
+        Service { shared }
     }
+}
 
+impl Service {
     /// The response to a hello that was admitted.
     pub fn welcome(&self) -> Response {
         Response::Welcome(pb::Welcome {

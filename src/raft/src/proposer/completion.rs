@@ -28,7 +28,7 @@ impl Proposer {
         };
         self.release_batch(&proposal);
         for (waiter, outcome) in proposal.waiters.into_iter().zip(outcomes) {
-            let _ = waiter.send(Ok(outcome));
+            waiter.complete(Ok(outcome));
         }
     }
 
@@ -63,7 +63,7 @@ impl Proposer {
         self.failed.fetch_add(expired.len() as u64, Ordering::Relaxed);
         self.release_commands(expired.len());
         for waiter in expired {
-            let _ = waiter.send(Err(ProposeError::Unknown));
+            waiter.complete(Err(ProposeError::Unknown));
         }
     }
 
@@ -76,7 +76,7 @@ impl Proposer {
         for waiters in queued.chain(sent.into_iter().map(|proposal| proposal.waiters)) {
             self.release_commands(waiters.len());
             for waiter in waiters {
-                let _ = waiter.send(Err(error));
+                waiter.complete(Err(error));
             }
         }
     }
@@ -92,7 +92,7 @@ impl Proposer {
         self.failed.fetch_add(proposal.waiters.len() as u64, Ordering::Relaxed);
         self.release_batch(&proposal);
         for waiter in proposal.waiters {
-            let _ = waiter.send(Err(error));
+            waiter.complete(Err(error));
         }
     }
 
@@ -112,6 +112,6 @@ impl Proposer {
     fn release_commands(&self, commands: usize) {
         let less = |pending: usize| Some(pending.saturating_sub(commands));
         let before = self.pending.fetch_update(Ordering::Release, Ordering::Relaxed, less);
-        debug_assert!(before.is_ok_and(|before| before >= commands), "answered twice");
+        debug_assert!(before.is_ok_and(|before| before >= commands), "completed twice");
     }
 }

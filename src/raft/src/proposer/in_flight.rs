@@ -6,6 +6,7 @@
 use super::error::ProposeError;
 use crate::batch::{Batch, Origin};
 use crate::leadership::Leadership;
+use quorate_store::Reservation;
 use quorate_store::command::Outcome;
 #[cfg(feature = "planted")]
 use quorate_store::planted_bugs::{self, Bug};
@@ -15,8 +16,24 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Takes the outcome of one command of a batch. If the client has left, the receiver is closed; the command runs all
-/// the same.
-pub type Waiter = oneshot::Sender<Result<Outcome, ProposeError>>;
+/// the same, so its memory stays reserved.
+pub struct Waiter {
+    sender: oneshot::Sender<Result<Outcome, ProposeError>>,
+    reservation: Option<Reservation>,
+}
+
+impl Waiter {
+    pub fn new(reservation: Option<Reservation>) -> (Self, oneshot::Receiver<Result<Outcome, ProposeError>>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self { sender, reservation }, receiver)
+    }
+
+    pub fn complete(self, result: Result<Outcome, ProposeError>) {
+        // First, so that the caller's next command finds the memory released.
+        drop(self.reservation);
+        let _ = self.sender.send(result);
+    }
+}
 
 /// A batch that has left the queue and is not completed yet.
 pub struct InFlightBatch {
@@ -40,7 +57,7 @@ pub struct InFlightBatch {
 impl InFlightBatch {
     /// True if all callers have given up.
     pub fn is_abandoned(&self) -> bool {
-        self.waiters.iter().all(Waiter::is_closed)
+        self.waiters.iter().all(|waiter| waiter.sender.is_closed())
     }
 
     /// True if no caller waits for it any more, or it is too old for one to wait. It must not be sent again, because

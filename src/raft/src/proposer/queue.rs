@@ -197,7 +197,6 @@ pub(super) mod tests {
     use super::*;
     use crate::batch::Origin;
     use quorate_types::proto::etcdserverpb::PutRequest;
-    use tokio::sync::oneshot;
 
     pub fn put(bytes: usize) -> Command {
         Command::Put(PutRequest {
@@ -215,7 +214,7 @@ pub(super) mod tests {
                 &Principal::Unnamed,
                 &put(600 << 10),
                 true,
-                oneshot::channel().0,
+                Waiter::new(None).0,
                 Instant::now(),
             );
         }
@@ -225,7 +224,7 @@ pub(super) mod tests {
         );
         while queue.pop().is_some() {}
         assert_eq!((queue.commands, queue.bytes), (0, 0));
-        assert_eq!(queue.outstanding(), queue.in_flight_bytes, "until they are answered");
+        assert_eq!(queue.outstanding(), queue.in_flight_bytes, "until they are completed");
     }
 
     #[tokio::test(start_paused = true)]
@@ -251,25 +250,12 @@ pub(super) mod tests {
         let mut queue = Queue::default();
         let push = |queue: &mut Queue, commands: usize| {
             for _ in 0..commands {
-                queue.push(
-                    &Principal::Unnamed,
-                    &put(10),
-                    true,
-                    oneshot::channel().0,
-                    Instant::now(),
-                );
+                queue.push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now());
             }
             queue.fill()
         };
-        let wakes = |queue: &mut Queue| {
-            queue.push(
-                &Principal::Unnamed,
-                &put(10),
-                true,
-                oneshot::channel().0,
-                Instant::now(),
-            )
-        };
+        let wakes =
+            |queue: &mut Queue| queue.push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now());
         assert_eq!(push(&mut queue, 100), Some(Fill::Enough));
         queue.pop().unwrap();
         assert_eq!(queue.fill(), None);
@@ -307,17 +293,11 @@ pub(super) mod tests {
             &Principal::Unnamed,
             &put(900 << 10),
             true,
-            oneshot::channel().0,
+            Waiter::new(None).0,
             Instant::now(),
         );
         queue.pop().unwrap();
-        queue.push(
-            &Principal::Unnamed,
-            &put(10),
-            true,
-            oneshot::channel().0,
-            Instant::now(),
-        );
+        queue.push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now());
         let small = queue.pop().unwrap();
         assert!(small.buffer.capacity() >= 900 << 10, "ready for another large one");
         let origin = Origin {

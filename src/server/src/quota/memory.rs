@@ -3,14 +3,15 @@
 //! Apply can't refuse it, because members have different limits. A committed entry that exceeds the limit would kill
 //! the member at every start. No alarm is raised, so writes succeed again as soon as there is room.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::metrics::{Kind, Page, labels};
 use quorate_store::command::Command;
-use quorate_store::{MemoryDemand, Store};
+use quorate_store::{MemoryDemand, Reservation, ReservedMemory, Store};
 use quorate_types::{Code, Error, Status};
 use tracing::warn;
 
@@ -25,24 +26,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub struct MemoryQuota {
     state_bytes: usize,
     v2_bytes: usize,
-    /// Memory for the commands that are admitted and not applied yet.
-    growing: AtomicUsize,
-    deleting: AtomicUsize,
+    reserved: Arc<ReservedMemory>,
     refusals: AtomicU64,
     warned: Mutex<Option<Instant>>,
-}
-
-/// Must be held until the command is applied.
-pub struct Reservation<'q> {
-    quota: &'q MemoryQuota,
-    demand: MemoryDemand,
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        self.quota.growing.fetch_sub(self.demand.growth, Ordering::AcqRel);
-        self.quota.deleting.fetch_sub(self.demand.deletion, Ordering::AcqRel);
-    }
 }
 
 /// The limit that a command would exceed.
@@ -58,8 +44,7 @@ impl MemoryQuota {
         Self {
             state_bytes: plan.state,
             v2_bytes: plan.v2_keys,
-            growing: AtomicUsize::new(0),
-            deleting: AtomicUsize::new(0),
+            reserved: Arc::default(),
             refusals: AtomicU64::new(0),
             warned: Mutex::default(),
         }
@@ -75,7 +60,7 @@ impl MemoryQuota {
         self.state_bytes + self.state_bytes / 4
     }
 
-    pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation<'_>, Full> {
+    pub fn reserve(&self, store: &Store, command: &Command) -> Result<Reservation, Full> {
         let rough = store.demand_max(command);
         if rough.growth + rough.deletion <= ROUGH_BYTES
             && let Ok(reservation) = self.take(store, command, rough)
@@ -85,11 +70,10 @@ impl MemoryQuota {
         self.take(store, command, store.demand(command, self.ceiling()))
     }
 
-    fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation<'_>, Full> {
+    fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation, Full> {
         // In this order, a command that is applied meanwhile may count twice, but is never missed.
-        let growing = self.growing.fetch_add(demand.growth, Ordering::AcqRel) + demand.growth;
-        let deleting = self.deleting.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion;
-        let reservation = Reservation { quota: self, demand };
+        let (reservation, reserved) = self.reserved.reserve(demand);
+        let (growing, deleting) = (reserved.growth, reserved.deletion);
         let used = store.footprint();
         let total = used.total() + growing;
         let is_v2 = matches!(command, Command::V2Write(_));

@@ -1,0 +1,39 @@
+//! The memory that commands will need which are admitted and not applied yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::memory_demand::MemoryDemand;
+
+/// The sum of all [`Reservation`]s.
+#[derive(Debug, Default)]
+pub struct ReservedMemory {
+    growth: AtomicUsize,
+    deletion: AtomicUsize,
+}
+
+/// Must be held until its command is applied or dropped, because the footprint lacks the command until then.
+#[derive(Debug)]
+pub struct Reservation {
+    reserved: Arc<ReservedMemory>,
+    demand: MemoryDemand,
+}
+
+impl ReservedMemory {
+    /// Also returns the new sum.
+    pub fn reserve(self: &Arc<Self>, demand: MemoryDemand) -> (Reservation, MemoryDemand) {
+        let sum = MemoryDemand {
+            growth: self.growth.fetch_add(demand.growth, Ordering::AcqRel) + demand.growth,
+            deletion: self.deletion.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion,
+        };
+        let reserved = Arc::clone(self);
+        (Reservation { reserved, demand }, sum)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.reserved.growth.fetch_sub(self.demand.growth, Ordering::AcqRel);
+        self.reserved.deletion.fetch_sub(self.demand.deletion, Ordering::AcqRel);
+    }
+}
