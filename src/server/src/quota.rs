@@ -35,7 +35,7 @@ impl Member {
         let Some(quota) = self.limits.quota_bytes else {
             return Ok(());
         };
-        if self.store.in_use_bytes().saturating_add(cost) < quota {
+        if self.store.quota_used_bytes().saturating_add(cost) < quota {
             return Ok(());
         }
         self.raise_nospace();
@@ -71,7 +71,7 @@ pub async fn auto_disarm(member: Arc<Member>) {
         sleep(POLL_INTERVAL).await;
         let members = member.store.members();
         let leads = member.node.leader() == Some(member.id.0);
-        let has_room = !member.store.is_full() && has_room(member.store.in_use_bytes(), member.limits.quota_bytes);
+        let has_room = !member.store.is_full() && has_room(member.store.quota_used_bytes(), member.limits.quota_bytes);
         for alarm in member.store.alarms() {
             let is_own = alarm.member_id == member.id.0;
             let has_left = alarm.member_id != 0 && !members.iter().any(|other| other.id == alarm.member_id);
@@ -96,7 +96,7 @@ async fn disarm(member: &Arc<Member>, of: u64) {
     match member.propose_own(&Command::AlarmSet(alarm)).await {
         Ok(_) => info!(
             "member-id" = format_args!("{of:x}"),
-            "current-db-size-in-use-bytes" = member.store.in_use_bytes(),
+            "current-db-size-in-use-bytes" = member.store.quota_used_bytes(),
             "there is room again; disarmed the NOSPACE alarm"
         ),
         Err(error) => warn!(error = %error.message, "could not disarm the NOSPACE alarm"),

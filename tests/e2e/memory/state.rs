@@ -91,6 +91,40 @@ fn rewrites_of_a_v2_key_shorten_the_history_only_if_they_are_large() {
 }
 
 #[test]
+fn failed_comparisons_with_a_large_v2_value_fit_the_limit() {
+    requires!(Procfs);
+    let (limited, mut own) = start();
+    let at = own.node.address();
+    assert_eq!(set(at, "/a", 1_000_000).status, 201);
+    // All requests are sent before the first response is read, so that many of them share an entry.
+    let compare = b"PUT /v2/keys/a?prevValue=other&value=new HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n";
+    own.node.pause();
+    let clients: Vec<_> = (0..100).map(|_| Exchange::begin(at, compare)).collect();
+    own.node.resume();
+    for mut client in clients {
+        assert_eq!(client.head().0, 412);
+    }
+    kill_and_restart(&limited, &mut own.node);
+    let cause = format!(r#""cause":"[other != {}]""#, "v".repeat(1_000_000));
+    assert!(query(at, "DELETE", "/a?prevValue=other").text().contains(&cause));
+}
+
+/// No delete and no compaction could free a quota that the history has filled.
+#[test]
+fn the_v2_history_does_not_fill_the_backend_quota() {
+    let mut own = support::start_with(|config| config.flag("--quota-backend-bytes=50000000"));
+    let at = own.node.address();
+    // Each event stores the value twice.
+    let rewrite = |times| (0..times).for_each(|_| assert!(set(at, "/a", 1_000_000).status < 300));
+    rewrite(30);
+    own.node.kill();
+    own.node.restart();
+    rewrite(5);
+    let refused = (0..60).find(|key| set(at, &format!("/{key}"), 1_000_000).status != 201);
+    assert!(refused.is_some(), "the keys themselves count");
+}
+
+#[test]
 fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
     requires!(Procfs);
     let (limited, mut own) = start();

@@ -34,6 +34,8 @@ pub(crate) struct Gauges {
     auth: AtomicUsize,
     v2_keys: AtomicUsize,
     v2_history: AtomicUsize,
+    /// The size of the v2 history in the file.
+    v2_history_stored: AtomicUsize,
 }
 
 impl Gauges {
@@ -55,6 +57,10 @@ impl Gauges {
         }
     }
 
+    pub fn v2_history_stored(&self) -> usize {
+        self.v2_history_stored.load(Relaxed)
+    }
+
     pub fn set_index(&self, index: &Index) {
         self.index.store(index.heap_bytes(), Relaxed);
     }
@@ -67,5 +73,6 @@ impl Gauges {
     pub fn set_v2(&self, tree: &Tree) {
         self.v2_keys.store(tree.bytes(), Relaxed);
         self.v2_history.store(tree.history().bytes(), Relaxed);
+        self.v2_history_stored.store(tree.history().stored_bytes(), Relaxed);
     }
 }

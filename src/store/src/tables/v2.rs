@@ -35,7 +35,7 @@ pub mod write;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use self::event::{Action, Change, Error, ErrorCode, Event, NodeView};
+use self::event::{Action, Cause, Change, Error, ErrorCode, Event, NodeView};
 use self::history::History;
 use self::listing::Listing;
 use self::node::{Children, Content, Node};
@@ -270,7 +270,7 @@ impl Tree {
     fn refuse(&self, code: ErrorCode, cause: &[u8]) -> Error {
         Error {
             code,
-            cause: cause.to_vec(),
+            cause: Cause::Text(cause.to_vec()),
             index: self.index,
         }
     }
@@ -314,23 +314,22 @@ impl Tree {
         let Content::File(value) = &node.content else {
             return Err(self.refuse(ErrorCode::NotAFile, path));
         };
-        let mut cause = Vec::new();
-        let mut differ = |wanted: &[u8], found: &[u8]| {
-            if !cause.is_empty() {
-                cause.push(b' ');
-            }
-            cause.extend([b"[", wanted, b" != ", found, b"]"].concat());
-        };
+        let mut differences = Vec::new();
         if let Some(wanted) = condition.value.as_ref().filter(|wanted| *wanted != value) {
-            differ(wanted, value);
+            differences.push((wanted.clone(), value.clone()));
         }
         if let Some(wanted) = condition.index.filter(|wanted| *wanted != node.modified) {
-            differ(wanted.to_string().as_bytes(), node.modified.to_string().as_bytes());
+            let decimal = |index: u64| Value::from(index.to_string().as_bytes());
+            differences.push((decimal(wanted), decimal(node.modified)));
         }
-        match cause.is_empty() {
-            true => Ok(()),
-            false => Err(self.refuse(ErrorCode::CompareFailed, &cause)),
+        if differences.is_empty() {
+            return Ok(());
         }
+        Err(Error {
+            code: ErrorCode::CompareFailed,
+            cause: Cause::Comparison(differences),
+            index: self.index,
+        })
     }
 
     /// Creates the node at `path`, where nothing is, and the missing directories above it.

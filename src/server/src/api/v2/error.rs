@@ -85,7 +85,7 @@ impl From<event::Error> for KeyError {
             number: error.code.number(),
             status: error.code.status(),
             message: error.code.message(),
-            cause: error.cause,
+            cause: error.cause.text().into_owned(),
             index: error.index,
         }
     }

@@ -1,5 +1,6 @@
 //! Events, nodes and errors, in the terms of etcd's v2 API.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::node::Node;
@@ -112,10 +113,34 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     pub code: ErrorCode,
-    /// A path, or a comparison.
-    pub cause: Vec<u8>,
+    pub cause: Cause,
     /// The index of the tree.
     pub index: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A path, or a sentence.
+    Text(Vec<u8>),
+    /// The expected and the actual side of each condition that failed. The actual value is shared with the tree, because
+    /// one entry can have thousands of short commands that fail on the same large value.
+    Comparison(Vec<(Value, Value)>),
+}
+
+impl Cause {
+    /// The cause in etcd's words.
+    pub fn text(&self) -> Cow<'_, [u8]> {
+        let differences = match self {
+            Self::Text(text) => return text.into(),
+            Self::Comparison(differences) => differences,
+        };
+        let mut parts: Vec<&[u8]> = Vec::new();
+        for (expected, actual) in differences {
+            let opening: &[u8] = if parts.is_empty() { b"[" } else { b" [" };
+            parts.extend([opening, expected, b" != ", actual, b"]"]);
+        }
+        parts.concat().into()
+    }
 }
 
 macro_rules! codes {

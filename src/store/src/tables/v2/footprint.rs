@@ -79,7 +79,7 @@ impl Tree {
             (_, Ok(node)) => cost(len, write.value.len()).saturating_sub(of_node(len, node)),
             (Kind::Update | Kind::CompareAndSwap, Err(_)) => 0,
             (Kind::Set, Err(_)) if write.refresh => 0,
-            (_, Err(error)) if error.code == ErrorCode::KeyNotFound => creation(write, error.cause.len().max(2)),
+            (_, Err(error)) if error.code == ErrorCode::KeyNotFound => creation(write, error.cause.text().len().max(2)),
             (_, Err(_)) => 0,
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::event::{Action, Error, ErrorCode, Event, NodeView};
+use super::event::{Action, Cause, Error, ErrorCode, Event, NodeView};
 use super::path;
 
 /// etcd keeps as many.
@@ -16,11 +16,20 @@ pub(super) const EVENTS_MAX: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
     events: VecDeque<Arc<Event>>,
-    /// For each stored event, the checksum of it and all before it.
-    checksums: VecDeque<u32>,
     bytes: usize,
+    stored: VecDeque<StoredEvent>,
+    stored_bytes: usize,
     /// `None`: no limit. The newest event is kept in any case.
     pub(super) bytes_max: Option<usize>,
+}
+
+/// An event in the file.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct StoredEvent {
+    /// The checksum of this event and all before it.
+    pub sum: u32,
+    /// The length of its record.
+    pub bytes: usize,
 }
 
 impl Event {
@@ -32,11 +41,14 @@ impl Event {
 }
 
 impl History {
-    pub(super) fn push(&mut self, event: Arc<Event>, sum: u32) {
-        if self.checksums.len() == EVENTS_MAX {
-            self.checksums.pop_front();
+    pub(super) fn push(&mut self, event: Arc<Event>, stored: StoredEvent) {
+        if self.stored.len() == EVENTS_MAX
+            && let Some(oldest) = self.stored.pop_front()
+        {
+            self.stored_bytes -= oldest.bytes;
         }
-        self.checksums.push_back(sum);
+        self.stored.push_back(stored);
+        self.stored_bytes += stored.bytes;
         self.bytes += event.bytes();
         while (self.events.len() == EVENTS_MAX || self.bytes_max.is_some_and(|max| self.bytes > max))
             && let Some(oldest) = self.events.pop_front()
@@ -51,10 +63,15 @@ impl History {
         self.bytes
     }
 
+    /// The length of the events in the file.
+    pub fn stored_bytes(&self) -> usize {
+        self.stored_bytes
+    }
+
     pub(super) fn into_events(self) -> impl Iterator<Item = Arc<Event>> {
         assert_eq!(
             self.events.len(),
-            self.checksums.len(),
+            self.stored.len(),
             "a store that is copied has no memory limit"
         );
         self.events.into_iter()
@@ -66,13 +83,13 @@ impl History {
 
     /// The checksum over all events up to the last one. Members that have applied the same writes have the same one.
     pub(super) fn last_checksum(&self) -> u32 {
-        self.checksums.back().copied().unwrap_or(0)
+        self.stored.back().map_or(0, |stored| stored.sum)
     }
 
     /// The checksum over all events up to `index`. `None` if that event is not stored.
     pub fn checksum_at(&self, index: u64) -> Option<u32> {
         let back = self.events.back()?.index.checked_sub(index)?;
-        self.checksums.iter().nth_back(usize::try_from(back).ok()?).copied()
+        Some(self.stored.iter().nth_back(usize::try_from(back).ok()?)?.sum)
     }
 
     /// The first event from `index` on that a client sees which waits at `path`, which is clean. `None`: it has not
@@ -82,7 +99,7 @@ impl History {
         if index < oldest {
             return Err(Error {
                 code: ErrorCode::HistoryCleared,
-                cause: format!("the requested history has been cleared [{oldest}/{index}]").into_bytes(),
+                cause: Cause::Text(format!("the requested history has been cleared [{oldest}/{index}]").into_bytes()),
                 index: 0,
             });
         }

@@ -34,7 +34,13 @@ pub fn error(out: &mut String, number: u16, message: &str, cause: &[u8], index: 
 impl Error {
     /// Appends the error, without a line end.
     pub fn write(&self, out: &mut String) {
-        error(out, self.code.number(), self.code.message(), &self.cause, self.index);
+        error(
+            out,
+            self.code.number(),
+            self.code.message(),
+            &self.cause.text(),
+            self.index,
+        );
     }
 }
 

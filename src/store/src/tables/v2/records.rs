@@ -13,7 +13,7 @@ use prost::Message;
 use quorate_types::proto::quorate::{V2Event, V2Node, V2State};
 
 use super::event::{Action, Event, NodeView, RemainingTtl};
-use super::history::EVENTS_MAX;
+use super::history::{EVENTS_MAX, StoredEvent};
 use super::node::{Children, Content, Node};
 use super::{Path, Tree, encode, footprint};
 use crate::backend::{Encode, Record, SystemTable, SystemWrite, View};
@@ -75,12 +75,13 @@ impl Tree {
         let sum = crc32c::crc32c_append(self.history.last_checksum(), &self.encoded);
         let bytes = self.encoded.len() + CHECKSUM_BYTES;
         self.encoded.clear();
-        self.history.push(event.clone(), sum);
+        let stored = StoredEvent { sum, bytes };
+        self.history.push(event.clone(), stored);
         // The new event takes the slot of that one.
         if self.unsaved.len() == EVENTS_MAX {
             self.unsaved.pop_front();
         }
-        self.unsaved.push_back(EventRecord { event, sum, bytes });
+        self.unsaved.push_back(EventRecord { event, stored });
     }
 
     /// Reads the tree from the file. See [`Tree::limit_history`] for the limit.
@@ -118,9 +119,10 @@ impl Tree {
     }
 
     fn restore_event(&mut self, index: u64, record: Bytes) -> Option<()> {
+        let bytes = record.len();
         let event = V2Event::decode(record).ok().filter(|event| event.index == index)?;
-        let sum = event.sum;
-        self.history.push(Arc::new(restored_event(event)?), sum);
+        let stored = StoredEvent { sum: event.sum, bytes };
+        self.history.push(Arc::new(restored_event(event)?), stored);
         Some(())
     }
 
@@ -159,24 +161,21 @@ fn touch(children: &Children, directory: &[u8], touched: &mut Vec<Path>) {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct EventRecord {
     event: Arc<Event>,
-    /// Checksum of this event and all before it.
-    sum: u32,
-    /// Length of the record.
-    bytes: usize,
+    stored: StoredEvent,
 }
 
 impl Encode for EventRecord {
     fn encode(&self) -> Vec<u8> {
-        let mut record = Vec::with_capacity(self.bytes);
+        let mut record = Vec::with_capacity(self.stored.bytes);
         encode::event(&self.event, &mut record);
         // The fields of a message may come in any order and in several parts.
         record.push(CHECKSUM_KEY);
-        record.extend_from_slice(&self.sum.to_le_bytes());
+        record.extend_from_slice(&self.stored.sum.to_le_bytes());
         record
     }
 
     fn size(&self) -> usize {
-        self.bytes
+        self.stored.bytes
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::event::{Error, Event};
+use super::event::{Cause, Error, Event};
 use super::listing::Listing;
 use super::{Condition, Path, Tree, Write, json};
 
@@ -109,6 +109,20 @@ fn a_key_is_set_changed_and_deleted() {
         got(&tree, "/foo", false),
         r#"{"errorCode":100,"message":"Key not found","cause":"/foo","index":7}"#
     );
+}
+
+#[test]
+fn a_failed_comparison_does_not_copy_the_value() {
+    let mut tree = Tree::new(0);
+    tree.set(b"/a", write("stored")).unwrap();
+    let condition = Condition {
+        value: Some(b"other"[..].into()),
+        index: None,
+    };
+    let Cause::Comparison(differences) = tree.compare_and_delete(b"/a", &condition).unwrap_err().cause else {
+        panic!("the comparison has failed");
+    };
+    assert!(Arc::ptr_eq(&differences[0].1, &tree.value(b"/a").unwrap()));
 }
 
 #[test]
