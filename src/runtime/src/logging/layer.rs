@@ -246,7 +246,7 @@ impl Visit for FieldVisitor<'_, '_> {
     }
 
     fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        self.text(field, format_args!("{}", Chain(value)));
+        self.text(field, format_args!("{}", crate::error_chain::with_causes(value)));
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
@@ -299,21 +299,6 @@ impl Visit for SpanFields {
 
     fn record_bool(&mut self, field: &Field, value: bool) {
         self.0.push((field.name(), value.to_string().into_bytes()));
-    }
-}
-
-/// Prints an error with all its causes, because our error types do not repeat their source in their text.
-struct Chain<'a>(&'a (dyn std::error::Error + 'static));
-
-impl fmt::Display for Chain<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
-        let mut source = self.0.source();
-        while let Some(cause) = source {
-            write!(f, ": {cause}")?;
-            source = cause.source();
-        }
-        Ok(())
     }
 }
 
