@@ -17,12 +17,16 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
+    env:
+      QUORATE_MAINTAINER: ${{ vars.QUORATE_MAINTAINER }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - name: Check that the tag names the version
         run: test "$GITHUB_REF_NAME" = "v$(deploy/version)"
+      - name: Check that the repository variable QUORATE_MAINTAINER is set
+        run: test -n "$QUORATE_MAINTAINER"
       - uses: azure/setup-helm@v4
       - name: Install the compilers
         run: |

@@ -41,7 +41,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: tests/k8s/kube/go.mod
+          go-version-file: tests/etcd/go.mod # the newest of our modules
           cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:
