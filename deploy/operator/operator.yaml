@@ -1176,7 +1176,7 @@ spec:
                 default:
                   enabled: true
                   maxReplacementsPerHour: 3
-                description: The replacement of members whose volume is lost or damaged.
+                description: The replacement of members whose volume is lost or corrupt.
                 properties:
                   enabled:
                     default: true
@@ -1194,13 +1194,13 @@ spec:
                 default: 3
                 description: |-
                   The number of members. Three survive the loss of one, and five the loss of two. Even numbers survive no more than
-                  the next smaller odd number. With 0, the cluster rests: it has no pods, and keeps its data.
+                  the next smaller odd number. With 0, the cluster is scaled to zero: it has no pods, and keeps its data.
                 format: int32
                 maximum: 9
                 minimum: 0
                 type: integer
               resources:
-                description: What each member may use. By default, it asks for 100m
+                description: Resources of each member. By default, it asks for 100m
                   CPU and 256Mi memory, and may use 1Gi.
                 nullable: true
                 properties:
@@ -1382,14 +1382,14 @@ spec:
                     type: string
                   onDelete:
                     default: Keep
-                    description: What becomes of the volumes when the cluster is deleted.
+                    description: The policy for the volumes when the cluster is deleted.
                     enum:
                     - Keep
                     - Delete
                     type: string
                   onScaleDown:
                     default: Delete
-                    description: What becomes of the volume of a member that was removed
+                    description: The policy for the volume of a member that was removed
                       because `replicas` was lowered.
                     enum:
                     - Delete
@@ -1565,8 +1565,8 @@ spec:
                       type: string
                     state:
                       default: ""
-                      description: 'What the member says of itself: Starts, Waits,
-                        Damaged, Serves, or Silent if it gives no answer.'
+                      description: 'The state that the member reports: Starts, Waits,
+                        Damaged, Serves, or Silent if it does not respond.'
                       type: string
                   type: object
                 type: array

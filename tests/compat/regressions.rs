@@ -19,7 +19,7 @@ pub const KEPT: &[Kept] = &[
         ],
     ),
     (
-        "progress is answered once the store has reached the start revision of a watcher",
+        "a progress request gets a response once the store has reached the start revision of a watcher",
         &[
             ("put", "0a01612001"),
             ("put", "0a016c"),

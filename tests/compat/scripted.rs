@@ -18,7 +18,7 @@ pub fn edges() -> Vec<(&'static str, Vec<Op>)> {
         ("compaction keeps what it must", compaction()),
         ("a deletion among puts at the compacted revision", deletion_among_puts()),
         ("large requests", large_requests()),
-        ("large answers", large_responses()),
+        ("large responses", large_responses()),
         ("long history", long_history()),
         ("leases and their keys", leases()),
         ("nested transactions", nested()),

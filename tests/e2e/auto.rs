@@ -168,7 +168,7 @@ fn a_majority_without_disks_founds_nothing() {
     }
     let third = nodes[2].config.peer_url();
     for node in &nodes[..2] {
-        wait_for_log(node, &format!("\"reasons\":\"{third} does not answer"));
+        wait_for_log(node, &format!("\"reasons\":\"{third} does not respond"));
     }
     nodes[2].relaunch();
     for node in &nodes[..2] {

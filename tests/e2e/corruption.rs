@@ -16,7 +16,7 @@ const KEYS: usize = 30;
 
 /// A key whose name and value are easy to find in the files.
 const NAME: &str = "needle-in-a-haystack";
-const VALUE: &str = "the value that will be damaged";
+const VALUE: &str = "the value that will be corrupted";
 
 #[derive(Clone, Copy, Debug)]
 enum Corruption {
@@ -39,11 +39,11 @@ impl Corruption {
         match self {
             Self::Log => {
                 flip(&log, VALUE);
-                (log, "log segment 0000000000000001 is damaged")
+                (log, "log segment 0000000000000001 is corrupt")
             }
             Self::Store => {
                 flip(&store, NAME);
-                (store, "backend is damaged")
+                (store, "backend is corrupt")
             }
             Self::Identity => {
                 let identity = member.join("identity.json");
@@ -106,7 +106,7 @@ fn assert_has_all(node: &Node) {
 }
 
 fn wait_corrupt(node: &Node, cause: &str) -> Value {
-    wait_to_log(node, "that its data are damaged", |report| {
+    wait_to_log(node, "that its data are corrupt", |report| {
         let reason = report["reasons"][0].as_str().unwrap_or_default();
         report["state"] == "damaged" && reason.contains(cause)
     })
@@ -133,7 +133,7 @@ fn a_corrupt_member_comes_back_with_all_data_once_it_is_replaced() {
         for _ in 0..2 {
             nodes[2].relaunch();
             let says = |report: &Value| report["state"] == "damaged" && report["memberId"] == *id;
-            wait_to_log(&nodes[2], "which member is damaged", says);
+            wait_to_log(&nodes[2], "which member is corrupt", says);
             let report = wait_corrupt(&nodes[2], cause);
             assert_eq!(report.get("lostDisk"), None, "{corruption:?}");
             assert_eq!((status(&nodes[2], "/livez"), status(&nodes[2], "/readyz")), (200, 503));
@@ -183,12 +183,12 @@ fn a_member_that_reads_corruption_while_it_serves_continues_as_a_corrupt_one() {
     nodes[2].wait_healthy(WAIT_TIMEOUT);
     let pid = nodes[2].pid();
     nodes[2].etcdctl().fails(&["get", NAME, "--consistency=s"]);
-    wait_corrupt(&nodes[2], "backend is damaged");
+    wait_corrupt(&nodes[2], "backend is corrupt");
     assert_eq!(nodes[2].pid(), pid);
     // Not only the process remembers it.
     nodes[2].kill();
     nodes[2].relaunch();
-    wait_corrupt(&nodes[2], "backend is damaged");
+    wait_corrupt(&nodes[2], "backend is corrupt");
 }
 
 /// Nothing can replace the data of a sole member, so it keeps them until someone has repaired them.
@@ -205,7 +205,7 @@ fn a_sole_member_never_loses_its_corrupt_data() {
     let whole = fs::read(&log).unwrap();
     flip(&log, VALUE);
     nodes[0].relaunch();
-    let report = wait_to_log(&nodes[0], "that no quorum answers", |report| {
+    let report = wait_to_log(&nodes[0], "that no quorum responds", |report| {
         let reasons = report["reasons"].as_array().unwrap();
         reasons
             .iter()

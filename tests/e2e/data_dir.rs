@@ -88,13 +88,13 @@ fn an_unusable_data_dir_is_named_with_corruption_in_the_log() {
     let printed = refused(&mut own);
     assert_names(
         &printed,
-        &[text(&wal), "log segment 0000000000000001 is damaged at offset "],
+        &[text(&wal), "log segment 0000000000000001 is corrupt at offset "],
     );
     let offset = printed.split("at offset ").nth(1).unwrap();
     let offset: String = offset.chars().take_while(char::is_ascii_digit).collect();
     let offset: usize = offset.parse().unwrap();
     assert!(offset <= at && at - offset < 1024, "byte {at} was flipped: {printed}");
-    assert_eq!(fs::read(&segment).unwrap(), bytes, "the damaged segment is not changed");
+    assert_eq!(fs::read(&segment).unwrap(), bytes, "the corrupt segment is not changed");
 }
 
 fn cut(store: &Path, left: u64) {

@@ -126,7 +126,7 @@ fn quota_raises_the_alarm_and_disarm_lifts_it() {
         if restarted {
             own.node.terminate();
             own.node.relaunch();
-            quorate_kit::wait::until("the node to answer", Duration::from_secs(30), || {
+            quorate_kit::wait::until("the node to respond", Duration::from_secs(30), || {
                 own.node.assert_alive();
                 ctl.call(&["get", "big/0", "--keys-only"]).ok.then_some(())
             });

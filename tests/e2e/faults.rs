@@ -220,7 +220,7 @@ async fn serve_for_a_while(node: &mut Node, when: &str) {
                 .unwrap();
         };
         let responded = tokio::time::timeout(Duration::from_secs(3), asked).await;
-        assert!(responded.is_ok(), "no answer within 3 s {when}, round {round}");
+        assert!(responded.is_ok(), "no response within 3 s {when}, round {round}");
         // The server refuses this request, which it logs too.
         let _ = quorate_kit::http::request(address, "GARBAGE", "/", &[], b"");
     }

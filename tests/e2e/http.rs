@@ -238,7 +238,7 @@ fn http_can_have_ports_of_its_own() {
         assert_eq!(get(http, path).unwrap().status, 200, "{path}");
         assert!(
             get(own.node.address(), path).is_err(),
-            "{path} is answered on a gRPC port"
+            "{path} is served on a gRPC port"
         );
     }
     own.node.etcdctl().ok(&["put", "a", "1"]);

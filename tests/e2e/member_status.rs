@@ -68,7 +68,7 @@ fn a_member_says_that_its_disk_was_lost_until_it_is_removed() {
     nodes[0].relaunch();
     let alone = wait_to_log(&nodes[0], "that it waits", |report| report["state"] == "waits");
     assert!(
-        alone["reasons"][0].as_str().unwrap().contains("does not answer"),
+        alone["reasons"][0].as_str().unwrap().contains("does not respond"),
         "{alone}"
     );
     assert_eq!((alone.get("lostDisk"), alone.get("memberId")), (None, None));

@@ -76,7 +76,11 @@ async fn range_memory_stays_in_budget() {
     }
     let (mut whole, mut refused) = (0, 0);
     for reader in readers {
-        let ended = reader.await.unwrap().expect("a range is answered within 90 s").unwrap();
+        let ended = reader
+            .await
+            .unwrap()
+            .expect("a range gets a response within 90 s")
+            .unwrap();
         match ended.grpc_status.as_deref() {
             Some("0") => {
                 assert!(
@@ -87,11 +91,11 @@ async fn range_memory_stays_in_budget() {
                 whole += 1;
             }
             Some("8") => refused += 1,
-            _ => panic!("neither answered nor refused: {ended:?}"),
+            _ => panic!("neither served nor refused: {ended:?}"),
         }
     }
     let after_ranges = own.node.peak_resident_bytes().saturating_sub(before);
-    assert!(whole > 0, "no range was answered, {refused} were refused");
+    assert!(whole > 0, "no range was served, {refused} were refused");
 
     // These responses are never read. The window of their streams is one byte, so the server can send next to nothing.
     let mut unread = Vec::new();
@@ -129,7 +133,7 @@ async fn range_memory_stays_in_budget() {
     );
     assert!(
         after_unread < BUDGET,
-        "{} MiB more with unread answers",
+        "{} MiB more with unread responses",
         after_unread / MIB
     );
     latency::record("put p99 beside 50 ranges of 100 MB", p99, Duration::from_secs(2));
@@ -174,7 +178,7 @@ async fn one_txn_of_many_ranges_is_bounded() {
         let call = raw.call(TXN, frame(&txn.encode_to_vec()));
         let ended = tokio::time::timeout(Duration::from_secs(120), call)
             .await
-            .unwrap_or_else(|_| panic!("the {what} transaction is not answered"));
+            .unwrap_or_else(|_| panic!("the {what} transaction gets no response"));
         own.node.assert_alive();
         let ended = ended.unwrap_or_else(|error| panic!("the {what} transaction: {error}"));
         let grown = own.node.peak_resident_bytes().saturating_sub(before);
@@ -182,7 +186,7 @@ async fn one_txn_of_many_ranges_is_bounded() {
         match ended.grpc_status.as_deref() {
             Some("0") => assert!(ended.body_bytes > (KEYS * VALUE * (OPERATIONS - 1)) as u64, "{ended:?}"),
             Some("8") => {}
-            _ => panic!("the {what} transaction was neither answered nor refused: {ended:?}"),
+            _ => panic!("the {what} transaction was neither served nor refused: {ended:?}"),
         }
         assert!(grown < BUDGET, "{} MiB more for one {what} transaction", grown / MIB);
     }
@@ -219,7 +223,7 @@ async fn overload_degrades_and_recovers() {
                 let mut raw = Raw::connect(address, Windows::default()).await.unwrap();
                 while Instant::now() < until {
                     let response = tokio::time::timeout(Duration::from_secs(60), raw.call(RANGE, range.clone()));
-                    ended.push(response.await.expect("a range is answered within 60 s").unwrap());
+                    ended.push(response.await.expect("a range gets a response within 60 s").unwrap());
                 }
                 ended
             })
@@ -260,7 +264,7 @@ async fn overload_degrades_and_recovers() {
             match ended.grpc_status.as_deref() {
                 Some("0") => whole += 1,
                 Some("8") => short += 1,
-                _ => panic!("a range was neither answered nor refused: {ended:?}"),
+                _ => panic!("a range was neither served nor refused: {ended:?}"),
             }
         }
     }

@@ -155,7 +155,7 @@ fn waiting_clients_miss_nothing_when_members_die() {
     let last = first + EVENTS;
     let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let send = |turn: u64, method: &str, target: &str| {
-        assert!(Instant::now() < deadline, "{method} {target} gets no answer");
+        assert!(Instant::now() < deadline, "{method} {target} gets no response");
         let address = addresses[turn as usize % 3];
         let response = request(address, method, target, &[], b"").ok();
         let response = response.filter(|response| response.status < 300);

@@ -131,7 +131,7 @@ impl Bench<'_> {
         };
         let mut caller = Caller::connect(&self.cluster.any()).await?;
         let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
-        Ok(response.header.context("an answer without a header")?.revision)
+        Ok(response.header.context("a response without a header")?.revision)
     }
 
     /// Fails unless the revision rose by exactly `writes` since `before`. So no write was lost or applied twice.
@@ -187,5 +187,5 @@ pub async fn put(caller: &mut Caller, key: Bytes, value: Bytes) -> anyhow::Resul
         ..Default::default()
     };
     let response: PutResponse = caller.unary(Rpc::Put, &request).await?;
-    Ok(response.header.context("a put's answer without a header")?.revision)
+    Ok(response.header.context("a put's response without a header")?.revision)
 }

@@ -42,7 +42,7 @@ impl Environment {
         ));
         lines.push(
             "excluded: start, loading, a warm-up before each window (none for list-cold*). included: CPU until the \
-             server rests again, peak resident memory (anonymous + file) within the window"
+             server is idle again, peak resident memory (anonymous + file) within the window"
                 .to_owned(),
         );
         lines.push(

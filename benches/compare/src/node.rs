@@ -225,7 +225,7 @@ impl Node {
             let last = match tokio::time::timeout(PROBE_TIMEOUT, probe(&endpoint, key)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error,
-                Err(_) => anyhow!("no answer within {PROBE_TIMEOUT:?}"),
+                Err(_) => anyhow!("no response within {PROBE_TIMEOUT:?}"),
             };
             ensure!(
                 began.elapsed() < START_TIMEOUT,
@@ -262,8 +262,8 @@ impl Node {
         };
         let response = tokio::time::timeout(PROBE_TIMEOUT, call)
             .await
-            .map_err(|_| anyhow!("no answer within {PROBE_TIMEOUT:?}"))??;
-        Ok(response.header.context("an answer without a header")?.revision)
+            .map_err(|_| anyhow!("no response within {PROBE_TIMEOUT:?}"))??;
+        Ok(response.header.context("a response without a header")?.revision)
     }
 
     fn log_tail(&self) -> String {

@@ -23,7 +23,7 @@ spec:
           annotations:
             summary: No replica of {{ $name }} acts. Clusters go on serving, but lost members are not replaced.
         - alert: QuorateClusterUnavailable
-          # A cluster without members rests because its user wants it to.
+          # A cluster without members is scaled to zero on purpose.
           expr: {{ printf $condition "Available" }} == 0 and max by (namespace, name) (quorate_controller_cluster_members_wanted{ {{- $pods -}} }) > 0
           for: 2m
           labels: { severity: critical }

@@ -1,9 +1,9 @@
 {{- if not .Values.watchNamespaces }}
 # Lets users who may edit or view a namespace do the same with its clusters.
-{{- $rights := dict
+{{- $permissions := dict
   "view" (list "get" "list" "watch")
   "edit" (list "create" "delete" "deletecollection" "patch" "update") }}
-{{- range $role, $verbs := $rights }}
+{{- range $role, $verbs := $permissions }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

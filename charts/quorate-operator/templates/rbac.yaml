@@ -1,6 +1,6 @@
 {{- $name := include "operator.name" . }}
 {{- $labels := include "operator.labels" . }}
-{{- $rights := .Files.Get "files/rbac.yaml" | fromYaml }}
+{{- $permissions := .Files.Get "files/rbac.yaml" | fromYaml }}
 {{- $namespaces := .Values.watchNamespaces }}
 apiVersion: v1
 kind: ServiceAccount
@@ -16,7 +16,7 @@ kind: ClusterRole
 metadata:
   name: {{ include "operator.clusterName" . }}
   labels: {{- $labels | nindent 4 }}
-rules: {{- concat $rights.clusters $rights.kubernetes | toYaml | nindent 2 }}
+rules: {{- concat $permissions.clusters $permissions.kubernetes | toYaml | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -32,9 +32,9 @@ subjects:
     name: {{ $name }}
     namespace: {{ .Release.Namespace | quote }}
 {{- end }}
-{{- $roles := list (dict "namespace" .Release.Namespace "name" (printf "%s-election" $name) "rules" $rights.own) }}
+{{- $roles := list (dict "namespace" .Release.Namespace "name" (printf "%s-election" $name) "rules" $permissions.own) }}
 {{- range $namespaces }}
-{{- $roles = append $roles (dict "namespace" . "name" $name "rules" $rights.clusters) }}
+{{- $roles = append $roles (dict "namespace" . "name" $name "rules" $permissions.clusters) }}
 {{- end }}
 {{- range $roles }}
 ---

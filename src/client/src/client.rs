@@ -345,7 +345,7 @@ fn explain_transport_error(status: Status) -> Status {
         .split_once("grpc-status header missing, mapped from HTTP status code ")
     {
         return Status::unimplemented(format!(
-            "the endpoint does not serve the v3 API: it answers with HTTP status {status}"
+            "the endpoint does not serve the v3 API: it responds with HTTP status {status}"
         ));
     }
     let mut cause = status.source();

@@ -46,7 +46,7 @@ pub enum Error {
     Body(String),
     #[error("the response exceeds the limit of {0} bytes")]
     TooLarge(usize),
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     TimedOut(Duration),
     #[error("stopped after {REDIRECTS_MAX} redirects")]
     TooManyRedirects,

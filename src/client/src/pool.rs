@@ -127,7 +127,7 @@ impl Pool {
         let links = self.links.borrow();
         let reasons = self.urls.iter().zip(&*links).map(|(url, link)| match link {
             Link::Down(why) => format!("{url}: {why}"),
-            Link::Dialling | Link::Open(_) => format!("{url}: no answer yet"),
+            Link::Dialling | Link::Open(_) => format!("{url}: no response yet"),
         });
         let reasons: Vec<_> = reasons.collect();
         status::unreachable(&reasons)

@@ -54,7 +54,7 @@ pub use self::status::{Condition, MemberStatus, Status};
 )]
 pub struct Spec {
     /// The number of members. Three survive the loss of one, and five the loss of two. Even numbers survive no more than
-    /// the next smaller odd number. With 0, the cluster rests: it has no pods, and keeps its data.
+    /// the next smaller odd number. With 0, the cluster is scaled to zero: it has no pods, and keeps its data.
     #[serde(default = "three")]
     #[schemars(range(min = 0, max = 9))]
     pub replicas: i32,
@@ -80,7 +80,7 @@ pub struct Spec {
     pub tls: Tls,
     #[serde(default)]
     pub placement: Placement,
-    /// What each member may use. By default, it asks for 100m CPU and 256Mi memory, and may use 1Gi.
+    /// Resources of each member. By default, it asks for 100m CPU and 256Mi memory, and may use 1Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<k8s_openapi::api::core::v1::ResourceRequirements>,
     #[serde(default)]

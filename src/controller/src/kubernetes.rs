@@ -59,7 +59,7 @@ impl Error {
                 };
                 (kind, status.message.clone())
             }
-            kube::Error::SerdeError(error) => (ErrorKind::Invalid, format!("the answer can't be read: {error}")),
+            kube::Error::SerdeError(error) => (ErrorKind::Invalid, format!("the response can't be read: {error}")),
             error => (ErrorKind::Unavailable, with_causes(error)),
         };
         Self {
@@ -229,7 +229,7 @@ pub async fn with_timeout<T>(call: &str, future: impl Future<Output = kube::Resu
         Err(_) => Err(Error {
             kind: ErrorKind::Unavailable,
             call: call.to_owned(),
-            message: format!("no answer from Kubernetes within {TIMEOUT:?}"),
+            message: format!("no response from Kubernetes within {TIMEOUT:?}"),
         }),
     }
 }

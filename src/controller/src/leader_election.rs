@@ -105,7 +105,7 @@ impl LeaderElection {
                     }
                 }
                 Err(_) => {
-                    warn!("kubernetes did not answer in time for the lease: this replica stops acting");
+                    warn!("kubernetes did not respond in time for the lease: this replica stops acting");
                     return;
                 }
             }

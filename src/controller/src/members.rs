@@ -39,7 +39,7 @@ pub enum Error {
     /// The member rejected the request or did not respond. A write may have happened.
     #[error("{0}")]
     Request(String),
-    #[error("the metrics port answers {0}")]
+    #[error("the metrics port responds with {0}")]
     HttpStatus(http::StatusCode),
     #[error(transparent)]
     MalformedReport(#[from] serde_json::Error),

@@ -74,7 +74,7 @@ fn level(text: &str) -> Result<Level, &'static str> {
 enum Command {
     /// Print the definition of QuorateCluster as YAML
     Crds,
-    /// Print the rights that the controller needs as YAML
+    /// Print the permissions that the controller needs as YAML
     Rbac,
 }
 

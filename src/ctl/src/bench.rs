@@ -34,7 +34,7 @@ use crate::{Output, UsageError};
 ///
 /// With --rate, an operation counts from the moment when it was due, so that a
 /// pause of the server is seen with all that had to wait for it. Without, each
-/// client sends its next request when the last one is answered.
+/// client sends its next request when the last one has completed.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub struct Arguments {
@@ -62,13 +62,13 @@ pub struct Arguments {
     /// Bytes of a value
     #[arg(long, default_value_t = 256, value_name = "NUMBER")]
     value_bytes: usize,
-    /// What the keys begin with. They are deleted at the end
+    /// Prefix of the keys. They are deleted at the end
     #[arg(long, default_value = "/quoratectl-bench/", value_name = "TEXT")]
     prefix: String,
     /// The share of reads in `mixed` and `v2`, from 0 to 1
     #[arg(long, default_value_t = 0.8, value_name = "SHARE")]
     reads: f64,
-    /// Let members answer reads without asking the others
+    /// Let members serve reads without asking the others
     #[arg(long)]
     serializable: bool,
     /// Watchers of `watch`. Each of them gets each event

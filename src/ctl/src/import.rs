@@ -101,7 +101,7 @@ struct LiveFlags {
     /// Only keys that begin with this
     #[arg(long, default_value = "")]
     prefix: String,
-    /// What they begin with afterwards, in place of --prefix
+    /// Prefix of the keys at the destination, in place of --prefix
     #[arg(long)]
     dest_prefix: Option<String>,
     /// Only check, and say what would be copied and deleted

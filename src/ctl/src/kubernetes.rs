@@ -73,7 +73,7 @@ impl SecretsClient {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(kube::Error::Api(status))) => return Err(api_error(verb, name, &status)),
             Ok(Err(error)) => with_causes(&error),
-            Err(_) => format!("no answer within {REQUEST_TIMEOUT:?}"),
+            Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
         };
         Err(anyhow!("ask the Kubernetes API at {}: {reason}", self.url))
     }

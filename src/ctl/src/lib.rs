@@ -84,7 +84,7 @@ enum Command {
     Bench(Box<bench::Arguments>),
     /// Check the data of a stopped member, or load-test a cluster
     ///
-    /// Without a command, it reads all data of a stopped member, names what is damaged, and changes nothing.
+    /// Without a command, it reads all data of a stopped member, names what is corrupt, and changes nothing.
     Check(offline::Check),
     Repair(offline::Repair),
     /// Free unused disk space of running members, or of a stopped one

@@ -33,7 +33,7 @@ impl DirFlags {
     }
 }
 
-/// Read all data of a stopped member, and say what is damaged
+/// Read all data of a stopped member, and say what is corrupt
 ///
 /// It changes nothing. `check perf` and `check datascale` ask a running cluster instead.
 #[derive(Debug, Args)]

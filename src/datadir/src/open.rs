@@ -51,13 +51,13 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
     check_store_exists(&path, record)?;
     let verifies = options.verify && dir.paths().has_marker(UNVERIFIED);
     if verifies {
-        info!("checking the whole store, because a read has found damage in it");
+        info!("checking the whole store, because a read has found corruption in it");
         options.store.backend.check_all = true;
     }
     let (store, applier) =
         Store::open(&path, options.store, options.events).map_err(|error| OpenError::of_store(error, &path))?;
     if verifies {
-        warn!("the check has found no damage in the store, so the member goes on with it");
+        warn!("the check has found no corruption in the store, so the member goes on with it");
         DataDir::mark_verified(dir.root())?;
     }
     check_store(&store, &path, record)?;

@@ -120,7 +120,7 @@ pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit) -> anyhow::Result<O
     };
     match tokio::time::timeout(timeout, gather).await {
         Ok(result) => result?,
-        Err(_) => bail!("clients still wait for answers after {timeout:?}"),
+        Err(_) => bail!("clients still wait for responses after {timeout:?}"),
     }
     outcome.elapsed = began.elapsed();
     Ok(outcome)
@@ -174,7 +174,7 @@ mod tests {
             self.left -= 1;
             tokio::task::yield_now().await;
             if self.fails {
-                bail!("wrong answer")
+                bail!("wrong response")
             } else {
                 Ok(Step::Done)
             }
@@ -208,7 +208,7 @@ mod tests {
             .await
             .err()
             .unwrap();
-        assert_eq!(error.to_string(), "wrong answer");
+        assert_eq!(error.to_string(), "wrong response");
     }
 
     #[test]

@@ -153,7 +153,7 @@ impl Caller {
     /// Like [`Self::unary`], for callers that expect an error status.
     pub async fn try_unary<A: Message + Default>(&mut self, rpc: Rpc, message: &impl Message) -> Result<A, CallError> {
         let response = self.unary_raw(rpc, frame(message)).await?;
-        Ok(A::decode(response).with_context(|| format!("decode the answer of {rpc:?}"))?)
+        Ok(A::decode(response).with_context(|| format!("decode the response to {rpc:?}"))?)
     }
 
     /// Like [`Self::unary`], but takes a framed body and returns the encoded response.
@@ -164,9 +164,9 @@ impl Caller {
         let response = responses
             .next()
             .await?
-            .ok_or_else(|| anyhow!("{rpc:?}: status 0 but no answer"))?;
+            .ok_or_else(|| anyhow!("{rpc:?}: status 0 but no response"))?;
         if responses.next().await?.is_some() {
-            return Err(anyhow!("{rpc:?}: two answers to a unary call").into());
+            return Err(anyhow!("{rpc:?}: two responses to a unary call").into());
         }
         Ok(response)
     }
@@ -230,7 +230,7 @@ impl ResponseStream {
         if let Some(pending) = self.head.take() {
             let (head, body) = pending
                 .await
-                .with_context(|| format!("{rpc:?}: no answer"))?
+                .with_context(|| format!("{rpc:?}: no response"))?
                 .into_parts();
             if head.status != 200 {
                 return Err(anyhow!("{rpc:?}: HTTP status {}", head.status).into());
@@ -250,7 +250,7 @@ impl ResponseStream {
                 return Ok(Some(message));
             }
             let Some(chunk) = body.data().await else { break };
-            let chunk = chunk.with_context(|| format!("{rpc:?}: read an answer"))?;
+            let chunk = chunk.with_context(|| format!("{rpc:?}: read a response"))?;
             body.flow_control()
                 .release_capacity(chunk.len())
                 .context("release flow-control window")?;

@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(back, membership);
     }
 
-    /// Damaged bytes in the log or from a peer must give an error, never a panic.
+    /// Corrupt bytes in the log or from a peer must give an error, never a panic.
     #[test]
     fn cut_and_forged_payloads_are_errors() {
         let membership = Membership::new_with_defaults(vec![[1, 2].into()], [4]);

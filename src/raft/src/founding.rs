@@ -144,11 +144,11 @@ pub fn decide(own: &Newcomer, probes: &[Probe]) -> Verdict {
                 ClusterId(id)
             ),
             Some(id) => format!(
-                "no quorum of cluster {}, the one that --expect-cluster-id or the data directory names, has answered",
+                "no quorum of cluster {}, the one that --expect-cluster-id or the data directory names, has responded",
                 ClusterId(id)
             ),
             None => {
-                "this member is not one of the founders, and no quorum of a running cluster has answered".to_owned()
+                "this member is not one of the founders, and no quorum of a running cluster has responded".to_owned()
             }
         });
         reasons.extend(probes.iter().filter_map(Probe::failure));
@@ -260,7 +260,7 @@ impl Probe {
     /// The reason why this member reported no state.
     pub fn failure(&self) -> Option<String> {
         let reason = self.state.as_ref().err()?;
-        Some(format!("{} does not answer: {reason}", self.name))
+        Some(format!("{} does not respond: {reason}", self.name))
     }
 }
 

@@ -61,7 +61,7 @@ pub enum PeerError {
     #[error("no link to member {to:x}: {reason}")]
     Unreachable { to: u64, reason: String },
     /// The request may have been sent; the link ended before the response came.
-    #[error("the link to member {to:x} ended before the answer")]
+    #[error("the link to member {to:x} ended before the response")]
     Lost { to: u64 },
     /// The peer refused the request.
     #[error("member {to:x} refuses: {text}")]

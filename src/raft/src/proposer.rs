@@ -264,7 +264,7 @@ mod tests {
         for mut rx in taken {
             assert!(
                 matches!(rx.try_recv(), Ok(Err(ProposeError::Stopped))),
-                "every command gets an answer"
+                "every command gets a response"
             );
         }
     }

@@ -141,7 +141,7 @@ impl StateMachine {
         if self.outcomes.iter().any(unreadable)
             && let Some(error) = self.applier.take_unread()
         {
-            error!(index = at.index, %error, "a value that an answer needs can't be read");
+            error!(index = at.index, %error, "a value that a response needs can't be read");
         }
         self.listeners.observer.applied(&ops, &self.outcomes, begun.elapsed());
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {

@@ -29,7 +29,7 @@ fn single_member_acks_only_after_sync() {
         let mut response = node.proposer().propose(&put("k", "after", 0)).unwrap();
         until("the batch is written", || disks.log.contents(first).unwrap() != written);
         let early = tokio::time::timeout(Duration::from_millis(100), &mut response).await;
-        assert!(early.is_err(), "answered before its sync: {early:?}");
+        assert!(early.is_err(), "completed before its sync: {early:?}");
         assert_eq!(*node.applied().borrow(), applied);
         assert_eq!(value(&node, "k").unwrap(), "before");
         disks.log.hold_syncs(false);

@@ -84,7 +84,7 @@ pub fn main() -> ExitCode {
         Ok(StopReason::Fatal(reason)) if is_auto && DataDir::is_unverified(&config.data_dir) => {
             error!(
                 error = reason,
-                "a read has found damage; starting again to check all data"
+                "a read has found corruption; starting again to check all data"
             );
             return reexec::as_before(&telemetry, &stop_signal);
         }

@@ -12,7 +12,7 @@ pub enum Error {
     /// The disk failed or its data is corrupt. During apply this is final: a member that can't apply entries must stop.
     #[error("the storage backend failed: {0}")]
     Backend(#[from] backend::Error),
-    #[error("stored {what} of {name} can't be read: damaged, or written by a newer version")]
+    #[error("stored {what} of {name} can't be read: corrupt, or written by a newer version")]
     Corrupt { what: &'static str, name: String },
     /// The result of a range, or of a whole transaction, would need more memory than allowed.
     #[error("the result would need more than {budget} bytes of memory; request fewer keys, or no sort order")]

@@ -43,9 +43,9 @@ catalogue! {
     TooManyRequests = Unknown, "etcdserver: too many requests";
     /// Not in etcd, which builds a response of any size. etcd's clients treat this as an unknown error and show its
     /// text.
-    ResponseTooLarge = ResourceExhausted, "the answer would take too much memory, so nothing was done: request fewer pairs at a time (set a limit, use fewer ranges in one transaction, omit prev_kv), or retry when the server has less load";
+    ResponseTooLarge = ResourceExhausted, "the response would take too much memory, so nothing was done: request fewer pairs at a time (set a limit, use fewer ranges in one transaction, omit prev_kv), or retry when the server has less load";
     /// Not in etcd, which exits in this case.
-    ResponseUnreadable = DataLoss, "the request was executed, but its answer needs a value that can't be read from this member's disk: restore the member from its peers or from a snapshot";
+    ResponseUnreadable = DataLoss, "the request was executed, but its response needs a value that can't be read from this member's disk: restore the member from its peers or from a snapshot";
     RangeStreamSort = Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamFilter = Unimplemented, "RangeStream does not support revision filters";
 

@@ -1,4 +1,4 @@
-//! What the API's messages and methods look like, for code that handles them by name: the JSON gateway and server
+//! Descriptions of the API's messages and methods, for code that handles them by name: the JSON gateway and server
 //! reflection. The build writes the tables from `proto/`.
 //!
 //! The types have no `Debug`, because messages contain each other in circles.

@@ -13,7 +13,7 @@ pub enum Error {
     /// Bytes that were durable have changed or are missing. The log does not repair this: the lost entries may have
     /// been acknowledged, and only a peer or a backup still has them.
     #[error(
-        "log segment {segment} is damaged at offset {offset}: {what}. Acknowledged writes may be lost here: \
+        "log segment {segment} is corrupt at offset {offset}: {what}. Acknowledged writes may be lost here: \
          restore this member from its peers (remove it, wipe its data directory, add it again). If it has none, run \
          `quoratectl repair` or restore it from a backup"
     )]

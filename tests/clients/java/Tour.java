@@ -19,8 +19,8 @@ class Tour {
         return ByteSequence.from(text, UTF_8);
     }
 
-    static <T> T get(CompletableFuture<T> answer) throws Exception {
-        return answer.get(1, TimeUnit.MINUTES);
+    static <T> T get(CompletableFuture<T> response) throws Exception {
+        return response.get(1, TimeUnit.MINUTES);
     }
 
     static void check(boolean ok, String what) {

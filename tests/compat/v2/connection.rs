@@ -136,7 +136,7 @@ fn read_head(stream: &mut impl BufRead) -> std::io::Result<(u16, Vec<(String, St
     let mut line = String::new();
     stream.read_line(&mut line)?;
     let status = line.get(9..12).and_then(|status| status.parse().ok());
-    let status = status.ok_or_else(|| std::io::Error::other(format!("not an answer: {line:?}")))?;
+    let status = status.ok_or_else(|| std::io::Error::other(format!("not a response: {line:?}")))?;
     let mut headers = Vec::new();
     loop {
         line.clear();

@@ -194,7 +194,7 @@ pub fn agree(two: &mut Sides) {
         }
         // Before the comparison, because two servers that say nothing are equal, too.
         let waits = &mut two.ours.waits;
-        wait::until("an answer for all that wait", LIMIT, || {
+        wait::until("a response for all that wait", LIMIT, || {
             waits.iter_mut().all(|wait| !wait.received().is_empty()).then_some(())
         });
         let received = two.end_waits();

@@ -16,7 +16,7 @@ use crate::mounts::Freezable;
 use crate::support::from_env;
 
 /// Number of rounds whose history is checked together.
-const ROUNDS_JUDGED: usize = 10;
+const ROUNDS_PER_CHECK: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
 enum InjectedFault {
@@ -140,7 +140,7 @@ fn run(size: usize, rounds: usize, first: usize) {
             .seed(seed.wrapping_add(done as u64))
             .start();
         load.wait_acknowledged(50);
-        for _ in 0..ROUNDS_JUDGED.min(rounds - done) {
+        for _ in 0..ROUNDS_PER_CHECK.min(rounds - done) {
             let trouble = INJECTED_FAULTS[(first + done) % INJECTED_FAULTS.len()];
             println!("round {done}: {trouble:?}");
             round(&mut cluster, trouble, &mut random);
@@ -151,7 +151,7 @@ fn run(size: usize, rounds: usize, first: usize) {
         let record = load.finish();
         record.check();
         let (responded, failed, unknown) = (record.responded(), record.failed(), record.unknown());
-        println!("{done} rounds: {responded} answered, {failed} failed, {unknown} unknown");
+        println!("{done} rounds: {responded} completed, {failed} failed, {unknown} unknown");
         cluster.wait_equal();
     }
 }

@@ -143,7 +143,7 @@ impl Actor {
 pub async fn check_revisions(rpc: &Rpc, shared: &Shared, round: usize) {
     let told = shared.revision.load(Ordering::Relaxed);
     let now = get(rpc, GONE).await.unwrap().header.unwrap().revision;
-    assert!(now >= told, "round {round}: revision {now} after an answer had {told}");
+    assert!(now >= told, "round {round}: revision {now} after a response had {told}");
     let compacted = shared.compacted.load(Ordering::Relaxed);
     if compacted > 1 {
         let past = RangeRequest {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes a test file from a real etcd: make.sh ETCD VERSION [FLAGS…]
 #
-# VERSION.tar.gz holds the data directory of a member that was killed, a snapshot, and what the member answered before:
+# VERSION.tar.gz holds the data directory of a member that was killed, a snapshot, and the member's earlier responses:
 # all keys, their hash, the leases, and the keys of the v2 API if FLAGS has --enable-v2.
 set -euo pipefail
 etcd=$1 version=$2; shift 2

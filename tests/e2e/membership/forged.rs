@@ -49,7 +49,7 @@ impl Forger {
         let mut liar = Self { link, number: 1 };
         match liar.response().await {
             Some(response::Body::Welcome(_)) => Ok(liar),
-            other => Err(other.expect("a hello is answered")),
+            other => Err(other.expect("a hello gets a response")),
         }
     }
 
@@ -58,7 +58,7 @@ impl Forger {
         match self.link.next::<Response>(LIMIT).await {
             Ok(Some(response)) => response.body,
             Ok(None) => None,
-            Err(status) if quorate_kit::rpc::is_timeout(&status) => panic!("no answer and no end"),
+            Err(status) if quorate_kit::rpc::is_timeout(&status) => panic!("no response and no end"),
             Err(_) => None,
         }
     }
@@ -184,7 +184,7 @@ async fn strangers(lie: &ForgedIdentity, to_leader: bool) {
                 assert_eq!(refused.reason(), reason, "{hello:?}");
                 assert!(!refused.text.is_empty());
             }
-            Err(other) => panic!("{hello:?} is answered {other:?}"),
+            Err(other) => panic!("{hello:?} gets the response {other:?}"),
             Ok(_) => panic!("{hello:?} is let in"),
         }
     }
@@ -195,7 +195,7 @@ async fn strangers(lie: &ForgedIdentity, to_leader: bool) {
         // link, but grants nothing.
         Ok(mut liar) if !to_leader => assert_grants_nothing(lie, &mut liar).await,
         Ok(_) => panic!("{unknown:?} is let in by the leader"),
-        Err(other) => panic!("{unknown:?} is answered {other:?}"),
+        Err(other) => panic!("{unknown:?} gets the response {other:?}"),
     }
 }
 
@@ -211,11 +211,11 @@ async fn assert_grants_nothing(lie: &ForgedIdentity, stranger: &mut Forger) {
     };
     match stranger.query(Body::PreVote(asks)).await {
         Some(response::Body::PreVote(vote)) => assert!(!vote.granted, "there is a leader: {vote:?}"),
-        other => panic!("a pre-vote is answered {other:?}"),
+        other => panic!("a pre-vote gets the response {other:?}"),
     }
     match stranger.query(Body::ReadIndex(ReadIndex::default())).await {
         Some(response::Body::ReadIndex(read)) => assert_eq!(read.index, 0),
-        other => panic!("a read is answered {other:?}"),
+        other => panic!("a read gets the response {other:?}"),
     }
 }
 
@@ -309,7 +309,7 @@ async fn links(lie: &ForgedIdentity) {
             .await
             .expect("a known member is let in");
         let response = liar.query(forged).await;
-        assert!(is_refused(response.as_ref()), "{shown} is answered {response:?}");
+        assert!(is_refused(response.as_ref()), "{shown} gets the response {response:?}");
     }
     // Entries that contradict committed ones, from a leader of an old term and of the current one.
     for (term, index) in [(1, 1), (1, 2), (term, 1)] {

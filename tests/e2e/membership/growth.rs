@@ -75,7 +75,7 @@ fn grow_and_shrink(mut cluster: Cluster, crash: bool) {
     let record = load.finish();
     record.check();
     println!(
-        "answered {}, failed {}, unknown {}, longest pause {:?}",
+        "completed {}, failed {}, unknown {}, longest pause {:?}",
         record.responded(),
         record.failed(),
         record.unknown(),

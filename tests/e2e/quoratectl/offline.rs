@@ -56,7 +56,7 @@ fn an_intact_directory_is_only_read() {
     for fact in [
         "revision: 42",
         "keys: 29",
-        "last stop: in order",
+        "last stop: graceful",
         "all data can be read",
     ] {
         assert!(printed.contains(fact), "{fact} is not in {printed}");
@@ -116,7 +116,7 @@ fn a_corrupt_log_is_replaced_only_with_accept_loss() {
     corrupt(&log, &format!("{VALUE} 20"));
     let printed = fails(&["repair", &flag]);
     assert!(
-        printed.contains("is damaged at offset") && printed.contains("--accept-loss"),
+        printed.contains("is corrupt at offset") && printed.contains("--accept-loss"),
         "{printed}"
     );
     ok(&["repair", "--accept-loss", &flag]);

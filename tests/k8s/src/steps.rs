@@ -47,7 +47,7 @@ const STEPS: &[Step] = &[
     step("hibernate", "0 replicas, and back", true, scaling::hibernate),
     step("pod", "the leader's pod is deleted", false, member_loss::pod),
     step("volume", "a pod is deleted with its volume", true, member_loss::volume),
-    step("damage", "the data of a member are damaged", true, member_loss::corruption),
+    step("damage", "the data of a member are corrupt", true, member_loss::corruption),
     step("drain", "each node is drained in turn", true, nodes::drain),
     step("plug", "the leader's node has a power failure", false, nodes::power_failure),
     step("lost", "the leader's node is lost for good", false, nodes::lost),

@@ -59,7 +59,7 @@ pub fn request(
     stream.read_to_end(&mut raw)?;
     parse(&raw).ok_or_else(|| {
         std::io::Error::other(format!(
-            "{method} {path}: not an HTTP answer: {:?}",
+            "{method} {path}: not an HTTP response: {:?}",
             String::from_utf8_lossy(&raw)
         ))
     })
@@ -117,7 +117,7 @@ impl Exchange {
         while !head.ends_with("\r\n\r\n") {
             assert!(
                 self.stream.read_line(&mut head).unwrap() > 0,
-                "the answer ends in its head: {head}"
+                "the response ends in its head: {head}"
             );
         }
         (head[9..12].parse().unwrap(), head)

@@ -219,7 +219,7 @@ impl Load {
         let prefix = format!("load/{:x}-{unique:x}/", self.seed);
         let keys = Keys::prefix(prefix.clone());
         let all = self.client(0);
-        let revision = until_async("a member to answer a read", END_TIMEOUT, || async {
+        let revision = until_async("a member to serve a read", END_TIMEOUT, || async {
             let range = RangeRequest {
                 key: keys.first.clone(),
                 ..RangeRequest::default()
@@ -298,7 +298,7 @@ impl Running {
     /// Waits until `more` further requests are served successfully.
     pub fn wait_acknowledged(&self, more: u64) {
         let enough = self.acknowledged() + more;
-        until(&format!("{more} more answers"), END_TIMEOUT, || {
+        until(&format!("{more} more responses"), END_TIMEOUT, || {
             (self.acknowledged() >= enough).then_some(())
         });
     }

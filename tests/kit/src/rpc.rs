@@ -237,7 +237,7 @@ pub fn is_timeout(status: &Status) -> bool {
 }
 
 fn decode<A: Message + Default>(path: &str, response: Bytes) -> Result<A, Status> {
-    A::decode(response).map_err(|error| Status::internal(format!("test cannot decode the answer to {path}: {error}")))
+    A::decode(response).map_err(|error| Status::internal(format!("test cannot decode the response to {path}: {error}")))
 }
 
 fn path_of(path: &str) -> PathAndQuery {

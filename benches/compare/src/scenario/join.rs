@@ -56,7 +56,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         ("put p99 meanwhile, µs", p99_then),
         (P99_RATIO, p99_then / p99),
         ("puts meanwhile, sent", sent as f64),
-        ("puts meanwhile, answered", completed as f64),
+        ("puts meanwhile, completed", completed as f64),
         ("CPU of all meanwhile, s", cpu.as_secs_f64()),
         ("peak MiB of the new member", mib(peak)),
         ("loaded MiB", mib(keys * (KEY_BYTES + value_bytes))),

@@ -60,10 +60,10 @@ pub async fn change(caller: &mut Caller, key: Bytes, known: i64, value: Option<B
     );
     ensure!(
         response.responses.len() == 1,
-        "{} answers to one operation",
+        "{} responses to one operation",
         response.responses.len()
     );
-    let revision = response.header.context("a txn's answer without a header")?.revision;
+    let revision = response.header.context("a txn's response without a header")?.revision;
     ensure!(revision > known, "revision {revision} after {known}");
     Ok(revision)
 }

@@ -96,7 +96,7 @@ impl Worker for Get {
         };
         ensure!(
             kv.key == *key && kv.value.len() == GET_VALUE_BYTES,
-            "the answer to a get is another pair"
+            "the response to a get is another pair"
         );
         Ok(Step::Done)
     }

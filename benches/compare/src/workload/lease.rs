@@ -51,10 +51,10 @@ impl Worker for KeepAlive {
         let Some(response) = self.responses.next().await? else {
             bail!("the server closed a keep-alive stream")
         };
-        let response = LeaseKeepAliveResponse::decode(response).context("decode a keep-alive's answer")?;
+        let response = LeaseKeepAliveResponse::decode(response).context("decode a keep-alive's response")?;
         ensure!(
             response.id == self.id && response.ttl == TTL_SECS,
-            "lease {:x} answered {response:?}",
+            "the keep-alive of lease {:x} returned {response:?}",
             self.id
         );
         Ok(Step::Done)
@@ -92,7 +92,7 @@ async fn grant_one(caller: &mut Caller) -> anyhow::Result<i64> {
     let response: LeaseGrantResponse = caller.unary(Rpc::LeaseGrant, &request).await?;
     ensure!(
         response.id != 0 && response.ttl >= TTL_SECS,
-        "a grant answered {response:?}"
+        "a grant returned {response:?}"
     );
     Ok(response.id)
 }
@@ -146,7 +146,7 @@ impl Worker for Revoke {
         }
         let request = LeaseRevokeRequest { id: self.granted[at] };
         let response: LeaseRevokeResponse = self.caller.unary(Rpc::LeaseRevoke, &request).await?;
-        ensure!(response.header.is_some(), "a revoke's answer without a header");
+        ensure!(response.header.is_some(), "a revoke's response without a header");
         Ok(Step::Done)
     }
 }

@@ -158,5 +158,5 @@ impl Lister {
 }
 
 fn malformed() -> anyhow::Error {
-    anyhow!("the answer to a list is malformed")
+    anyhow!("the response to a list is malformed")
 }

@@ -55,10 +55,10 @@ pub struct Storage {
     #[schemars(length(min = 1, max = 253))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_name: Option<String>,
-    /// What becomes of the volume of a member that was removed because `replicas` was lowered.
+    /// The policy for the volume of a member that was removed because `replicas` was lowered.
     #[serde(default)]
     pub on_scale_down: OnScaleDown,
-    /// What becomes of the volumes when the cluster is deleted.
+    /// The policy for the volumes when the cluster is deleted.
     #[serde(default)]
     pub on_delete: OnDelete,
 }
@@ -214,7 +214,7 @@ pub enum CompactionMode {
     Revision,
 }
 
-/// The replacement of members whose volume is lost or damaged.
+/// The replacement of members whose volume is lost or corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Repair {

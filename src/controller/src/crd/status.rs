@@ -1,4 +1,4 @@
-//! What the controller reports of a cluster.
+//! The status that the controller reports for a cluster.
 
 pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
@@ -46,6 +46,6 @@ pub struct MemberStatus {
     pub id: String,
     /// Voter or Learner.
     pub role: String,
-    /// What the member says of itself: Starts, Waits, Damaged, Serves, or Silent if it gives no answer.
+    /// The state that the member reports: Starts, Waits, Damaged, Serves, or Silent if it does not respond.
     pub state: String,
 }

@@ -90,7 +90,7 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Conditio
             false,
             "AnotherCluster",
             format!(
-                "the pods answer as members of cluster {theirs}, and this StatefulSet has founded cluster {ours}. The \
+                "the pods respond as members of cluster {theirs}, and this StatefulSet has founded cluster {ours}. The \
                  controller changes nothing. Find out whose volumes the pods have, and restore those of cluster {ours}"
             ),
         ),

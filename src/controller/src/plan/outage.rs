@@ -43,7 +43,7 @@ fn members_missing(world: &World, voters: usize, problems: &[Problem]) -> String
             .values()
             .all(|slot| slot.member_state == MemberState::Unresponsive) =>
         {
-            "no member answers".to_owned()
+            "no member responds".to_owned()
         }
         0 => "no member serves".to_owned(),
         _ => format!("fewer than {} of {voters} voters are connected", majority(voters)),
@@ -62,8 +62,8 @@ fn members_missing(world: &World, voters: usize, problems: &[Problem]) -> String
 
 fn all_lost(world: &World, lost: &[Ordinal]) -> String {
     format!(
-        "the data of all members ({}) are lost or damaged. Restore a snapshot, or start again with an empty cluster: see \
-         'Lost majority' {MANUAL}",
+        "the data of all members ({}) are lost or corrupt. Restore a snapshot, or start again with an empty cluster: \
+         see 'Lost majority' {MANUAL}",
         world.pod_names(lost)
     )
 }
@@ -80,9 +80,9 @@ fn majority_lost(world: &World, lost: &[Ordinal], left: &[Ordinal], is_known: bo
         "If these volumes held voters,"
     };
     format!(
-        "the volumes of {} are empty, damaged or lost. {conclusion} the majority is lost, and the quorum can't return by \
-         itself. Data may be left on {}. Restart one survivor with --force-new-cluster, or restore a snapshot: see 'Lost \
-         majority' {MANUAL}",
+        "the volumes of {} are empty, corrupt or lost. {conclusion} the majority is lost, and the quorum can't return \
+         by itself. Data may be left on {}. Restart one survivor with --force-new-cluster, or restore a snapshot: see \
+         'Lost majority' {MANUAL}",
         world.pod_names(lost),
         survivors.join(", ")
     )

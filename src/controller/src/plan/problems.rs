@@ -93,7 +93,7 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
         }
         (Phase::Terminating, _) => Some(("PodStops", "is being deleted".to_owned())),
         (Phase::Running, MemberState::Unresponsive) => {
-            let text = "runs, but does not answer the controller at its metrics port";
+            let text = "runs, but does not respond to the controller at its metrics port";
             Some(("NoAnswer", text.to_owned()))
         }
         (Phase::Running, MemberState::Starting) => Some(("Starts", "is starting".to_owned())),

@@ -332,7 +332,7 @@ async fn a_quorate_cluster_is_created_scaled_stopped_and_deleted() {
     assert_eq!(
         (volumes(), fixture.pods.rows().len()),
         (3, 3),
-        "a cluster that rests keeps everything"
+        "a cluster that is scaled to zero keeps everything"
     );
     fixture.create_cluster(json!({ "replicas": 3 }));
     fixture.settles(3).await;

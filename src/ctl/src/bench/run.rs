@@ -166,7 +166,7 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
             "there are keys below {}: delete them, or give another --prefix",
             keys.prefix
         ),
-        status => bail!("the server answers a read of the v2 API with {status}"),
+        status => bail!("the server responds to a read of the v2 API with {status}"),
     }
     let mut clients = Vec::new();
     for number in 0..case.clients {
@@ -178,7 +178,7 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
         let mut last = Connection::open(&target.endpoints[0]).await?;
         match last.send("DELETE", &format!("{dir}?recursive=true"), "").await?.status {
             200 | 404 => Ok(()),
-            status => bail!("the server answers with {status}"),
+            status => bail!("the server responds with {status}"),
         }
     };
     let deleted = deleted.await.context("delete the keys");

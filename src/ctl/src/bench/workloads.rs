@@ -215,7 +215,7 @@ impl Worker for V2Client {
             let response = self.connection.send("GET", &path, "").await?;
             ensure!(
                 matches!(response.status, 200 | 404),
-                "the server answers a read with {}",
+                "the server responds to a read with {}",
                 response.status
             );
         } else {
@@ -223,7 +223,7 @@ impl Worker for V2Client {
             let response = self.connection.send("PUT", &path, &form).await?;
             ensure!(
                 matches!(response.status, 200 | 201),
-                "the server answers a write with {}",
+                "the server responds to a write with {}",
                 response.status
             );
         }

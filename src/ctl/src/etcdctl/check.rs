@@ -39,7 +39,7 @@ pub struct Perf {
     /// s, m, l or xl: 150, 1000, 8000 or 15000 writes per second
     #[arg(long, default_value = "s")]
     load: String,
-    /// What the written keys begin with
+    /// Prefix of the written keys
     #[arg(long, default_value = "/etcdctl-check-perf/")]
     prefix: String,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub struct Datascale {
     /// s, m, l or xl: 10000, 100000, 1000000 or 3000000 keys
     #[arg(long, default_value = "s")]
     load: String,
-    /// What the written keys begin with
+    /// Prefix of the written keys
     #[arg(long, default_value = "/etcdctl-check-datascale/")]
     prefix: String,
     #[command(flatten)]

@@ -79,7 +79,7 @@ pub struct GlobalFlags {
     /// Accepted because etcdctl has it. Only the server limits requests
     #[arg(long, global = true, hide = true, value_name = "BYTES")]
     pub max_request_bytes: Option<String>,
-    /// Accepted because etcdctl has it. Answers of any size are read
+    /// Accepted because etcdctl has it. Responses of any size are read
     #[arg(long, global = true, hide = true, value_name = "BYTES")]
     pub max_recv_bytes: Option<String>,
     /// Use all members of the cluster, not only the given endpoints

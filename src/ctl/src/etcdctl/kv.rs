@@ -47,7 +47,7 @@ pub struct Get {
     /// The revision to read
     #[arg(long, default_value_t = 0)]
     rev: i64,
-    /// Let the server send a long answer in parts
+    /// Let the server send a long response in parts
     #[arg(long)]
     stream: bool,
     /// Leave the values out

@@ -20,7 +20,7 @@ pub struct MakeMirror {
     /// Only the keys that begin with this
     #[arg(long, default_value = "")]
     prefix: String,
-    /// What the keys begin with at the destination, in place of --prefix
+    /// Prefix of the keys at the destination, in place of --prefix
     #[arg(long, default_value = "")]
     dest_prefix: String,
     /// Leave --prefix out of the keys at the destination

@@ -150,7 +150,7 @@ pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
     let version = receive(client, &mut out).await?;
     out.sync_all()
         .map_err(|error| format!("could not fsync snapshot: {}", go_text(&error)))?;
-    check_hash(&part.0).map_err(|error| format!("the snapshot was damaged on its way: {error}"))?;
+    check_hash(&part.0).map_err(|error| format!("the snapshot was corrupted in transit: {error}"))?;
     let renamed = fs::rename(&path, file).and_then(|()| sync_dir(file));
     renamed.map_err(|error| format!("could not rename {shown} to {} ({})", file.display(), go_text(&error)))?;
     Ok(version)

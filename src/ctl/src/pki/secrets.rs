@@ -31,7 +31,7 @@ pub struct Arguments {
     /// The beginning of the names of the Secrets
     #[arg(long, value_name = "NAME")]
     secrets: String,
-    /// What the entry `endpoints` of the Secret for clients says
+    /// Value of the entry `endpoints` in the Secret for clients
     #[arg(long, value_name = "URLS")]
     endpoints: String,
     /// A label for the Secrets. Repeat this for each label

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::load;
 
-struct Said {
+struct Output {
     status: u8,
     out: String,
     err: String,
@@ -39,7 +39,7 @@ impl Pki {
         fs::read_to_string(self.path(file)).unwrap()
     }
 
-    fn call(&self, command: &str) -> Said {
+    fn call(&self, command: &str) -> Output {
         let mut words: Vec<_> = ["pki"].into_iter().chain(command.split(' ')).map(Into::into).collect();
         words.push("--dir".into());
         words.push(self.path("").into());
@@ -47,7 +47,7 @@ impl Pki {
         let status = crate::run_own_command(words.into_iter(), &mut out, &mut err);
         let [out, err] = [out, err].map(|text| String::from_utf8(text).unwrap());
         assert!(!out.contains("PRIVATE") && !err.contains("PRIVATE"), "{out}{err}");
-        Said { status, out, err }
+        Output { status, out, err }
     }
 
     fn ok(&self, command: &str) -> String {
@@ -351,7 +351,7 @@ fn interrupted_steps_are_completed_by_the_same_command() {
     pki.ok("rotate-ca begin");
     // One certificate can't be replaced, so the step is not complete.
     let server = pki.read(SERVER);
-    fs::write(pki.path(SERVER), "damaged").unwrap();
+    fs::write(pki.path(SERVER), "malformed").unwrap();
     pki.fails("rotate-ca reissue", 1, "server.pem");
     pki.fails("rotate-ca finish", 1, "rotate-ca reissue");
     fs::write(pki.path(SERVER), server).unwrap();

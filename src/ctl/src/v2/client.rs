@@ -447,7 +447,7 @@ fn check_status(response: Response<Bytes>) -> Result<Response<Bytes>, Error> {
 
 pub fn read<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Result<T, Error> {
     serde_json::from_slice(response.body())
-        .map_err(|error| Error::Refused(format!("the answer of the server can't be read: {error}")))
+        .map_err(|error| Error::Refused(format!("the server's response can't be read: {error}")))
 }
 
 #[derive(Debug, Deserialize)]

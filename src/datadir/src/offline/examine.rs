@@ -53,7 +53,7 @@ pub(super) fn examine_paths(paths: &Paths) -> anyhow::Result<Findings> {
         }
     }
     if found.faults.is_empty() && paths.has_marker(UNVERIFIED) {
-        let what = "an earlier read has found damage, and this check finds none";
+        let what = "an earlier read has found corruption, and this check finds none";
         found.fault(what, "forget it", Some(Fix::Unverified));
     }
     Ok(found)
@@ -102,7 +102,7 @@ fn read_log(paths: &Paths, record: &Record, store: Option<&Store>) -> anyhow::Re
     let what = match &error {
         quorate_wal::Error::Corrupt { segment, offset, what } => {
             format!(
-                "{}: segment {segment} is damaged at offset {offset}: {what}",
+                "{}: segment {segment} is corrupt at offset {offset}: {what}",
                 paths.wal.display()
             )
         }
@@ -148,7 +148,7 @@ impl Findings {
         // An identity of format 1 lists no members, and is older than the boot file.
         let needs_boot = !record.origin.members().is_empty() || paths.boot.exists();
         if needs_boot && !DataDir::has_boot(&paths.root) {
-            let what = "member/boot, the number of starts, is missing or damaged";
+            let what = "member/boot, the number of starts, is missing or corrupt";
             self.fault(what, "make it again", Some(Fix::Boot));
         }
         if DataDir::is_rolled_back(&paths.root) {
@@ -247,8 +247,8 @@ impl Findings {
     fn describe_log(&mut self, log: &Report) {
         self.fact("last entry of the log", log.last.map_or(0, |last| last.index));
         let stop = match log.clean_stop {
-            true => "in order",
-            false => "without an end, by a crash or a kill",
+            true => "graceful",
+            false => "crash or kill",
         };
         self.fact("last stop", stop);
         if let Some(torn) = &log.torn {

@@ -289,7 +289,7 @@ where
         if let Some(keepalive) = &mut keepalive
             && keepalive.poll_dead(cx, cork.reads()).is_ready()
         {
-            tracing::debug!("client did not answer a keepalive ping");
+            tracing::debug!("client did not respond to a keepalive ping");
             return Poll::Ready(Ok(()));
         }
         match cork.poll_drain(cx) {

@@ -49,7 +49,7 @@ impl Pace {
 
     /// Runs one step of sending. Fails if the client takes too long for this step, or is too slow on average.
     pub async fn keep<T>(&self, step: impl Future<Output = T>) -> Result<T, Status> {
-        let too_slow = |_| Status::new(Code::DeadlineExceeded, "the answer was read too slowly");
+        let too_slow = |_| Status::new(Code::DeadlineExceeded, "the response was read too slowly");
         tokio::time::timeout_at(self.until(), step).await.map_err(too_slow)
     }
 

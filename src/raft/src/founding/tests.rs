@@ -58,7 +58,7 @@ fn a_member_founds_with_the_consent_of_every_founder() {
 #[test]
 fn a_member_waits_without_the_consent_of_a_founder() {
     let silent = || Err("connection refused".to_owned());
-    assert!(waits(&own(), [Ok(promise(20)), silent()]).starts_with("m3 does not answer: connection refused"));
+    assert!(waits(&own(), [Ok(promise(20)), silent()]).starts_with("m3 does not respond: connection refused"));
     let other = PeerState::Promise {
         cluster: 0xc2,
         incarnation: 30,

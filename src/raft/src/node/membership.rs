@@ -93,7 +93,7 @@ impl Shared {
             Ok(Ok(_)) => return true,
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {}
             Ok(Err(error)) => warn!(%step, %error, "could not change raft's membership; retrying"),
-            Err(_) => warn!(%step, "raft's membership has not changed yet; this needs the answers of a quorum"),
+            Err(_) => warn!(%step, "raft's membership has not changed yet; this needs responses from a quorum"),
         }
         false
     }

@@ -141,8 +141,8 @@ impl Shared {
                 voters = states,
                 needed,
                 election_timeout_ms = self.election_timeout.as_millis(),
-                "no write can commit: most voters answer this leader too late or not at all; if round trips are that \
-                 long, raise --heartbeat-interval to one and --election-timeout to ten of them"
+                "no write can commit: most voters respond to this leader too late or not at all; if round trips are \
+                 that long, raise --heartbeat-interval to one and --election-timeout to ten of them"
             ),
             Problem::Leaderless => warn!(
                 voters = states,
@@ -171,7 +171,7 @@ impl Shared {
                 (Some(at), _) if at.elapsed() > self.election_timeout => {
                     format!("silent for {} ms", at.elapsed().as_millis())
                 }
-                (Some(_), took) => format!("answers after {} ms", took.unwrap_or_default().as_millis()),
+                (Some(_), took) => format!("responds after {} ms", took.unwrap_or_default().as_millis()),
             };
             format!("{} ({id:x}): {state}", name.unwrap_or_default())
         });

@@ -33,7 +33,7 @@ pub enum ResyncError {
     NoLeader,
     #[error("the leader runs an older version, which sends no copies: upgrade it first")]
     OldLeader,
-    #[error("the leader's own data are in doubt")]
+    #[error("the leader itself is quarantined")]
     LeaderQuarantined,
     #[error("the transfer did not begin in time")]
     NotStarted,

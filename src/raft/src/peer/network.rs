@@ -158,7 +158,7 @@ fn read_response<T>(
     match read(response.map_err(rpc_error)?) {
         Some(Ok(read)) => Ok(read),
         Some(Err(malformed)) => Err(network_error(&malformed)),
-        None => Err(network_error(&Malformed::Missing("the answer to this request"))),
+        None => Err(network_error(&Malformed::Missing("the response to this request"))),
     }
 }
 

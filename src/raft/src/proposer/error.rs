@@ -8,7 +8,7 @@ pub enum ProposeError {
     #[error("no disk space left for the log; nothing was proposed")]
     NoSpace,
     /// The command may have been executed, or may still be.
-    #[error("the command's fate is unknown")]
+    #[error("the command's outcome is unknown")]
     Unknown,
     #[error("the node is stopping")]
     Stopped,

@@ -258,7 +258,7 @@ impl Client {
         self.world
             .env
             .trace
-            .fail(format_args!("an answer of another kind: {response:?}"));
+            .fail(format_args!("a response of another kind: {response:?}"));
         None
     }
 }

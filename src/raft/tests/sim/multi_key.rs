@@ -188,7 +188,7 @@ async fn perform(world: &Arc<World>, member: u64, what: &Operation) -> Option<Op
     };
     if response.is_none() {
         let trace = &world.env.trace;
-        trace.fail(format_args!("an answer of another kind: {reply:?} to {what:?}"));
+        trace.fail(format_args!("a response of another kind: {reply:?} to {what:?}"));
     }
     response.map(|response| Some((revision, response)))
 }
@@ -399,7 +399,7 @@ fn real_time(all: &[Completed]) -> Result<(), String> {
         let before = completed.partition_point(|(returned, _)| *returned < done.called);
         let least = before.checked_sub(1).map_or(0, |last| completed[last].1) + i64::from(done.changed_at().is_some());
         if revision < least {
-            return Err(format!("{done:?}, called after revision {least} was answered"));
+            return Err(format!("{done:?}, called after revision {least} was returned"));
         }
     }
     Ok(())

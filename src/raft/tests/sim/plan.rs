@@ -16,7 +16,7 @@ pub struct Plan {
     pub think_ms: u64,
     /// A command may take effect for this long after it was queued.
     pub life_ms: u64,
-    pub trouble_ms: u64,
+    pub faults_ms: u64,
     pub snapshot_count: u64,
     pub catchup_entries: u64,
     /// Percentage of forwarded batches that arrive twice, and of snapshots that are cut off.
@@ -94,7 +94,7 @@ impl Plan {
             slow: None,
             life_ms: 3000,
             think_ms: 10 << random.below(4),
-            trouble_ms: 3000 + random.below(5000),
+            faults_ms: 3000 + random.below(5000),
             snapshot_count: 10 + random.below(60),
             catchup_entries: random.below(20),
             duplicates: if some(50) { 30 } else { 0 },
@@ -116,10 +116,10 @@ impl Plan {
             },
         };
         // Derived from other values and not drawn, because another draw would change the run of every seed.
-        plan.multi_key = (plan.trouble_ms % 3) as usize;
-        plan.v2 = if plan.trouble_ms % 4 == 1 { 3 } else { 0 };
-        let number = plan.trouble_ms / 8;
-        plan.slow = (plan.trouble_ms.is_multiple_of(8)).then_some(Slow {
+        plan.multi_key = (plan.faults_ms % 3) as usize;
+        plan.v2 = if plan.faults_ms % 4 == 1 { 3 } else { 0 };
+        let number = plan.faults_ms / 8;
+        plan.slow = (plan.faults_ms.is_multiple_of(8)).then_some(Slow {
             links: number % 201,
             syncs: number * 7 % 1001,
             one: number.is_multiple_of(3),

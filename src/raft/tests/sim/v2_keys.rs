@@ -99,7 +99,7 @@ impl KeyLog {
             let before = done.partition_point(|other| other.returned < one.called);
             let before = before.checked_sub(1).map_or(0, |last| newest[last]);
             if before > one.index || before == one.index && one.read.is_none() && before > 0 {
-                return Err(format!("index {} comes after {before} had been answered", one.index));
+                return Err(format!("index {} comes after {before} had been returned", one.index));
             }
         }
         Ok(())
@@ -201,7 +201,7 @@ pub async fn run(world: Arc<World>, number: usize) {
             other => world
                 .env
                 .trace
-                .fail(format_args!("an answer of another kind: {other:?}")),
+                .fail(format_args!("a response of another kind: {other:?}")),
         }
     }
 }

@@ -219,7 +219,7 @@ impl World {
         }
         let terms = self.env.leaders.lock().len();
         let trouble = self.inject_faults();
-        sleep(Duration::from_millis(self.plan.trouble_ms)).await;
+        sleep(Duration::from_millis(self.plan.faults_ms)).await;
         trouble.iter().for_each(JoinHandle::abort);
         self.heal();
         let verdict = self.end(users, watching).await;

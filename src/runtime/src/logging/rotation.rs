@@ -2,7 +2,7 @@
 //! `etcd.log` is renamed to `etcd-2026-11-20T21-27-00.082.log`, and later compressed to `….log.gz`.
 //!
 //! ```text
-//!  log writer ─ line ─► etcd.log ─ full: renamed ─► wakes ─► thread "log-tidy": removes and compresses old files
+//!  log writer ─ line ─► etcd.log ─ full: renamed ─► wakes ─► thread "log-cleanup": removes and compresses old files
 //! ```
 //!
 //! The writer never waits for work on old files. If a full file cannot be renamed, the writer logs that and continues
@@ -51,7 +51,7 @@ impl RotatingFile {
         // A capacity of 1 is enough, because each run of the thread checks all old files.
         let (clean_up, wanted) = sync_channel(1);
         let (at, thread_config) = (path.to_owned(), config.clone());
-        drop(background_thread::spawn("log-tidy", move || {
+        drop(background_thread::spawn("log-cleanup", move || {
             for () in wanted {
                 // A file that can't be removed or compressed now is tried again after the next rotation.
                 let _ = retention::clean_up(&at, &thread_config, Timestamp::now());

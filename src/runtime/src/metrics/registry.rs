@@ -128,12 +128,12 @@ impl Source for Scrapes {
         let in_flight = self.in_flight.load(Ordering::Relaxed);
         page.single(
             "promhttp_metric_handler_requests_in_flight",
-            "Scrapes being answered.",
+            "Scrapes being served.",
             Kind::Gauge,
             in_flight as f64,
         );
         let name = "promhttp_metric_handler_requests_total";
-        let mut family = page.family(name, "Scrapes answered, by HTTP status code.", Kind::Counter);
+        let mut family = page.family(name, "Scrapes served, by HTTP status code.", Kind::Counter);
         family.sample(r#"code="200""#, self.succeeded.load(Ordering::Relaxed) as f64);
         // A scrape cannot fail here, but alerts expect these series.
         family.sample(r#"code="500""#, 0.0);

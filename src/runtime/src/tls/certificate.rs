@@ -259,7 +259,9 @@ fn unreadable(oid: &Oid<'_>) -> Result<bool, Refusal> {
     /// CRL distribution points and the key identifiers. They may be malformed, because the checks work without them.
     const ANY_CONTENT: [u8; 3] = [14, 31, 35];
     match oid.as_bytes() {
-        [0x55, 0x1d, last] if DEPENDED_ON.contains(last) => Err(Refusal::Malformed("one of its extensions is damaged")),
+        [0x55, 0x1d, last] if DEPENDED_ON.contains(last) => {
+            Err(Refusal::Malformed("one of its extensions is malformed"))
+        }
         [0x55, 0x1d, last] => Ok(ANY_CONTENT.contains(last)),
         _ => Ok(false),
     }

@@ -46,7 +46,7 @@ impl TrustStore {
         let alike = self.by_subject.entry(certificate.subject.clone()).or_default();
         if alike.is_empty() {
             let (_, subject) =
-                Any::from_der(&certificate.subject).map_err(|_| Refusal::Malformed("its subject is damaged"))?;
+                Any::from_der(&certificate.subject).map_err(|_| Refusal::Malformed("its subject is malformed"))?;
             self.subjects.push(DistinguishedName::in_sequence(subject.data));
         }
         if !alike.iter().any(|anchor| anchor.bytes == bytes) {

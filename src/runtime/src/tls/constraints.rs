@@ -131,7 +131,7 @@ impl Subtrees {
     }
 }
 
-const MALFORMED: Refusal = Refusal::Malformed("one of its name constraints is damaged");
+const MALFORMED: Refusal = Refusal::Malformed("one of its name constraints is malformed");
 
 fn text(name: &str) -> Result<String, Refusal> {
     match name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.ends_with('.') {

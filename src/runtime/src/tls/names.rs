@@ -25,7 +25,7 @@ impl Names {
         let mut found = Self::default();
         let text = |text: &str| match text.is_ascii() {
             true => Ok(text.to_owned()),
-            false => Err(Refusal::Malformed("one of its names is damaged")),
+            false => Err(Refusal::Malformed("one of its names is malformed")),
         };
         for name in names {
             match name {
@@ -34,9 +34,9 @@ impl Names {
                 GeneralName::URI(name) => found.uris.push(text(name)?),
                 GeneralName::IPAddress(bytes) => found
                     .addresses
-                    .push(address(bytes).ok_or(Refusal::Malformed("one of its IP addresses is damaged"))?),
+                    .push(address(bytes).ok_or(Refusal::Malformed("one of its IP addresses is malformed"))?),
                 GeneralName::Invalid(tag, _) if [EMAIL, HOST, URI].contains(&tag.0) => {
-                    return Err(Refusal::Malformed("one of its names is damaged"));
+                    return Err(Refusal::Malformed("one of its names is malformed"));
                 }
                 _ => {}
             }

@@ -93,7 +93,7 @@ struct Key<'a> {
 
 impl<'a> Key<'a> {
     fn of(info: &'a [u8]) -> Result<Self, String> {
-        let key = Self::split(info).ok_or("it is damaged")?;
+        let key = Self::split(info).ok_or("it is malformed")?;
         let served = [
             alg_id::ECDSA_P256,
             alg_id::ECDSA_P384,
@@ -101,7 +101,7 @@ impl<'a> Key<'a> {
             alg_id::ED25519,
         ];
         if key.is(alg_id::RSA_ENCRYPTION) {
-            let bits = rsa_bits(key.bits).ok_or("it is damaged")?;
+            let bits = rsa_bits(key.bits).ok_or("it is malformed")?;
             return match RSA_BITS.contains(&bits) {
                 true => Ok(key),
                 false => Err(format!(

@@ -53,7 +53,7 @@ pub(super) fn wait_for_others(founding: &InitialCluster, peers: &dyn Peers, time
         match check(founding, peers) {
             Err(error @ Error::OtherCluster { is_replaced: true, .. }) if begun.elapsed() < timeout => {
                 if !std::mem::replace(&mut is_logged, true) {
-                    warn!(%error, patience = ?timeout, "another cluster uses the URLs of this one; waiting for its members to end");
+                    warn!(%error, patience = ?timeout, "another cluster uses the URLs of this one; waiting for its members to exit");
                 }
                 std::thread::sleep(RETRY_INTERVAL);
             }

@@ -183,7 +183,7 @@ fn query_peers(config: &Config, sources: &Sources<'_>, contacts: &[Contact]) -> 
         .iter()
         .flat_map(|contact| contact.urls.iter().cloned())
         .collect();
-    let mut statuses: Vec<Result<PeerStatus, String>> = vec![Err("no answer".to_owned()); contacts.len()];
+    let mut statuses: Vec<Result<PeerStatus, String>> = vec![Err("no response".to_owned()); contacts.len()];
     for (url, response) in sources.peers.get(&urls, peer_status::PATH, REQUEST_TIMEOUT) {
         let response = response
             .map_err(describe)

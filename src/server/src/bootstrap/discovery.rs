@@ -38,7 +38,7 @@ pub enum Error {
     SizeNotFound(String),
     #[error("discovery: size key is bad: {0}/_config/size holds {1:?}, which is no number above 0")]
     BadSize(String, String),
-    #[error("discovery: bad discovery endpoint: {url} does not answer as a discovery service does: {reason}")]
+    #[error("discovery: bad discovery endpoint: {url} does not respond as a discovery service does: {reason}")]
     BadEndpoint { url: String, reason: String },
     #[error(
         "discovery: found duplicate id: {location}/{id} is the entry of another member, {theirs:?}: each member needs its own \

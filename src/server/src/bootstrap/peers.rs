@@ -38,7 +38,7 @@ pub struct Reply {
 /// Why a request failed. The texts contain nothing that the other side sent, because that may be long or unprintable.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     TimedOut(Duration),
     #[error(transparent)]
     Http(quorate_client::http::Error),

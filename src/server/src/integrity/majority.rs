@@ -56,7 +56,7 @@ mod tests {
         assert_eq!(
             compare_hashes(4, [(1, 7), (2, 7), (3, 8)]),
             Verdict::Unclear,
-            "one has not answered"
+            "one has not responded"
         );
     }
 }

@@ -81,10 +81,7 @@ pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, r
             Ok(true) => return restart(),
             Ok(false) => pause = BACKOFF_MIN,
             Err(error) => {
-                warn!(
-                    error = format!("{error:#}"),
-                    "this member's data are in doubt; trying again"
-                );
+                warn!(error = format!("{error:#}"), "this member is quarantined; trying again");
                 sleep(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
@@ -111,7 +108,7 @@ async fn differs(member: &Arc<Member>) -> anyhow::Result<bool> {
         Verdict::Same => {
             anyhow::ensure!(
                 peers_checked > 0,
-                "no other member answers, or they have just compacted"
+                "no other member responds, or they have just compacted"
             );
             Ok(false)
         }

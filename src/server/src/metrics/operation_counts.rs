@@ -96,7 +96,10 @@ impl Counts {
             )?,
             range_took: Timed::new(range_took, 1),
             requests: Requests::new(registry, slow)?,
-            control_send_time: sending("control_stream_duration", "Time to send one answer to a watch request.")?,
+            control_send_time: sending(
+                "control_stream_duration",
+                "Time to send one response to a watch request.",
+            )?,
             progress_send_time: sending("progress_duration", "Time to send one progress notice.")?,
             events_send_time: sending("watch_stream_duration", "Time to send one response with events.")?,
             per_event_send_time: sending(

@@ -127,7 +127,7 @@ impl Peers {
             )?,
             round_trip: registry.histogram_vec(
                 "etcd_network_peer_round_trip_time_seconds",
-                "Time from a ping to the peer's answer.",
+                "Time from a ping to the peer's response.",
                 &["To"],
                 &buckets::ROUND_TRIP_SECONDS,
             )?,

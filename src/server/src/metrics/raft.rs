@@ -66,7 +66,7 @@ pub fn write(page: &mut Page, node: Option<&Node>) {
     );
     counter(
         "etcd_server_slow_read_indexes_total",
-        "Read barriers that got no answer in time.",
+        "Read barriers that got no response in time.",
         barriers.map_or(0, Barrier::slow) as f64,
     );
 }

@@ -57,7 +57,7 @@ pub(super) enum SessionEnd {
     Http(#[from] h2::Error),
     #[error("{0}")]
     Frames(#[from] frames::Error),
-    #[error("it answers with HTTP status {0}")]
+    #[error("it responds with HTTP status {0}")]
     Status(http::StatusCode),
     #[error("{}", .0.text)]
     Refused(pb::Refused),
@@ -72,7 +72,7 @@ pub(super) enum SessionEnd {
     Protocol,
     #[error("it closed the connection")]
     Closed,
-    #[error("no answer in time")]
+    #[error("no response in time")]
     TimedOut,
     #[error("its peer URLs are unknown")]
     NoUrl,

@@ -82,7 +82,7 @@ impl SnapshotSender {
             let response = response.await.map_err(lost)?;
             if response.status() != http::StatusCode::OK {
                 return Err(unreachable(format!(
-                    "it answers with HTTP status {}",
+                    "it responds with HTTP status {}",
                     response.status()
                 )));
             }

@@ -66,7 +66,7 @@ fn on_corruption(config: &Config) -> metrics::disk::OnCorruption {
     let root = (config.initial_cluster_state == ClusterState::Auto).then(|| config.data_dir.clone());
     Arc::new(move || {
         if let Some(Err(error)) = root.as_deref().map(DataDir::mark_unverified) {
-            warn!(%error, "can't note that the store is damaged");
+            warn!(%error, "can't note that the store is corrupt");
         }
     })
 }

@@ -63,7 +63,7 @@ pub(super) fn without_data(config: &Config, telemetry: &Telemetry, stop_signal: 
 pub(super) fn with_corrupt_data(telemetry: &Telemetry, stop_signal: &StopSignal, cause: &str) -> ExitCode {
     error!(
         error = cause,
-        "this member's data are damaged; it keeps them, and starts again without opening them"
+        "this member's data are corrupt; it keeps them, and starts again without opening them"
     );
     replace(Some(cause), telemetry, stop_signal).unwrap_or(ExitCode::FAILURE)
 }

@@ -124,7 +124,7 @@ mod tests {
         for second in 1..60 {
             assert_eq!(due("disk on fire", second), None);
         }
-        assert_eq!(due("row is damaged", 59), Some(0));
+        assert_eq!(due("row is corrupt", 59), Some(0));
         assert_eq!(due("disk on fire", 60), Some(59));
         assert_eq!(due("disk on fire", 61), None);
         // The number of remembered errors is limited.
@@ -171,7 +171,7 @@ mod tests {
         let mut next = async || {
             let next = poll_fn(|cx| stream.poll_next(cx));
             let response = tokio::time::timeout(Duration::from_secs(20), next).await;
-            response.expect("an answer").expect("the hub goes on")
+            response.expect("a response").expect("the hub goes on")
         };
         assert!(next().await.created);
         let progress = next().await;

@@ -178,7 +178,7 @@ async fn requests_run_in_parallel_and_time_out() {
     let responses = get(vec![silent, slow, good.clone()], "/members", timeout).await;
     let took = began.elapsed();
     assert!(took >= timeout, "{took:?}");
-    assert_eq!(responses[0].0.raw, good, "the first answer comes first");
+    assert_eq!(responses[0].0.raw, good, "the first response comes first");
     assert_eq!(responses[0].1.as_ref().unwrap().cluster.as_deref(), Some("c1"));
     for (url, response) in &responses[1..] {
         assert!(

@@ -141,7 +141,12 @@ async fn get_version(io: &mut Box<dyn PeerStream>) -> io::Result<String> {
     let mut buffer = [0; 1024];
     while !response.ends_with(b"}") {
         match io.read(&mut buffer).await? {
-            0 => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed without an answer")),
+            0 => {
+                return Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "closed without a response",
+                ));
+            }
             n => response.extend_from_slice(&buffer[..n]),
         }
     }

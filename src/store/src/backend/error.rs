@@ -31,7 +31,7 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// Stored bytes differ from those written. Must never be reported to a client as "not found".
-    #[error("backend is damaged: {what}; restore this member from its peers or from a snapshot")]
+    #[error("backend is corrupt: {what}; restore this member from its peers or from a snapshot")]
     Corrupt { what: String },
     #[error("{doing}")]
     Database {

@@ -41,7 +41,7 @@ fn read_whole(disk: &MemDisk, last: u64, state: &State, what: &str) -> bool {
         let (backend, recovered) = open(disk).map_err(|error| error.to_string())?;
         assert_eq!(
             recovered.applied.index, last,
-            "{what}: an older state is a wrong answer too"
+            "{what}: an older state is a wrong response too"
         );
         state.compare(&backend.view().unwrap())
     }));
@@ -152,7 +152,10 @@ fn backend_open_survives_any_bytes() {
             3 => corrupt[from..end].iter_mut().for_each(|byte| *byte = rng.next() as u8),
             _ => corrupt[from..end].fill(0),
         }
-        let what = format!("seed {seed}: damage of kind {kind} at {from}..{end} of {}", image.len());
+        let what = format!(
+            "seed {seed}: corruption of kind {kind} at {from}..{end} of {}",
+            image.len()
+        );
         if corrupt.is_empty() {
             continue; // An empty file counts as new.
         }
@@ -161,7 +164,7 @@ fn backend_open_survives_any_bytes() {
             false => refused += 1,
         }
     }
-    assert!(refused > 150 && whole > 0, "{refused} refused, {whole} undamaged");
+    assert!(refused > 150 && whole > 0, "{refused} refused, {whole} intact");
 }
 
 /// A commit slot with a wrong checksum is no commit. If the other slot led to corrupt pages, redb before 4.6 used the

@@ -40,7 +40,7 @@ def look(what, dcs):
         value = getattr(cluster, name)
         # etcd lists the members in a random order.
         text = shown(sorted(value, key=lambda member: member.name) if name == "members" else value)
-        # The remaining seconds of a key depend on when the server answers.
+        # The remaining seconds of a key depend on when the server responds.
         print(f"    {name}: {re.sub(r'session=[0-9]+', 'session=SECONDS', text)}")
     return cluster
 

@@ -80,7 +80,7 @@ def directories(c):
     tree = tell("tree", c.read, "/dir", recursive=True, sorted=True)
     tell("leaves", lambda: [leaf.key for leaf in tree.leaves])
     tell("subtree", lambda: [node.key for node in tree.get_subtree()])
-    # etcd answers in a random order, unless it is told to sort.
+    # etcd responds in a random order, unless it is told to sort.
     tell("leaves, not sorted", lambda: sorted(leaf.key for leaf in c.read("/dir", recursive=True).leaves))
     tell("hidden", c.read, "/dir/_hidden")
     for job in range(3):
@@ -151,7 +151,7 @@ def watches(c):
     other.write("/w/a", 3)
     tell("what happens", coming.result)
 
-    # Two seconds, so that a busy machine has sent the head of the answer by then.
+    # Two seconds, so that a busy machine has sent the head of the response by then.
     idle = Aside(c.watch, "/w/nothing", timeout=2)
     early = Aside(c.watch, "/w", index=first.modifiedIndex + 100_000, timeout=2)
     tell("nothing happens", idle.result)
@@ -239,7 +239,7 @@ def connections(_):
     closed.bind(("127.0.0.1", 0))
     dead = closed.getsockname()
     c = client(host=(dead, ("127.0.0.1", PORT)), allow_reconnect=True)
-    tell("the second server answers", lambda: c.base_uri)
+    tell("the second server responds", lambda: c.base_uri)
     tell("read", c.read, "/counted")
     c = client(allow_reconnect=True)
     # As if it had talked to a member that has gone since.

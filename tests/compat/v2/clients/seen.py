@@ -29,7 +29,7 @@ def shown(value):
 def fields(result):
     """All that a caller can read from a result of python-etcd, but raft's index."""
     found = {name: getattr(result, name) for name in result._node_props if getattr(result, name) not in (None, False)}
-    # The remaining seconds depend on when the server answers.
+    # The remaining seconds depend on when the server responds.
     if found.pop("ttl", 0) > 100:
         found["ttl"] = f"about {round(result.ttl, -2)}"
     if result._children:

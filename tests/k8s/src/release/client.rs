@@ -208,7 +208,7 @@ pub fn finish(load: Running) -> String {
     let record = load.finish();
     record.check();
     format!(
-        "{} requests answered, {} failed, longest time without a write {} ms",
+        "{} requests completed, {} failed, longest time without a write {} ms",
         record.responded(),
         record.failed() + record.unknown(),
         record.longest_pause().as_millis()

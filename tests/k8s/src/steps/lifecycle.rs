@@ -38,7 +38,7 @@ fn refuses_untrusted_clients(release: &Release) {
             let client = Client::new(vec![endpoint.rpc()]).without_retries();
             client.get("greeting").await
         });
-        assert!(response.is_err(), "a member has answered a stranger: {response:?}");
+        assert!(response.is_err(), "a member has responded to a stranger: {response:?}");
     }
 }
 

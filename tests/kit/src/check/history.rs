@@ -136,7 +136,7 @@ pub(super) fn check_shape(history: &History) -> Result<(), Violation> {
     let mut written = std::collections::HashMap::new();
     for op in &history.ops {
         if op.returned < op.called {
-            return Err(Violation(format!("answered before it was called: {op:?}")));
+            return Err(Violation(format!("returned before it was called: {op:?}")));
         }
         let fits = match (&op.request, &op.outcome) {
             (_, Outcome::Failed | Outcome::Unknown) => true,
@@ -147,7 +147,7 @@ pub(super) fn check_shape(history: &History) -> Result<(), Violation> {
             (Request::Get { .. } | Request::Put(_) | Request::Swap(..) | Request::Delete, Outcome::Done(..)) => false,
         };
         if !fits {
-            return Err(Violation(format!("the answer does not fit the request: {op:?}")));
+            return Err(Violation(format!("the response does not fit the request: {op:?}")));
         }
         if let Some(value) = op.value()
             && let Some(other) = written.insert(value, op)

@@ -146,7 +146,7 @@ fn real_time(history: &History) -> Result<(), Violation> {
             && (revision < least || revision == least && op.changed_at().is_some())
         {
             return Err(Violation(format!(
-                "the revision is too low: {op:?}, called after {before:?} was answered"
+                "the revision is too low: {op:?}, called after {before:?} had returned"
             )));
         }
     }
@@ -162,7 +162,7 @@ fn matches_truth(op: &Op, truth: &Truth) -> Result<(), Violation> {
         if seen.as_ref() != there {
             let there = there.cloned();
             return Err(Violation(format!(
-                "wrong answer: {op:?}, but at revision {revision} the key held {}",
+                "wrong response: {op:?}, but at revision {revision} the key held {}",
                 Shown(&there)
             )));
         }

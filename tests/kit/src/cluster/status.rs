@@ -53,7 +53,7 @@ impl Cluster {
         background::wait_for(async move {
             join_all(connections.iter().map(|connection| async {
                 let response = connection.unary(path, &request);
-                let late = |_| Err(Status::deadline_exceeded("no answer within a second"));
+                let late = |_| Err(Status::deadline_exceeded("no response within a second"));
                 tokio::time::timeout(RESPONSE_TIMEOUT, response)
                     .await
                     .unwrap_or_else(late)

@@ -73,11 +73,11 @@ async fn bytes_pass_both_ways_and_are_counted() {
     let (mut zero, mut one) = pairing.connect().await;
     run_command(&mut zero, "request").await;
     receives(&mut one, "request").await;
-    run_command(&mut one, "answer").await;
-    receives(&mut zero, "answer").await;
+    run_command(&mut one, "response").await;
+    receives(&mut zero, "response").await;
     let counted = || async {
         let carried = [(0, 1), (1, 0)].map(|(from, to)| pairing.links.carried_bytes(from, to));
-        (carried == [7, 6]).then_some(())
+        (carried == [7, 8]).then_some(())
     };
     until_async("what passed to be counted", WAIT_TIMEOUT, counted).await;
     drop(zero);

@@ -48,7 +48,7 @@ pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> 
                 (1, previous) => Response::Deleted(Previous::Was(previous)),
                 (deleted, previous) => {
                     return Err(Status::internal(format!(
-                        "one key was to be deleted, but the answer counts {deleted} and shows {previous:?}"
+                        "one key was to be deleted, but the response counts {deleted} and shows {previous:?}"
                     )));
                 }
             };
@@ -115,5 +115,5 @@ pub(super) fn kv(kv: mvccpb::KeyValue) -> Kv {
 fn revision(header: Option<ResponseHeader>) -> Result<i64, Status> {
     header
         .map(|header| header.revision)
-        .ok_or_else(|| Status::internal("the answer has no header"))
+        .ok_or_else(|| Status::internal("the response has no header"))
 }

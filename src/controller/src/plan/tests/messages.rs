@@ -64,7 +64,7 @@ fn states_without_a_quorum_are_told_apart() {
     );
     assert!(
         reports(&known.pod_deleted(0).pod_deleted(1), ConditionType::Available)
-            .starts_with("False QuorumLost: no member answers")
+            .starts_with("False QuorumLost: no member responds")
     );
     assert!(reports(&healthy(3).scaled(0), ConditionType::Available).starts_with("False Hibernates"));
     let other = healthy(3).with(|world| world.records.cluster = Some(ClusterId(0xc2)));
@@ -161,7 +161,7 @@ fn a_lost_majority_names_the_survivors_and_the_way_out() {
     }
     let verdict = reports(&restarted.waits(1), ConditionType::Available);
     assert!(
-        verdict.contains("all members (kv-0, kv-1, kv-2) are lost or damaged. Restore"),
+        verdict.contains("all members (kv-0, kv-1, kv-2) are lost or corrupt. Restore"),
         "{verdict}"
     );
 }

@@ -138,7 +138,7 @@ mod tests {
         );
         outgoing.send_head().unwrap();
         outgoing
-            .send(vec![Bytes::from_static(b"an"), Bytes::from_static(b"swer")])
+            .send(vec![Bytes::from_static(b"res"), Bytes::from_static(b"ponse")])
             .await
             .unwrap();
         // The prefixes lie across the borders of the segments.
@@ -146,7 +146,7 @@ mod tests {
         let segments = vec![bytes.split_to(3), bytes.split_to(7), bytes];
         outgoing.send_framed(segments, 3).await.unwrap();
         drop(outgoing);
-        for message in ["answer", "one", "", "three"] {
+        for message in ["response", "one", "", "three"] {
             assert_eq!(replies.message().await.unwrap().concat(), message.as_bytes());
         }
         assert_eq!(replies.message().await, None);

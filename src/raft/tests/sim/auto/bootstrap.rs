@@ -135,12 +135,12 @@ impl World {
         sleep(self.random.millis(0..40)).await;
         if self.is_cut(from, to) {
             sleep(Duration::from_millis(200)).await;
-            return Err("no answer in time".to_owned());
+            return Err("no response in time".to_owned());
         }
         let state = self.peer_state(from, to).await;
         sleep(self.random.millis(0..40)).await;
         match self.is_cut(from, to) {
-            true => Err("no answer in time".to_owned()),
+            true => Err("no response in time".to_owned()),
             false => state,
         }
     }

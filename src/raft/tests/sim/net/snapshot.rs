@@ -34,7 +34,7 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
     sleep(net.latency(from, to)).await;
     if !net.passes(from, to) || !net.passes(to, from) {
         sleep(PEER_TIMEOUT).await;
-        return Err(unreachable("the peer does not answer"));
+        return Err(unreachable("the peer does not respond"));
     }
     let peer = net.endpoint(to).ok_or_else(|| unreachable("the peer is down"))?;
     let (mut parts, arriving) = pipe(&net, from, to);

@@ -149,7 +149,7 @@ fn verify_monotonic_revisions(seen: &mut [SeenRevision]) -> Result<(), String> {
                 && newest[before] > one.revision
             {
                 return Err(format!(
-                    "{} answered with revision {} and later with {}",
+                    "{} responded with revision {} and later with {}",
                     one.member, newest[before], one.revision
                 ));
             }

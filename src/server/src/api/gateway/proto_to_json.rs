@@ -10,7 +10,7 @@ use std::io::Write as _;
 
 /// Bytes that are no message of the expected type. Only a bug can cause it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer can't be shown as JSON")]
+#[error("the response can't be shown as JSON")]
 pub struct Malformed;
 
 /// Writes one message.

@@ -46,7 +46,7 @@ impl Gateway {
         feed: &BodySender,
         counted: &CallMetrics,
     ) -> Result<(), Status> {
-        let too_slow = |_| Status::new(Code::DeadlineExceeded, "the answer was read too slowly");
+        let too_slow = |_| Status::new(Code::DeadlineExceeded, "the response was read too slowly");
         while let Some(message) = replies.message().await {
             counted.sent(length(&message));
             let room = tokio::time::timeout(self.0.rpc.limits().stall_deadline, feed.ready());

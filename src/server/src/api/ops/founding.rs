@@ -18,6 +18,6 @@ pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Res
     };
     match serde_json::to_string(&peer_status) {
         Ok(body) => typed(StatusCode::OK, "application/json", body + "\n"),
-        Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the answer"),
+        Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the response"),
     }
 }

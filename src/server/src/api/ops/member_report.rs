@@ -122,7 +122,7 @@ pub(super) async fn handle(State(ops): State<Arc<Ops>>, request: Request) -> Res
     }
     match serde_json::to_string(&ops.node.report()) {
         Ok(body) => typed(StatusCode::OK, "application/json", body + "\n"),
-        Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the answer"),
+        Err(_) => plain_error(StatusCode::INTERNAL_SERVER_ERROR, "encode the response"),
     }
 }
 

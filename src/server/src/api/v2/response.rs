@@ -44,7 +44,7 @@ pub fn refused(refused: Refused) -> Response {
     match refused {
         Refused::Credentials => error(401, "Insufficient credentials"),
         Refused::Undecided(status) => {
-            tracing::warn!(%status, "could not judge a request of the v2 API");
+            tracing::warn!(%status, "could not authorize a request of the v2 API");
             error(500, "Internal Server Error")
         }
     }

@@ -63,7 +63,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
             )),
             _ => {
                 reasons.push(
-                    "no quorum of this member's cluster has answered, so it keeps its data as they are".to_owned(),
+                    "no quorum of this member's cluster has responded, so it keeps its data as they are".to_owned(),
                 );
                 reasons.extend(reports.iter().filter_map(Probe::failure));
             }
@@ -71,7 +71,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
         if let Some(reasons) = waiting.due_message(&reasons) {
             error!(
                 reasons,
-                "this member's data are damaged; it serves none until it has been removed and added again"
+                "this member's data are corrupt; it serves none until it has been removed and added again"
             );
         }
         (sources.publish_startup_status)(startup_status(own, reasons));

@@ -86,7 +86,7 @@ impl PeerStatus {
     }
 
     pub fn parse(body: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(body).map_err(|error| format!("its answer can't be read: {error}"))
+        serde_json::from_slice(body).map_err(|error| format!("its response can't be read: {error}"))
     }
 
     /// The cluster and its members, if a quorum confirmed them.

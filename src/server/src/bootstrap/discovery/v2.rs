@@ -229,7 +229,7 @@ mod tests {
         };
         let text = error.to_string();
         assert!(
-            text.contains("bad discovery endpoint: http://discovery/token does not answer"),
+            text.contains("bad discovery endpoint: http://discovery/token does not respond"),
             "{text}"
         );
         assert!(matches!(failed(502), RequestError::Retry(_)));

@@ -14,7 +14,7 @@ fn progress_never_overtakes_events() {
     };
     world.create(&mut stream, request);
     world.write(&[put("a", "2")]);
-    stream.progress(); // asked when the write is applied but not dispatched: the answer covers it
+    stream.progress(); // asked when the write is applied but not dispatched: the response covers it
     world.write(&[put("a", "3")]);
     let got = world.drain(&mut stream);
     assert_eq!(revisions(&got), [vec![2, 3], vec![]]);
@@ -93,7 +93,7 @@ fn progress_of_a_stream_needs_watchers_and_all_of_them_up_to_date() {
     }
     let mut stream = world.hub.stream();
     stream.progress();
-    assert_eq!(world.drain(&mut stream), [], "no watcher, no answer");
+    assert_eq!(world.drain(&mut stream), [], "no watcher, no response");
     world.create(&mut stream, watch("a", "", 0));
     stream.create(watch("a", "", 2));
     world.stepper.dispatch(); // created, but its history is not read yet
@@ -102,7 +102,7 @@ fn progress_of_a_stream_needs_watchers_and_all_of_them_up_to_date() {
     assert_eq!(
         revisions(&got),
         [vec![], vec![2, 3, 4, 5, 6]],
-        "one is behind: no answer"
+        "one is behind: no response"
     );
     stream.progress();
     let got = world.drain(&mut stream);

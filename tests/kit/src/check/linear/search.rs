@@ -187,7 +187,7 @@ impl Register<'_> {
         };
         let show = |item: &Item<'_>| match item.op {
             Some(op) => format!("\n  {op:?}"),
-            None => format!("\n  a deletion that no answer confirms @{}", item.revision),
+            None => format!("\n  a deletion that no response confirms @{}", item.revision),
         };
         let stuck: String = furthest
             .stuck

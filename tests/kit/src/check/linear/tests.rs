@@ -45,7 +45,7 @@ fn verify(ops: Vec<Op>) -> Result<(), Violation> {
 }
 
 #[test]
-fn a_write_of_unknown_fate_may_come_late_or_never() {
+fn a_write_of_unknown_outcome_may_come_late_or_never() {
     let first = op(0, 1, put("a"), put_done(2));
     let unknown = op(2, 3, put("b"), Outcome::Unknown);
     let old = |called| op(called, called + 1, GET, got(2, kv("a", 2, 2, 1)));
