@@ -299,8 +299,9 @@ mod tests {
         let (proposer, memory) = (proposer(LogSpace::unlimited()), Arc::<ReservedMemory>::default());
         let reserved = || memory.reserve(MemoryDemand::default()).1.growth;
         let (reservation, _) = memory.reserve(MemoryDemand { growth: 7, deletion: 0 });
-        drop(proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false));
+        let caller = proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false);
         let sequence = proposer.next_batch().unwrap();
+        drop(caller);
         assert_eq!(reserved(), 7);
         proposer.fail(sequence, ProposeError::Unknown);
         assert_eq!(reserved(), 0);
