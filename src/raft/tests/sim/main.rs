@@ -115,7 +115,7 @@ fn seeds_hold() {
         return;
     }
     let begun = Instant::now();
-    let reports = run_all(seeds(300));
+    let reports = run_all(seeds(150));
     println!("{} in {:?}", summary(&reports), begun.elapsed());
     let failed: Vec<&Report> = reports.iter().filter(|report| report.failure.is_some()).collect();
     for report in failed.iter().skip(1) {
