@@ -181,6 +181,17 @@ fn the_periodic_check_finds_a_leader_that_differs() {
     is_found_and_repaired(&mut cluster, member);
 }
 
+/// The repair begins when the alarm is disarmed. Checks that run meanwhile must not raise it again.
+#[test]
+fn frequent_checks_do_not_prevent_the_repair() {
+    let _permit = concurrency::shared();
+    let mut cluster = members(3).flag("--corrupt-check-time=50ms").start();
+    let leader = cluster.wait_leader();
+    let member = others(&cluster, leader)[0];
+    with_a_wrong_value(&mut cluster, member);
+    is_found_and_repaired(&mut cluster, member);
+}
+
 /// Anybody may raise the alarm. A member whose data are right then continues serving reads, as in etcd.
 #[test]
 fn an_alarm_without_a_cause_stops_no_reads() {

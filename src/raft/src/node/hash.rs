@@ -6,6 +6,7 @@ use crate::runtime;
 use quorate_store::Error;
 use quorate_types::Error as Refused;
 use quorate_types::proto::quorate::peer::{HashRequest, HashResponse, hash_response::State};
+use std::sync::atomic::Ordering;
 
 impl Node {
     /// Asks another member for its hash of all data up to `revision`, and of all events of v2 keys up to `v2_index`.
@@ -53,6 +54,10 @@ impl Shared {
             state: state as i32,
             ..HashResponse::default()
         };
+        // The difference is known. Another alarm for it would keep the repair from starting.
+        if self.quarantined.load(Ordering::Acquire) {
+            return state(State::Failed);
+        }
         // The blocking task owns the lock. It runs to its end even if the peer disconnects, and no second one may run
         // beside it.
         let work = move || {

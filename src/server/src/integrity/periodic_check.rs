@@ -52,8 +52,9 @@ async fn rounds_of_compactions(member: &Arc<Member>, every: Option<Duration>) {
     }
 }
 
+/// A quarantined leader compares nothing, because it would raise the alarm again that has to be disarmed for its repair.
 fn leads(member: &Member) -> bool {
-    member.node.leader() == Some(member.id.0) && member.store.members().len() > 1
+    member.node.leader() == Some(member.id.0) && member.store.members().len() > 1 && !member.node.is_quarantined()
 }
 
 async fn compare_all_data(member: &Arc<Member>) -> anyhow::Result<()> {
