@@ -91,9 +91,13 @@ fn a_wiped_member_that_queries_no_peer_is_never_counted() {
 fn a_peer_of_another_cluster_is_refused() {
     requires!(Etcd34);
     let _permit = concurrency::shared();
-    let mut cluster = of(3).flag_of(2, "--initial-cluster-token=another").launch();
+    let mut cluster = of(3).flag_of(2, "--initial-cluster-token=another").prepare();
+    // These two first, because of two founders that disagree, the one that starts later exits.
+    cluster[0].relaunch();
+    cluster[1].relaunch();
     cluster[0].wait_ready();
     cluster[1].wait_ready();
+    cluster[2].relaunch();
     put(&cluster, 0, "a", "1");
     let text = until("the third member to log the other cluster", WAIT_TIMEOUT, || {
         let printed = logged(&cluster[2], &["warn", "fatal"]);
