@@ -8,7 +8,7 @@ use std::error::Error;
 use std::path::Path;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 9] = [
     "v3lockpb/v3lock.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
+    "replication.proto",
     "quorate.proto",
     "peer.proto",
 ];

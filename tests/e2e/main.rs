@@ -31,6 +31,7 @@
 //! - [`membership`]: how a cluster is created, grows and shrinks, and which peers it refuses;
 //! - [`cluster`]: faults, leadership, snapshots and slow networks;
 //! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member continues without the others;
+//! - [`change_stream`]: exact imports, standbys and continuous backups;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
 //! - [`upgrade`]: a rolling upgrade from the last release;
 //! - [`fault_reports`]: metrics and log lines that report faults.
@@ -41,6 +42,7 @@
 
 mod auto;
 mod bootstrap;
+mod change_stream;
 mod client;
 mod cluster;
 mod compaction;

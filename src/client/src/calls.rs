@@ -3,6 +3,9 @@
 
 use prost::Message;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::quorate::{
+    FollowRequest, FollowResponse, Replicate, ReplicationStatus, ReplicationStatusRequest,
+};
 
 /// A request that [`Client::send`](crate::Client::send) can send.
 pub trait Call: Message + Clone + 'static {
@@ -28,6 +31,23 @@ impl StreamCall for SnapshotRequest {
 impl StreamCall for RangeRequest {
     type Part = RangeStreamResponse;
     const PATH: &'static str = "/etcdserverpb.KV/RangeStream";
+}
+
+impl StreamCall for FollowRequest {
+    type Part = FollowResponse;
+    const PATH: &'static str = "/quorate.Replication/Follow";
+}
+
+impl Call for ReplicationStatusRequest {
+    type Response = ReplicationStatus;
+    const PATH: &'static str = "/quorate.Replication/Status";
+    const IDEMPOTENT: bool = true;
+}
+
+impl Call for Replicate {
+    type Response = ReplicationStatus;
+    const PATH: &'static str = "/quorate.Replication/Replicate";
+    const IDEMPOTENT: bool = true;
 }
 
 macro_rules! calls {

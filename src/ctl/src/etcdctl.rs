@@ -39,6 +39,7 @@ pub use self::global_flags::{GlobalFlags, command_first, prompt_password};
 pub use self::kv::prefix_end;
 pub use self::maintenance::kind;
 use self::output::{Format, Printer, Show};
+pub use self::snapshot::{has_v2_data, save as save_snapshot};
 use crate::error_style::{Dialect, usage_error};
 use crate::{bool_flags, completion, terminal};
 

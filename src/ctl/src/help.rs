@@ -23,7 +23,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Users", &["auth", "user", "role"]),
     ("Configuration files", &["template"]),
-    ("Backup and moving", &["snapshot", "import", "make-mirror"]),
+    (
+        "Backup and moving",
+        &["snapshot", "backup", "import", "standby", "make-mirror"],
+    ),
     ("Data directory of a stopped member", &["repair", "hashkv", "migrate"]),
     ("The v2 API", &["v2"]),
     ("Certificates", &["pki"]),

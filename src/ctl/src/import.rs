@@ -1,33 +1,46 @@
 //! `quoratectl import`: takes over the data of another cluster.
 //!
 //! * From the files of a stopped member it creates a data directory.
-//! * From a running cluster it copies the keys to another running one, follows their changes, and compares both at the
+//! * From a running cluster to an empty one it makes an [`exact`] copy, with the package `quorate-stream`.
+//! * Where that is impossible, it copies the current values, follows their changes, and compares both clusters at the
 //!   end: [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
 
+pub mod exact;
 mod flags;
 mod live;
 mod v2;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use quorate_datadir::restore::{self, Input};
+use quorate_stream::plan;
+use quorate_types::proto::quorate::Bump;
 
 use self::flags::GivenFlags;
 use crate::error_style::Dialect;
 use crate::etcdctl::GlobalFlags;
 use crate::new_member::{NewMember, report};
+use crate::source_flags::{self, SourceFlags};
 use crate::{Output, UsageError};
 
-const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
+/// How long an import waits for a cluster that is unavailable, unless it follows.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Without --stop-writes, an inexact import ends when the source has not changed for the first time, and fails after the
+/// second.
+const QUIET_TIME: Duration = Duration::from_millis(600);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Take over the data of another cluster, of etcd or Quorate
 ///
 /// From a running cluster to another one:
 ///   quoratectl import --from=https://old:2379 --endpoints=https://new:2379
-/// It copies all keys, follows their changes, and compares both clusters at the
-/// end. With --follow it goes on until Ctrl-C, so that only the last step has to
-/// wait for your clients.
+/// An empty cluster gets the keys with their revisions and history, the leases and
+/// the users, and is read-only until the command ends. With --follow it goes on
+/// until Ctrl-C, so that only the cutover has to wait for your clients. After an
+/// interruption, run it again. With --prefix, or into a cluster with data, it
+/// copies the current values and the leases.
 ///
 /// From the files of a stopped member to a new data directory:
 ///   quoratectl import --data-dir=old.etcd --to=new.etcd
@@ -43,13 +56,13 @@ pub struct Arguments {
     #[command(flatten)]
     given: GivenFlags,
     /// Data directory of the stopped member
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "FOLDER", conflicts_with = "from")]
     data_dir: Option<PathBuf>,
     /// The --wal-dir of that member, if it had one
     #[arg(long, value_name = "FOLDER")]
     wal_dir: Option<PathBuf>,
     /// Where to make the new data directory. It must be empty or not exist
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "FOLDER", conflicts_with = "from")]
     to: Option<PathBuf>,
     #[command(flatten)]
     member: NewMember,
@@ -71,27 +84,8 @@ fn inherited(flag: clap::Arg) -> clap::Arg {
 /// The flags for running clusters.
 #[derive(Debug, clap::Args)]
 struct LiveFlags {
-    /// Endpoints of the running cluster that has the keys
-    #[arg(long, value_name = "LIST", conflicts_with_all = ["data_dir", "to"])]
-    from: Option<String>,
-    /// The authorities that sign the certificates of --from
-    #[arg(long, value_name = "FILE")]
-    from_cacert: Option<String>,
-    /// The client's certificate for --from
-    #[arg(long, value_name = "FILE")]
-    from_cert: Option<String>,
-    /// The key of that certificate
-    #[arg(long, value_name = "FILE")]
-    from_key: Option<String>,
-    /// Accept any certificate of --from. Only for tests
-    #[arg(long)]
-    from_insecure_skip_tls_verify: bool,
-    /// Log in at --from as this user: NAME or NAME:PASSWORD
-    #[arg(long, value_name = "USER")]
-    from_user: Option<String>,
-    /// The user's password there. Better in the variable QUORATECTL_FROM_PASSWORD
-    #[arg(long, value_name = "PASSWORD")]
-    from_password: Option<String>,
+    #[command(flatten)]
+    source: SourceFlags,
     /// Copy the keys of the v2 API
     #[arg(long)]
     v2: bool,
@@ -113,29 +107,12 @@ struct LiveFlags {
     /// Follow the changes until Ctrl-C or SIGTERM, and only then finish
     #[arg(long)]
     follow: bool,
-    /// At the end, let the old cluster refuse further writes, by its alarm NOSPACE
+    /// At the end, let the old cluster refuse all further writes, by its alarm CORRUPT
     #[arg(long)]
     stop_writes: bool,
 }
 
 impl LiveFlags {
-    /// The settings for the old cluster.
-    fn source(&self, from: &str, destination: &GlobalFlags) -> GlobalFlags {
-        let password = self.from_password.clone();
-        GlobalFlags {
-            endpoints: Some(from.to_owned()),
-            cacert: self.from_cacert.clone(),
-            cert: self.from_cert.clone(),
-            key: self.from_key.clone(),
-            insecure_skip_tls_verify: self.from_insecure_skip_tls_verify.then(|| "true".to_owned()),
-            user: self.from_user.clone(),
-            password: password.or_else(|| std::env::var("QUORATECTL_FROM_PASSWORD").ok()),
-            dial_timeout: destination.dial_timeout.clone(),
-            command_timeout: destination.command_timeout.clone(),
-            ..GlobalFlags::default()
-        }
-    }
-
     /// The end of a dry run. `present`: the number of keys that are in the way.
     fn preview(&self, present: i64, obstacle: Option<String>, output: &mut Output) {
         match obstacle {
@@ -147,7 +124,7 @@ impl LiveFlags {
             output.line("would follow the changes until Ctrl-C or SIGTERM");
         }
         if self.stop_writes {
-            output.line("would raise the alarm NOSPACE in the old cluster");
+            output.line("would raise the alarm CORRUPT in the old cluster");
         }
     }
 
@@ -158,21 +135,37 @@ impl LiveFlags {
 
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        let Some(from) = self.live.from.clone() else {
+        if self.live.source.from.is_none() {
             return self.import_data_dir(output);
-        };
+        }
         self.given.check_for_clusters(&self.live, output)?;
         self.destination
             .fill(Dialect::Quoratectl)
             .map_err(|failure| anyhow!(failure.text))?;
-        let source = self.live.source(&from, &self.destination);
+        let (live, destination) = (&self.live, &self.destination);
+        let source = live.source.settings(destination).unwrap_or_default();
+        if live.stop_writes && (live.v2 || live.v2_to_v3) {
+            bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
+        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            match self.live.v2 || self.live.v2_to_v3 {
-                true => v2::run(&self.live, &source, &self.destination, output).await,
-                false => live::run(&self.live, &source, &self.destination, output).await,
+        let imported = runtime.block_on(async {
+            let is_whole = |prefix: &str| prefix.is_empty() || live.v2 && v2::normalized(prefix).is_empty();
+            let reason = match is_whole(&live.prefix) && is_whole(live.new_prefix()) {
+                _ if live.v2_to_v3 => "the v2 keys become v3 keys",
+                false => "a prefix is given",
+                true => match exact::import(live, &source, destination, output).await? {
+                    Some(reason) => reason,
+                    None => return Ok(()),
+                },
+            };
+            match live.v2 || live.v2_to_v3 {
+                true => v2::run(live, &source, destination, reason, output).await,
+                false => live::run(live, &source, destination, reason, output).await,
             }
-        })
+        });
+        // After an error, a thread may still be reading a snapshot.
+        runtime.shutdown_background();
+        imported
     }
 
     fn import_data_dir(self, output: &mut Output) -> Result<()> {
@@ -200,6 +193,17 @@ impl Arguments {
 
 fn occupied(count: impl std::fmt::Display) -> String {
     format!("the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them")
+}
+
+/// Moves the new cluster past the old one's history, so that clients from there read again. Returns the reason if that
+/// is impossible.
+async fn bump(destination: &GlobalFlags, bump: Bump) -> Result<Result<(), &'static str>> {
+    let destination = source_flags::destination(destination, None, PATIENCE).await?;
+    if let Err(reason) = plan::inspect(&destination).await? {
+        return Ok(Err(reason));
+    }
+    destination.bump(bump).await?;
+    Ok(Ok(()))
 }
 
 /// The result of comparing two clusters.

@@ -181,7 +181,7 @@ impl Copier {
         }
     }
 
-    fn put(&self, kv: KeyValue) -> Request {
+    pub fn put(&self, kv: KeyValue) -> Request {
         Request::RequestPut(PutRequest {
             key: self.renamed(&kv.key).into(),
             value: kv.value,
@@ -205,7 +205,11 @@ impl Copier {
                 Request::RequestPut(put) => key_bytes + put.value.len(),
                 _ => key_bytes,
             };
-            if !batch.is_empty() && (batch.len() >= self.ops_max || bytes + size > REQUEST_BYTES_MAX) {
+            // Nested transactions can write a key twice in one revision, but a plain one must not.
+            let is_repeated = batch
+                .iter()
+                .any(|op: &RequestOp| op.request.as_ref().and_then(key_of).is_some_and(|other| other == key));
+            if !batch.is_empty() && (is_repeated || batch.len() >= self.ops_max || bytes + size > REQUEST_BYTES_MAX) {
                 self.commit(std::mem::take(&mut batch)).await?;
                 bytes = 0;
             }

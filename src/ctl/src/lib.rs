@@ -1,8 +1,9 @@
 //! The command line of Quorate: one module for each group of commands.
 //!
 //! * [`pki`] — certificates for members and clients;
-//! * [`snapshot`] — checks and restores snapshots; [`import`] — takes over the data of a stopped etcd member;
-//! * [`new_member`] — the flags that these two share;
+//! * [`snapshot`] — checks and restores snapshots; [`backup`] — continuous backups;
+//! * [`import`] — takes over the data of another cluster; [`standby`] — keeps a read-only copy of one;
+//! * [`new_member`], [`source_flags`] and [`time_flags`] — the flags that these share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
 //! * [`atomic_file`] — replaces a file atomically;
@@ -20,6 +21,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod atomic_file;
+mod backup;
 mod bench;
 mod bool_flags;
 mod completion;
@@ -37,10 +39,13 @@ mod pki;
 mod progress;
 mod signals;
 mod snapshot;
+mod source_flags;
+mod standby;
 mod status;
 mod template;
 mod terminal;
 mod text_file;
+mod time_flags;
 mod v2;
 
 use std::ffi::OsString;
@@ -78,7 +83,9 @@ enum Command {
     Pki(Box<pki::Arguments>),
     /// Back up with `snapshot save`; check and restore snapshots
     Snapshot(snapshot::Arguments),
+    Backup(Box<backup::Arguments>),
     Import(Box<import::Arguments>),
+    Standby(Box<standby::Arguments>),
     Status(Box<status::Arguments>),
     Template(Box<template::Arguments>),
     Bench(Box<bench::Arguments>),
@@ -252,6 +259,8 @@ impl CommandLine {
             Some(Command::Pki(arguments)) => return arguments.run(output),
             Some(Command::Snapshot(arguments)) => return arguments.run(output),
             Some(Command::Import(arguments)) => return arguments.run(output),
+            Some(Command::Backup(arguments)) => return arguments.run(output),
+            Some(Command::Standby(arguments)) => return arguments.run(output),
             Some(Command::Status(status)) => return status.run(output),
             Some(Command::Template(template)) => return template.run(),
             Some(Command::Bench(bench)) => return bench.run(output),

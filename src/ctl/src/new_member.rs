@@ -44,7 +44,7 @@ impl NewMember {
         Ok(())
     }
 
-    pub fn settings(self, input: Input, data_dir: Option<PathBuf>, wal_dir: Option<PathBuf>) -> Settings {
+    pub fn settings(self, input: Input<'_>, data_dir: Option<PathBuf>, wal_dir: Option<PathBuf>) -> Settings<'_> {
         Settings {
             input,
             name: self.name,

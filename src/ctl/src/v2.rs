@@ -313,7 +313,7 @@ impl CommandLine {
                 Command::User(user) => user.run(session).await,
                 Command::Role(role) => role.run(session).await,
                 Command::Auth(auth) => auth.run(session).await,
-                Command::Backup(backup) => backup.run(session),
+                Command::Backup(backup) => backup.run(session).await,
                 Command::Help => Ok(write!(session.out, "{}", help.clone().render_long_help())?),
             }
         })

@@ -4,11 +4,14 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message;
 use quorate_etcdfile::Writer;
 use quorate_etcdfile::schema::{self, Lease, Tables};
 use quorate_raft::offline::{last_entry, replay};
 use quorate_store::{Applier, Error, Image, Store};
+use quorate_types::proto::quorate::TableRecord;
 use quorate_types::{Revision, version};
 use quorate_wal::Wal;
 
@@ -37,12 +40,14 @@ pub fn write(store: &Store, sink: Sink<'_>) -> Result<(), Error> {
     let tables = tables(&image)?;
     let mut counting = Writer::counting();
     tables.write(&mut counting, |writer| versions(&image, writer, None))?;
+    v2_buckets(&image, &mut counting, None)?;
     let size = counting.end();
     if sink(Part::Size(size.bytes())).is_break() {
         return Ok(());
     }
     let mut writing = Writer::writing(size);
     tables.write(&mut writing, |writer| versions(&image, writer, Some(sink)))?;
+    v2_buckets(&image, &mut writing, Some(sink))?;
     writing.end();
     let _ = sink(Part::Piece(writing.take()));
     Ok(())
@@ -117,8 +122,36 @@ fn versions(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> R
     })
 }
 
-/// The CRC-32C of everything that is in the file, except how far the log was applied. Returns the revision, too.
-/// Blocks.
+fn v2_buckets(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> Result<(), Error> {
+    let (mut current, mut is_refused) = ("", false);
+    let mut put = |bucket: &'static str, name: &[u8], value: &[u8]| {
+        if is_refused {
+            return;
+        }
+        if std::mem::replace(&mut current, bucket) != bucket {
+            writer.bucket(bucket.as_bytes());
+        }
+        writer.put(name, value.len(), |out| out.extend_from_slice(value));
+        if let Some(sink) = sink.as_mut().filter(|_| writer.ready() >= PIECE_BYTES) {
+            is_refused = sink(Part::Piece(writer.take())).is_break();
+        }
+    };
+    // A path may be longer than bbolt's keys, so the name of a record is a part of its value.
+    let mut count = 0u64;
+    let mut record = |bucket, name: &[u8], value: &[u8]| {
+        let record = TableRecord {
+            name: Bytes::copy_from_slice(name),
+            value: Some(Bytes::copy_from_slice(value)),
+        };
+        count += 1;
+        put(bucket, &count.to_be_bytes(), &record.encode_to_vec());
+    };
+    image.each_v2_record(&mut |name, value| record(schema::V2_KEYS, name, value))?;
+    image.each_v2_user_record(&mut |name, value| record(schema::V2_USERS, name, value))
+}
+
+/// The CRC-32C of everything that is in the file, except the v2 data and how far the log was applied. Returns the
+/// revision, too. Blocks.
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
     store.flush()?;
     let image = store.image()?;

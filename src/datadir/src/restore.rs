@@ -14,12 +14,14 @@
 //! * [`database`] — reads etcd's database file, which is also its snapshot;
 //! * [`etcd_member`] — reads a stopped etcd member; [`v2_store`] — its v2 store;
 //! * [`quorate_member`] — reads a stopped member of Quorate;
+//! * [`stream`] — fills the store from a change stream, such as a continuous backup;
 //! * [`inherit`] — the name and peer URLs that an imported member keeps.
 
 mod database;
 mod etcd_member;
 mod inherit;
 mod quorate_member;
+mod stream;
 mod v2_store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +34,7 @@ use quorate_etcdfile::snapshot;
 use quorate_raft::snapshot::founding_membership;
 use quorate_store::backend::Applied;
 use quorate_store::tables::v2::Tree;
-use quorate_store::{Applier, HashKv, Store};
+use quorate_store::{Applier, HashKv, Received, Restorer, Store, SystemTables};
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId, url};
 
@@ -45,6 +47,7 @@ use crate::{DataDir, History, InitialMembers, Record, export};
 
 use self::database::Database;
 use self::etcd_member::EtcdMember;
+pub use self::stream::{StreamInput, StreamPosition};
 
 /// The position of raft's first entry, which names the founders.
 const FIRST_ENTRY: Applied = Applied { index: 1, term: 0 };
@@ -52,8 +55,8 @@ const FIRST_ENTRY: Applied = Applied { index: 1, term: 0 };
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Where the data come from.
-#[derive(Clone, Debug)]
-pub enum Input {
+#[derive(Clone)]
+pub enum Input<'a> {
     Snapshot {
         file: PathBuf,
         skip_hash_check: bool,
@@ -65,13 +68,18 @@ pub enum Input {
         data_dir: PathBuf,
         wal_dir: Option<PathBuf>,
     },
+    Stream {
+        stream: &'a dyn StreamInput,
+        /// As for a snapshot.
+        bump_revision: u64,
+    },
 }
 
 /// As the flags of `etcdutl snapshot restore`. With [`Input::Member`], an empty name, cluster or list of peer URLs
 /// follows from the old member.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    pub input: Input,
+#[derive(Clone)]
+pub struct Settings<'a> {
+    pub input: Input<'a>,
     pub name: String,
     pub initial_cluster: String,
     pub initial_cluster_token: String,
@@ -139,7 +147,9 @@ fn check_destination(settings: &Settings) -> anyhow::Result<PathBuf> {
     {
         bail!("wal-dir {:?} exists", wal_dir.display().to_string());
     }
-    let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input;
+    let (Input::Snapshot { file: source, .. } | Input::Member { data_dir: source, .. }) = &settings.input else {
+        return Ok(data_dir);
+    };
     for dir in [data_dir.join(RESTORING), quorate_member::scratch_path(&data_dir)] {
         if let (Ok(source), Ok(dir)) = (source.canonicalize(), dir.canonicalize())
             && source.starts_with(&dir)
@@ -160,7 +170,21 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     }
     let data_dir = check_destination(settings)?;
     let destination = Destination::new(&settings.input, &data_dir);
-    let mut source = Source::open(&settings.input, &data_dir)?;
+    let mut source = match &settings.input {
+        Input::Snapshot {
+            file,
+            skip_hash_check,
+            bump_revision,
+        } => Source::of_snapshot(file, *skip_hash_check, *bump_revision)?,
+        Input::Member { data_dir: old, wal_dir } => Source::of_member(old, wal_dir.as_deref(), &data_dir)?,
+        Input::Stream { stream, bump_revision } => {
+            let position = stream.open()?;
+            let fill = |file: &Path, cluster| {
+                stream::fill(*stream, position, *bump_revision, settings.without_auth, file, cluster)
+            };
+            return create_member(&founders(settings, "")?, destination, fill);
+        }
+    };
     let mut warnings = source.etcd.as_ref().map_or_else(Vec::new, |etcd| etcd.warnings.clone());
     let settings = &settings.inherit(&source.database.cluster, &mut warnings);
     if settings.without_auth {
@@ -170,35 +194,8 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         source.database.forget_v3();
     }
     let founders = founders(settings, &source.mark)?;
-    let was_there = data_dir.exists();
-    let left = data_dir.join(RESTORING);
-    if left.exists() {
-        fs::remove_dir_all(&left).with_context(|| format!("remove {}", left.display()))?;
-    }
-    let v2 = match source.v2.take() {
-        Some(tree) => Some(tree),
-        None => source.etcd.as_ref().map(EtcdMember::keys).transpose()?.flatten(),
-    };
-    let v2_index = v2.as_ref().map(Tree::index);
-    let created = create_member(source, v2, &founders, &destination);
-    if created.is_err() {
-        let _ = fs::remove_dir_all(if was_there { left } else { data_dir.clone() });
-    }
-    Ok(Restored {
-        revision: created?,
-        data_dir,
-        cluster: ClusterId(founders.cluster_id),
-        member: founders.member_id(),
-        v2_index,
-        owner: destination.owner,
-        warnings,
-        members: founders
-            .membership()
-            .members
-            .into_iter()
-            .map(|member| (MemberId(member.id), member.peer_ur_ls))
-            .collect(),
-    })
+    let restored = create_member(&founders, destination, |file, cluster| source.fill(file, cluster))?;
+    Ok(Restored { warnings, ..restored })
 }
 
 /// The hash of all keys in a snapshot or in a database of etcd, as members compute it. `revision` 0: of the newest
@@ -279,110 +276,154 @@ struct Source {
 }
 
 impl Source {
-    /// `target`: where the new data directory will be.
-    fn open(input: &Input, target: &Path) -> anyhow::Result<Self> {
-        match input {
-            Input::Snapshot {
-                file,
-                skip_hash_check,
-                bump_revision,
-            } => {
-                if !skip_hash_check {
-                    snapshot::check_hash(file)?;
-                }
-                let mut database = Database::open(file)?;
-                if *bump_revision > 0 {
-                    database.bump(*bump_revision)?;
-                }
-                Ok(Self {
-                    path: file.clone(),
-                    database,
-                    etcd: None,
-                    v2: None,
-                    scratch: None,
-                    mark: String::new(),
-                })
-            }
-            Input::Member { data_dir, wal_dir } if DataDir::is_initialized(data_dir) => {
-                quorate_member::open(data_dir, wal_dir.as_deref(), target)
-            }
-            Input::Member { data_dir, wal_dir } => {
-                let (database, etcd) = EtcdMember::open(data_dir, wal_dir.as_deref())?;
-                let (index, term) = etcd.last();
-                Ok(Self {
-                    path: etcd.database_path().to_owned(),
-                    database,
-                    etcd: Some(etcd),
-                    v2: None,
-                    scratch: None,
-                    mark: format!("/{term}/{index}"),
-                })
-            }
+    fn of_snapshot(file: &Path, skip_hash_check: bool, bump_revision: u64) -> anyhow::Result<Self> {
+        if !skip_hash_check {
+            snapshot::check_hash(file)?;
         }
+        let mut database = Database::open(file)?;
+        database.read_v2()?;
+        if bump_revision > 0 {
+            database.bump(bump_revision)?;
+        }
+        Ok(Self {
+            path: file.to_owned(),
+            database,
+            etcd: None,
+            v2: None,
+            scratch: None,
+            mark: String::new(),
+        })
     }
+
+    /// `target`: where the new data directory will be.
+    fn of_member(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::Result<Self> {
+        if DataDir::is_initialized(data_dir) {
+            return quorate_member::open(data_dir, wal_dir, target);
+        }
+        let (database, etcd) = EtcdMember::open(data_dir, wal_dir)?;
+        let (index, term) = etcd.last();
+        Ok(Self {
+            path: etcd.database_path().to_owned(),
+            database,
+            v2: etcd.keys()?,
+            etcd: Some(etcd),
+            scratch: None,
+            mark: format!("/{term}/{index}"),
+        })
+    }
+
+    /// Writes the store of a new member to `file`.
+    fn fill(self, file: &Path, cluster: ClusterInit) -> anyhow::Result<Filled> {
+        let Self {
+            path,
+            mut database,
+            etcd,
+            v2,
+            scratch: _scratch,
+            mark: _,
+        } = self;
+        let mut system_tables = std::mem::take(&mut database.system_tables);
+        // Snapshots that differ only in their v2 keys have the same fingerprint. For a member, `mark` covers them.
+        let index_in_snapshot = system_tables.v2.as_ref().map_or(0, Tree::index);
+        system_tables.v2 = v2.or(system_tables.v2);
+        let v2_index = system_tables.v2.as_ref().map(Tree::index);
+        let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
+            let (store, mut applier) = open(file)?;
+            let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
+            database
+                .copy(&mut restorer)
+                .with_context(|| format!("copy the data of {}", path.display()))?;
+            applier.install(finish(restorer, cluster, system_tables)?)?;
+            Ok((store, applier))
+        };
+        let (store, applier) = match etcd
+            .as_ref()
+            .filter(|etcd| etcd.has_requests() && !database.is_v3_left_out)
+        {
+            None => fill(file)?,
+            // A member starts only if its log has all entries that its store has applied, or if the store was received
+            // whole. So the requests are applied to another store, which the new one then receives.
+            Some(etcd) => {
+                let scratch = Scratch::new(&file.with_file_name("before"))?;
+                let (other, mut applier) = fill(&scratch.path().join("store.redb"))?;
+                etcd.apply(&other, &mut applier, FIRST_ENTRY)?;
+                let (store, mut applier) = open(file)?;
+                export::copy_store(&other, &store, &mut applier)?;
+                (store, applier)
+            }
+        };
+        let filled = Filled {
+            revision: store.revision().0,
+            v2_index,
+            fingerprint: export::fingerprint(&store)?.wrapping_add(index_in_snapshot),
+        };
+        applier.close()?;
+        Ok(filled)
+    }
+}
+
+/// The closed store of a new member.
+struct Filled {
+    revision: i64,
+    v2_index: Option<u64>,
+    /// Members with different ones refuse each other.
+    fingerprint: u64,
 }
 
 fn open(file: &Path) -> anyhow::Result<(Store, Applier)> {
     Ok(Store::open(file, quorate_store::Options::default(), Box::new(()))?)
 }
 
-/// Returns the revision of the new store.
+fn finish(restorer: Restorer, cluster: ClusterInit, tables: SystemTables) -> anyhow::Result<Received> {
+    let voters: BTreeSet<u64> = cluster.members.iter().map(|member| member.id).collect();
+    Ok(restorer.finish(cluster, founding_membership(voters), tables)?)
+}
+
+/// `fill` writes the store. After an error, the destination is as it was.
 fn create_member(
-    source: Source,
-    v2: Option<Tree>,
+    founders: &InitialCluster,
+    destination: Destination,
+    fill: impl FnOnce(&Path, ClusterInit) -> anyhow::Result<Filled>,
+) -> anyhow::Result<Restored> {
+    let data_dir = &destination.data_dir;
+    let was_there = data_dir.exists();
+    let left = data_dir.join(RESTORING);
+    if left.exists() {
+        fs::remove_dir_all(&left).with_context(|| format!("remove {}", left.display()))?;
+    }
+    let filled = write_member(founders, &destination, fill).inspect_err(|_| {
+        let _ = fs::remove_dir_all(if was_there { &left } else { data_dir });
+    })?;
+    let members = founders.membership().members.into_iter();
+    Ok(Restored {
+        revision: filled.revision,
+        cluster: ClusterId(founders.cluster_id),
+        member: founders.member_id(),
+        v2_index: filled.v2_index,
+        owner: destination.owner,
+        data_dir: destination.data_dir,
+        warnings: Vec::new(),
+        members: members.map(|member| (MemberId(member.id), member.peer_ur_ls)).collect(),
+    })
+}
+
+fn write_member(
     founders: &InitialCluster,
     destination: &Destination,
-) -> anyhow::Result<i64> {
-    let Source {
-        path,
-        mut database,
-        etcd,
-        v2: _,
-        scratch: _scratch,
-        mark: _,
-    } = source;
+    fill: impl FnOnce(&Path, ClusterInit) -> anyhow::Result<Filled>,
+) -> anyhow::Result<Filled> {
     let data_dir = &destination.data_dir;
     let target = data_dir.join(RESTORING);
     let members = founders.membership().members;
     let created = DataDir::open(&target, None)?;
     // Already now, because a repetition after an interruption takes the owner from the directory.
     destination.chown(destination.created.as_ref().unwrap_or(&target))?;
-    let mut system_tables = std::mem::take(&mut database.system_tables);
-    system_tables.v2 = v2;
     let cluster = ClusterInit {
         cluster_id: founders.cluster_id,
         members: members.clone(),
         incarnations: Vec::new(),
     };
-    let fill = |file: &Path| -> anyhow::Result<(Store, Applier)> {
-        let (store, mut applier) = open(file)?;
-        let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
-        database
-            .copy(&mut restorer)
-            .with_context(|| format!("copy the data of {}", path.display()))?;
-        let voters: BTreeSet<u64> = members.iter().map(|member| member.id).collect();
-        applier.install(restorer.finish(cluster, founding_membership(voters), system_tables)?)?;
-        Ok((store, applier))
-    };
-    let (store, applier) = match etcd
-        .as_ref()
-        .filter(|etcd| etcd.has_requests() && !database.is_v3_left_out)
-    {
-        None => fill(&created.store())?,
-        // A member starts only if its log has all entries that its store has applied, or if the store was received
-        // whole. So the requests are applied to another store, which the new one then receives.
-        Some(etcd) => {
-            let (other, mut applier) = fill(&target.join("before.redb"))?;
-            etcd.apply(&other, &mut applier, FIRST_ENTRY)?;
-            let (store, mut applier) = open(&created.store())?;
-            export::copy_store(&other, &store, &mut applier)?;
-            (store, applier)
-        }
-    };
-    let revision = store.revision().0;
-    let base = Some(export::fingerprint(&store)?);
-    applier.close()?;
-    drop(store);
+    let filled = fill(&created.store(), cluster)?;
     created.count_boot(false)?;
     created.write_record(&Record {
         cluster: ClusterId(founders.cluster_id),
@@ -392,7 +433,7 @@ fn create_member(
         origin: InitialMembers::Founded(members),
         founded_with: BTreeMap::new(),
         history: History {
-            base,
+            base: Some(filled.fingerprint),
             ..History::default()
         },
     })?;
@@ -403,5 +444,5 @@ fn create_member(
     fs::remove_dir_all(&target).with_context(|| format!("remove {}", target.display()))?;
     let synced = fs::File::open(data_dir).and_then(|dir| dir.sync_all());
     synced.with_context(|| format!("sync {}", data_dir.display()))?;
-    Ok(revision)
+    Ok(filled)
 }

@@ -80,7 +80,10 @@ pub struct VisitedPages(Vec<bool>);
 
 impl Reader {
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path)?;
+        Self::new(File::open(path)?)
+    }
+
+    pub fn new(file: File) -> Result<Self, Error> {
         let len = file.metadata()?.len();
         let mut found: Option<Meta> = None;
         let mut known = Err(Error::Invalid);

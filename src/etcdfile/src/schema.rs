@@ -15,6 +15,11 @@ pub const KEY: &str = "key";
 /// The buckets of users and roles.
 pub const AUTH: [&str; 3] = ["auth", "authRoles", "authUsers"];
 
+/// Quorate's own buckets, with a numbered `TableRecord` for each stored record of its v2 keys and v2 users. etcd ignores
+/// them. They sort after all of etcd's, and exist only if they have entries.
+pub const V2_KEYS: &str = "quorate_v2_keys";
+pub const V2_USERS: &str = "quorate_v2_users";
+
 /// Whether an entry of these buckets says that users have to log in.
 pub fn is_auth_on(bucket: &[u8], key: &[u8], value: &[u8]) -> bool {
     (bucket, key, value) == (b"auth", b"authEnabled", &[1])

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
@@ -24,33 +24,53 @@ pub enum HashError {
 
 /// Compares the file with the hash at its end. A database that was copied from a data directory has none.
 pub fn check_hash(path: &Path) -> Result<(), HashError> {
-    let mut file = File::open(path)?;
-    let len = file.metadata()?.len();
+    let file = File::open(path)?;
     // Pages have a multiple of 512 bytes.
-    if len % 512 != SHA256_OUTPUT_LEN as u64 {
+    if file.metadata()?.len() % 512 != SHA256_OUTPUT_LEN as u64 {
         return Err(HashError::Missing);
     }
-    let mut checksum = Context::new(&SHA256);
-    let mut left = len - SHA256_OUTPUT_LEN as u64;
-    let mut buffer = vec![0; 1 << 20];
-    while left > 0 {
-        let most = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let read = file.read(&mut buffer[..most])?;
-        if read == 0 {
-            return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
-        }
-        checksum.update(&buffer[..read]);
-        left -= read as u64;
+    let (mut reader, mut check) = (BufReader::with_capacity(1 << 20, file), StreamCheck::default());
+    while let piece @ [_, ..] = reader.fill_buf()? {
+        check.update(piece);
+        let length = piece.len();
+        reader.consume(length);
     }
-    let mut expected = [0; SHA256_OUTPUT_LEN];
-    file.read_exact(&mut expected)?;
-    let found = checksum.finish();
-    match found.as_ref() == expected {
-        true => Ok(()),
-        false => Err(HashError::Different {
-            expected: format_like_go(&expected),
-            found: format_like_go(found.as_ref()),
-        }),
+    check.finish()
+}
+
+/// Checks the hash of a snapshot while it is being received.
+pub struct StreamCheck {
+    checksum: Context,
+    /// The last bytes so far, which may be the hash.
+    tail: Vec<u8>,
+}
+
+impl Default for StreamCheck {
+    fn default() -> Self {
+        Self {
+            checksum: Context::new(&SHA256),
+            tail: Vec::new(),
+        }
+    }
+}
+
+impl StreamCheck {
+    pub fn update(&mut self, piece: &[u8]) {
+        self.tail.extend_from_slice(piece);
+        let content = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
+        self.checksum.update(&self.tail[..content]);
+        self.tail.drain(..content);
+    }
+
+    pub fn finish(self) -> Result<(), HashError> {
+        let found = self.checksum.finish();
+        match found.as_ref() == self.tail {
+            true => Ok(()),
+            false => Err(HashError::Different {
+                expected: format_like_go(&self.tail),
+                found: format_like_go(found.as_ref()),
+            }),
+        }
     }
 }
 

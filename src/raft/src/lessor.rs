@@ -25,6 +25,7 @@
 //! was just granted or revoked. So code that queries the lessor about a lease must query the store too.
 
 use parking_lot::Mutex;
+use quorate_store::{LeaseInfo, Store};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::sync::Arc;
@@ -116,6 +117,26 @@ pub struct StoredLease {
     pub remaining_secs: Option<i64>,
 }
 
+impl StoredLease {
+    /// The leases that may expire. Those of a standby end only when its source revokes them.
+    pub fn expiring_in(store: &Store) -> Vec<Self> {
+        if store.is_v3_standby() {
+            return Vec::new();
+        }
+        let of = |lease: LeaseInfo| Self {
+            id: lease.id.0,
+            ttl_secs: lease.ttl_secs,
+            remaining_secs: lease.remaining_secs,
+        };
+        store.leases().into_iter().map(of).collect()
+    }
+
+    fn checkpoint_state(&self) -> CheckpointState {
+        self.remaining_secs
+            .map_or(CheckpointState::Full, |_| CheckpointState::Remainder)
+    }
+}
+
 /// Seconds that a lease has left, as written to the log. 0 resets the lease to its full TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remainder {
@@ -195,15 +216,7 @@ impl Lessor {
     pub fn lead(&self, term: u64, extend: Duration, read: impl FnOnce() -> Vec<StoredLease>) {
         let mut state = self.state.lock();
         let now = self.clock.now();
-        let start = now.saturating_add(extend);
-        let mut deadlines: Vec<_> = read()
-            .into_iter()
-            .map(|lease| {
-                let left = secs(lease.remaining_secs.unwrap_or(lease.ttl_secs));
-                (start.saturating_add(left), lease)
-            })
-            .collect();
-        spread(&mut deadlines);
+        let deadlines = deadlines(now.saturating_add(extend), read());
         let mut leading = LeaderState {
             term,
             suspended: false,
@@ -213,14 +226,11 @@ impl Lessor {
         };
         let before = state.take().filter(|before| before.term == term);
         for (at, lease) in deadlines {
-            let log = lease
-                .remaining_secs
-                .map_or(CheckpointState::Full, |_| CheckpointState::Remainder);
             leading.insert(
                 lease.id,
                 lease.ttl_secs,
                 at,
-                log,
+                lease.checkpoint_state(),
                 self.checkpoint_at(now, at, lease.ttl_secs),
             );
             let before = before.as_ref().and_then(|before| before.leases.get(&lease.id));
@@ -265,6 +275,22 @@ impl Lessor {
                 CheckpointState::Full,
                 self.checkpoint_at(now, at, ttl_secs),
             );
+        }
+    }
+
+    /// A standby was promoted: its leases begin to expire. `read` runs only on the leader.
+    pub fn promoted(&self, read: impl FnOnce() -> Vec<StoredLease>) {
+        if let Some(leading) = self.state.lock().as_mut() {
+            let now = self.clock.now();
+            for (at, lease) in deadlines(now, read()) {
+                leading.insert(
+                    lease.id,
+                    lease.ttl_secs,
+                    at,
+                    lease.checkpoint_state(),
+                    self.checkpoint_at(now, at, lease.ttl_secs),
+                );
+            }
         }
     }
 
@@ -527,6 +553,17 @@ impl LeaderState {
                 .collect();
         }
     }
+}
+
+/// The deadlines of leases whose remaining time counts from `start`.
+fn deadlines(start: Duration, leases: Vec<StoredLease>) -> Vec<(Duration, StoredLease)> {
+    let deadline = |lease: StoredLease| {
+        let left = secs(lease.remaining_secs.unwrap_or(lease.ttl_secs));
+        (start.saturating_add(left), lease)
+    };
+    let mut deadlines: Vec<_> = leases.into_iter().map(deadline).collect();
+    spread(&mut deadlines);
+    deadlines
 }
 
 /// Delays the expiry of leases, so that at most [`SPREAD_PER_SEC`] fall within a second.

@@ -4,7 +4,7 @@
 //! own apply, so that a later read on the same endpoint does not go back in time.
 
 use crate::batch;
-use crate::lessor::{Lessor, Monotonic, Remainder};
+use crate::lessor::{Lessor, Monotonic, Remainder, StoredLease};
 use crate::log_space::LogSpace;
 use crate::log_store::{Flushed, LogStore};
 use crate::observer::Observer;
@@ -146,6 +146,9 @@ impl StateMachine {
         self.listeners.observer.applied(&ops, &self.outcomes, begun.elapsed());
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {
             change.notify(&self.listeners.lessor, outcome);
+            if matches!(outcome.result, Ok(Reply::Promoted)) {
+                self.listeners.lessor.promoted(|| StoredLease::expiring_in(&self.store));
+            }
         }
         // Publish the position before the callers get their outcomes, because a caller may then ask for the applied
         // position.

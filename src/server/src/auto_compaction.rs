@@ -64,7 +64,8 @@ impl History for Arc<Member> {
     }
 
     fn leads(&self) -> bool {
-        self.node.leader() == Some(self.id.0)
+        // A standby compacts when its source does.
+        self.node.leader() == Some(self.id.0) && !self.store.is_v3_standby()
     }
 
     async fn compact(&self, revision: i64) -> Result<(), Status> {

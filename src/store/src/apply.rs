@@ -33,6 +33,7 @@ use crate::mvcc::SLICE_KEYS;
 #[cfg(feature = "planted")]
 use crate::planted_bugs::{self, Bug};
 use crate::state::compaction_progress::Progress;
+use crate::state::journal::Position;
 use crate::state::load::{RAFT_MEMBERSHIP_RECORD, Restored};
 use crate::state::receive_snapshot::Received;
 use crate::state::{Root, Shared};
@@ -269,6 +270,14 @@ impl Writer {
         if planted_bugs::is(Bug::AppliedOutsideCommit) {
             self.push_without_revision(entry, Vec::new(), Vec::new())?;
         }
+        // Held across the push, so that a new feed finds this entry either in the backend or in its journal.
+        let mut journals = shared.journals.lock();
+        let position = Position {
+            applied_index: entry.index,
+            revision: done.revision,
+            compacted: done.compacted,
+        };
+        let copied = journals.records_to_copy(&done.system);
         shared.backend.push(Change {
             applied: entry,
             revision: done.revision,
@@ -280,6 +289,8 @@ impl Writer {
                 .then(|| shared.tables.read().origins.passed(origin.member))
                 .flatten(),
         })?;
+        journals.append(position, &copied);
+        drop(journals);
         self.applied = Some(entry);
         if shared.users() != users_before {
             // Before anything new can be read, so that no watcher gets what its user may not see by now.
@@ -287,8 +298,13 @@ impl Writer {
         }
         // Readers see the new revision only now, when its rows are in the backend.
         shared.publish(done.revision, entry.index);
-        if !done.batches.is_empty() {
+        if done.unpublished.v3 {
+            self.sink.replaced();
+        } else if !done.batches.is_empty() {
             self.sink.publish(done.batches);
+        }
+        if done.unpublished.v2 {
+            self.sink.replaced_v2();
         }
         if !done.v2.is_empty() {
             self.sink.publish_v2(done.v2);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub use self::class::{
     AUTH_KNOWN, COPIES_SENT, DOWNGRADES_KNOWN, Effect, FIRST_LEVEL, FOUNDERS_KNOWN, LEAVES_GRANTED, LEVEL_MAX, Op,
-    TOKENS_BOUND, V2_KNOWN, level_of,
+    STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
 };
 pub use self::principal::Principal;
 use crate::tables::v2;
@@ -52,6 +52,8 @@ pub enum Reply {
     Alarm(Option<pb::AlarmMember>),
     /// The event of a write to a v2 key, or its error.
     V2(wire::v2_write::Kind, Result<Arc<v2::event::Event>, v2::event::Error>),
+    /// A standby of v3 data has become an ordinary cluster, so its leases begin to expire.
+    Promoted,
     /// For commands without a response: lease checkpoints, the cluster's first entry, a stale revocation, downgrades,
     /// changes of users and roles.
     Done,
@@ -175,7 +177,11 @@ fn decode_one(mut command: Bytes, at: usize) -> Result<Command, DecodeError> {
     }
     let one = wire::Command::decode(command).map_err(|source| DecodeError::Command { at, source })?;
     match one.kind {
-        None | Some(Command::AuthWrite(wire::AuthWrite { change: None })) => Err(DecodeError::UnknownKind { at }),
+        None
+        | Some(
+            Command::AuthWrite(wire::AuthWrite { change: None })
+            | Command::Replicate(wire::Replicate { step: None, .. }),
+        ) => Err(DecodeError::UnknownKind { at }),
         Some(command) => Ok(command),
     }
 }

@@ -48,6 +48,8 @@ pub trait EventSink: Send {
     /// A snapshot has replaced the store, and readers see the new one. Events published before are void, and no event
     /// is published for the revisions that the snapshot skipped. Watchers must read history instead.
     fn replaced(&self);
+    /// Keys of the v2 API have changed without published changes. Waiting clients must read history instead.
+    fn replaced_v2(&self) {}
     /// A snapshot has replaced the file, but only a new process has the memory to load it.
     fn needs_restart(&self) {}
 }

@@ -18,6 +18,7 @@
 //! * [`load`] — loads the state of a file;
 //! * [`new_file`] — the one file that may be written beside the current one;
 //! * [`receive_snapshot`] — receives a snapshot into such a file; [`snapshot_index`] builds its index meanwhile;
+//! * [`journal`] — the changes of tables that feeds have yet to read;
 //! * [`footprint`] — how much memory the state takes;
 //! * [`hash_kv`] — hashes of compacted revisions, to compare members by;
 //! * [`compaction_progress`] — how far the removal of compacted rows is, and who waits for it.
@@ -25,6 +26,7 @@
 pub(crate) mod compaction_progress;
 pub(crate) mod footprint;
 pub(crate) mod hash_kv;
+pub(crate) mod journal;
 pub(crate) mod load;
 pub(crate) mod new_file;
 pub(crate) mod receive_snapshot;
@@ -34,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::backend::disk::Location;
 use crate::backend::{self, Applied, Backend};
@@ -47,6 +49,7 @@ use crate::tables::v2::Tree;
 
 use self::compaction_progress::Compaction;
 use self::hash_kv::Hashes;
+use self::journal::Journals;
 use self::new_file::NewFileState;
 
 #[derive(Clone)]
@@ -97,6 +100,7 @@ pub(crate) struct Shared {
     pub values: ValueCache,
     pub reads: Arc<OpenReads>,
     pub hashes: Hashes,
+    pub journals: Mutex<Journals>,
     pub footprint: footprint::Gauges,
     /// The learners in `tables`, readable without the lock, because every client request checks them.
     pub learners: ArcSwap<Vec<u64>>,

@@ -3,6 +3,7 @@
 
 mod contents;
 mod defragment;
+mod feed;
 mod history;
 mod memory_demand;
 mod memory_reservation;
@@ -18,10 +19,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
+use quorate_types::proto::quorate::Standby;
 use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
 use crate::backend::{self, Applied, Durable, Sizes};
-use crate::command::Principal;
+use crate::command::{Principal, STANDBYS_KNOWN};
 use crate::error::Error;
 use crate::state::hash_kv::HashKv;
 use crate::state::receive_snapshot::Incoming;
@@ -34,6 +36,7 @@ use crate::tables::members::MemberStatus;
 use crate::tables::v2::Tree;
 
 pub use self::contents::{Contents, StoredVersion};
+pub use self::feed::{FEED_PART_BYTES, Feed, FeedSink, FeedStart};
 pub use self::memory_demand::MemoryDemand;
 pub use self::memory_reservation::{Reservation, ReservedMemory};
 pub use self::range_result::{Piece, RangeResult};
@@ -177,6 +180,28 @@ impl Store {
     /// Whether the batch was applied, or can never be applied because a newer batch of its member was.
     pub fn has_passed(&self, origin: Origin) -> bool {
         self.root.current.load().tables.read().origins.has_passed(origin)
+    }
+
+    /// `None` if the cluster has never been a standby.
+    pub fn standby(&self) -> Option<Standby> {
+        self.root.current.load().tables.read().standby.record()
+    }
+
+    /// Whether the v3 keys and leases are a copy of another cluster's, so that they neither change nor expire here.
+    pub fn is_v3_standby(&self) -> bool {
+        let shared = self.root.current.load();
+        // Saves the lock in all clusters that have never been a standby.
+        shared.level.load(Ordering::Acquire) >= STANDBYS_KNOWN
+            && shared
+                .tables
+                .read()
+                .standby
+                .source()
+                .is_some_and(|source| source.has_v3)
+    }
+
+    pub fn has_leases(&self) -> bool {
+        !self.root.current.load().tables.read().leases.is_empty()
     }
 
     /// By member, then kind.

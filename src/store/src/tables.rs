@@ -1,5 +1,5 @@
-//! Replicated state beside the keys of v3: leases, members, alarms, users and roles, origins of batches. It is small,
-//! so all of it is kept in memory. It is stored as system records. The keys of the v2 API, in [`v2`], have a lock of
+//! Replicated state beside the keys of v3: leases, members, alarms, users and roles, origins of batches, the standby. It is
+//! small, so all of it is kept in memory. It is stored as system records. The keys of the v2 API, in [`v2`], have a lock of
 //! their own, because reading many of them takes long.
 
 pub mod alarms;
@@ -7,6 +7,7 @@ pub mod auth;
 pub mod batch_dedup;
 pub mod leases;
 pub mod members;
+pub mod standby;
 pub mod v2;
 
 use crate::backend::{self, SystemTable};
@@ -17,6 +18,7 @@ use self::auth::Auth;
 use self::batch_dedup::Origins;
 use self::leases::Leases;
 use self::members::Members;
+use self::standby::StandbyState;
 
 /// Receives the name and the value of each record.
 type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
@@ -30,6 +32,7 @@ pub(crate) struct Tables {
     /// The memory of `auth`.
     pub auth_bytes: usize,
     pub origins: Origins,
+    pub standby: StandbyState,
 }
 
 impl Tables {
@@ -51,6 +54,7 @@ impl Tables {
         ] {
             scan(table, &mut |name, value| {
                 let read = match table {
+                    SystemTable::Cluster if name.starts_with(standby::RECORD) => tables.standby.restore(name, value),
                     SystemTable::Lease => tables.leases.restore(name, value),
                     SystemTable::Alarm => tables.alarms.restore(name),
                     SystemTable::Origin => tables.origins.restore(name, value),

@@ -61,7 +61,7 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
     assert!(ended.status.success(), "{text}");
     assert!(text.contains("122 keys are equal in both clusters"), "{text}");
     let refused = ctl.fails(&["put", "/app/late", "1"]);
-    assert!(refused.contains("database space exceeded"), "{refused}");
+    assert!(refused.contains("corrupt cluster"), "{refused}");
     let all = |ctl: &quorate_kit::Etcdctl| ctl.ok(&["get", "--prefix", "/app/"]);
     assert_eq!(all(&ctl), all(&new_ctl));
     let printed = new_ctl.ok(&["lease", "timetolive", &lease, "--keys"]);
@@ -76,7 +76,9 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
     // Only keys of an unfinished import to the same place are deleted without being asked.
     new_ctl.ok(&["put", "quoratectl/unfinished-import", "/elsewhere/"]);
     let again = ["import", &from, &to, "--prefix=/app/"];
+    new_ctl.ok(&["put", "/app/changed", "by a client"]);
     assert!(fails(&again).contains("the new cluster has 122 keys there already"));
+    new_ctl.ok(&["put", "/app/changed", "29"]);
     new_ctl.ok(&["put", "quoratectl/unfinished-import", "/app/"]);
     assert!(ok(&again).contains("122 keys are equal"));
 }
@@ -114,7 +116,8 @@ fn keys_of_the_v2_api_are_copied_to_both_apis() {
     let there = format!("--endpoints={}", new.config.client_url());
     let listed = ok(&["v2", &there, "ls", "-r", "-p", "--sort"]);
     assert_eq!(listed, "/a\n/d/\n/d/b\n/d/c\n/empty/\n/t/\n/t/e\n");
-    assert!(fails(&["import", &from, &to, "--v2"]).contains("keys there already"));
     ok(&["v2", &there, "set", "/extra", "1"]);
+    ok(&["v2", &v2, "set", "/a", "1"]);
+    assert!(fails(&["import", &from, &to, "--v2"]).contains("keys there already"));
     assert!(ok(&["import", &from, &to, "--v2", "--replace"]).contains("5 keys are equal"));
 }

@@ -86,6 +86,9 @@ fn a_repeated_import_deletes_only_what_the_interrupted_one_wrote() {
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
     v3(&old, "put gone 1");
+    // With a history of its own, the destination gets an inexact import and keeps accepting writes.
+    v3(&new, "put own 1");
+    v3(&new, "del own");
     let line = import(&old, &new, "");
     let first = Following::start(&dir, &line);
     v3(&new, "put during paid");
@@ -282,7 +285,8 @@ fn snapshot_commands_name_v2_data_and_corruption() {
         v3(node, "put k precious");
         assert!(!v3(node, &format!("snapshot save {file}")).contains("v2 data"));
         v2(node, "set /a 1");
-        assert!(v3(node, &format!("snapshot save {file}")).contains("v2 data"));
+        let is_named = v3(node, &format!("snapshot save {file}")).contains("v2 data");
+        assert_eq!(is_named, node.config.binary.is_34(), "only etcd leaves them out");
     }
     let status = ["snapshot", "status", file];
     assert!(!ok(&status).contains("warning"));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use quorate_client::Client;
-use quorate_etcdfile::snapshot::check_hash;
+use quorate_client::{Client, Code};
+use quorate_etcdfile::snapshot::StreamCheck;
 use quorate_types::proto::etcdserverpb::{SnapshotRequest, StatusRequest};
+use quorate_types::proto::quorate::ReplicationStatusRequest;
 
 use super::{CommandResult, Failure, GlobalFlags, INTERRUPTED, Session};
 use crate::atomic_file::sync_dir;
@@ -33,7 +34,7 @@ const V2_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub enum Snapshot {
-    /// Write the database of one member to a file
+    /// Write the database of one member to a file, or with `-` to standard output
     Save { file: Vec<OsString> },
 }
 
@@ -58,19 +59,34 @@ impl Snapshot {
         let limit = session.global.given_command_timeout()?.unwrap_or(SAVE_TIMEOUT);
         let client = session.global.client_for(endpoints)?.within(limit);
         let file = Path::new(file);
-        let saved = tokio::time::timeout(limit, save(&client, file)).await;
-        let saved = saved.unwrap_or_else(|_| Err(client.timeout_error().message().to_owned()));
+        let is_piped = file == Path::new("-");
+        let saved = tokio::time::timeout(limit, async {
+            match is_piped {
+                true => receive(&client, session.out).await,
+                false => save(&client, file).await,
+            }
+        });
+        let saved = saved
+            .await
+            .unwrap_or_else(|_| Err(client.timeout_error().message().to_owned()));
         let version = saved.map_err(|text| Failure::new(INTERRUPTED, text))?;
-        writeln!(session.out, "Snapshot saved at {}", file.display())?;
-        if !version.is_empty() {
-            writeln!(session.out, "Server version {version}")?;
+        if !is_piped {
+            writeln!(session.out, "Snapshot saved at {}", file.display())?;
+            if !version.is_empty() {
+                writeln!(session.out, "Server version {version}")?;
+            }
         }
-        let probed = tokio::time::timeout(V2_TIMEOUT, has_v2_data(session.global, &version)).await;
-        if let Ok(Some(has)) = probed {
+        let probe = async {
+            // The snapshots of members with this service have their v2 data.
+            let status = client.send(ReplicationStatusRequest {}).await;
+            status.err().filter(|status| status.code() == Code::Unimplemented)?;
+            has_v2_data(session.global).await
+        };
+        if let Ok(Some(has)) = tokio::time::timeout(V2_TIMEOUT, probe).await {
             writeln!(
                 session.err,
-                "warning: this member {has} v2 data, which no snapshot contains. `quoratectl v2 backup --with-v3` copies \
-                 them from a stopped member"
+                "warning: this member {has} v2 data, which only snapshots of Quorate 0.3 or later contain. `quoratectl v2 \
+                 backup --with-v3` copies them from a stopped member"
             )?;
         }
         Ok(())
@@ -110,19 +126,11 @@ async fn most_recent(settings: &GlobalFlags, endpoints: &[String]) -> Result<Str
 }
 
 /// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.
-async fn has_v2_data(settings: &GlobalFlags, storage_version: &str) -> Option<&'static str> {
+pub async fn has_v2_data(settings: &GlobalFlags) -> Option<&'static str> {
     let client = v2::Client::of(settings).await.ok()?;
-    // Only Quorate has both a storage version and the v2 API. Its index tells, without a listing and for hidden keys,
-    // too.
-    let key = if storage_version.is_empty() {
-        "/"
-    } else {
-        "/_quoratectl-probe"
-    };
-    match client.send(http::Method::GET, &path(key, &[]), v2::Body::None).await {
+    match client.send(http::Method::GET, &path("/", &[]), v2::Body::None).await {
         Ok(response) => (!parse_response(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
         Err(error) if error.is_unauthorized() => Some("may have"),
-        Err(v2::Error::Key(missing)) if missing.index > 0 => Some("has"),
         Err(_) => None,
     }
 }
@@ -146,24 +154,25 @@ pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
     let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
     let shown = path.display();
     let mut out = opened.map_err(|error| format!("could not open {shown} (open {shown}: {})", go_text(&error)))?;
-    let part = PartialFile(path.clone());
+    let _part = PartialFile(path.clone());
     let version = receive(client, &mut out).await?;
     out.sync_all()
         .map_err(|error| format!("could not fsync snapshot: {}", go_text(&error)))?;
-    check_hash(&part.0).map_err(|error| format!("the snapshot was corrupted in transit: {error}"))?;
     let renamed = fs::rename(&path, file).and_then(|()| sync_dir(file));
     renamed.map_err(|error| format!("could not rename {shown} to {} ({})", file.display(), go_text(&error)))?;
     Ok(version)
 }
 
-async fn receive(client: &Client, out: &mut File) -> Result<String, String> {
+/// Fails after the last byte if the snapshot is incomplete or corrupt.
+async fn receive(client: &Client, out: &mut dyn Write) -> Result<String, String> {
     let text = |status: quorate_client::Status| status.message().to_owned();
     let mut parts = client.stream(SnapshotRequest {}).await.map_err(text)?;
     let (mut version, mut bytes) = (String::new(), 0);
-    let mut bar = None;
+    let (mut bar, mut check) = (None, StreamCheck::default());
     while let Some(part) = parts.message().await.map_err(text)? {
         out.write_all(&part.blob)
             .map_err(|error| format!("could not write snapshot: {}", go_text(&error)))?;
+        check.update(&part.blob);
         bytes += part.blob.len() as u64;
         bar.get_or_insert_with(|| progress::of_bytes(bytes + part.remaining_bytes))
             .set_position(bytes);
@@ -174,8 +183,13 @@ async fn receive(client: &Client, out: &mut File) -> Result<String, String> {
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
-    match bytes % SECTOR_BYTES == HASH_BYTES {
-        true => Ok(version),
-        false => Err(format!("sha256 checksum not found [bytes: {bytes}]")),
+    if bytes % SECTOR_BYTES != HASH_BYTES {
+        return Err(format!("sha256 checksum not found [bytes: {bytes}]"));
     }
+    out.flush()
+        .map_err(|error| format!("could not write snapshot: {}", go_text(&error)))?;
+    check
+        .finish()
+        .map_err(|error| format!("the snapshot was corrupted in transit: {error}"))?;
+    Ok(version)
 }

@@ -19,7 +19,7 @@ const UNUSED: [&str; 7] = [
     "max_recv_bytes",
 ];
 /// Those that the client of the v2 API does not use.
-const UNUSED_BY_V2: [&str; 4] = ["dial_timeout", "command_timeout", "auth_jwt_token", "all_members"];
+const UNUSED_BY_V2: [&str; 2] = ["auth_jwt_token", "all_members"];
 
 /// The ids of the flags on the command line. It has no flags of its own.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl GivenFlags {
         }
         let is_unused = |id: &str| match id {
             "v2" => live.v2_to_v3,
-            "from_password" => live.from_user.is_none(),
+            "from_password" => live.source.from_user.is_none(),
             _ => UNUSED.contains(&id) || (live.v2 && !live.v2_to_v3 && UNUSED_BY_V2.contains(&id)),
         };
         for flag in self.flags(is_unused) {

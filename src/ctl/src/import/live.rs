@@ -1,36 +1,38 @@
-//! From one running cluster to another, over the v3 API.
+//! The inexact import over the v3 API: the current values, in the order of their creation.
 //!
 //! ```text
-//! copy all keys as of one revision ─► follow the changes ─► last changes ─► leases ─► compare
-//!                                     └ with --follow, until Ctrl-C
+//! bump ─► copy all keys as of one revision ─► follow the changes ─► last changes ─► compare ─► leases
+//!                                             └ with --follow, until Ctrl-C
 //! ```
 //!
 //! Keys get their leases at the end, because no client renews them in the new cluster until then.
 
+mod creation_order;
+mod leases;
 mod preflight;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use quorate_client::{Client, Status, StatusExt, Watch};
-use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_client::{Client, Status, Watch};
+use quorate_stream::fence;
+use quorate_stream::plan::SAME_CLUSTER;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::quorate::Bump;
 use tokio::time::{Instant, timeout};
 
 use self::preflight::Preflight;
-use super::{Difference, LiveFlags, SAME_CLUSTER};
+use super::{Difference, LiveFlags, PATIENCE, QUIET_TIME, QUIET_TIMEOUT, bump};
 use crate::Output;
-use crate::etcdctl::{Failure, GlobalFlags};
+use crate::etcdctl::GlobalFlags;
 use crate::key_copier::claim::{self, is_marker, marker_key};
 use crate::key_copier::{Copier, Pages, range_of};
-use crate::progress::{self, note};
+use crate::progress::note;
 use crate::signals::StopSignal;
+use crate::source_flags::client;
 
-/// How long the new cluster may have no leader.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a request may take. Large responses need time on slow links.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The new cluster's revision becomes this much higher than the old one's, which may still grow during the import.
+const BUMP: i64 = 1_000_000_000;
 /// How often the progress is reported while changes are followed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// After this time without an event or a response, there is nothing more to follow. etcd 3.3 does not tell the
@@ -43,25 +45,21 @@ pub fn text(status: Status) -> anyhow::Error {
     anyhow!("{}", status.message())
 }
 
-async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
-    let client = async {
-        let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIMEOUT);
-        Ok(settings.client().await?.within(timeout + settings.dial_timeout()?))
-    };
-    let client: Result<_, Failure> = client.await;
-    client
-        .map_err(|failure| anyhow!(failure.text))
-        .with_context(|| format!("connect to the {whose} cluster"))
-}
-
-pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFlags, output: &mut Output) -> Result<()> {
+/// `reason`: why the import cannot be exact.
+pub async fn run(
+    live: &LiveFlags,
+    source: &GlobalFlags,
+    destination: &GlobalFlags,
+    reason: &str,
+    output: &mut Output,
+) -> Result<()> {
     let mut copy = Copier {
         from: client(source, "old").await?,
         to: client(destination, "new").await?,
         prefix: live.prefix.clone().into_bytes(),
         new_prefix: live.new_prefix().to_owned().into_bytes(),
         ops_max: OPS_MAX,
-        retry_timeout: RETRY_TIMEOUT,
+        retry_timeout: PATIENCE,
         claim: None,
     };
     reject_same_cluster(&copy).await?;
@@ -72,20 +70,37 @@ pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFla
             preflight.old_keys, preflight.claim.old_revision
         ));
         live.preview(preflight.new_keys, preflight.obstacle(&copy, live).await?, output);
+    } else if preflight.is_done(&copy, live).await? {
+        if live.stop_writes {
+            stop_writes(&copy.from).await?;
+        }
+        compare(&copy, 0).await?.report(output)?;
+        output.line("nothing was copied");
+        return Ok(());
     } else {
+        let revision = preflight.claim.old_revision.saturating_add(BUMP);
         copy.claim = Some(preflight.clear_destination(&copy, live).await?.into());
-        transfer(&copy, live).await?.report(output)?;
+        // Before the first key, so that no new revision equals one that a client remembers.
+        match bump(destination, Bump { revision, v2_index: 0 }).await? {
+            Ok(()) => output.line(format_args!(
+                "moved the new cluster past revision {revision} and marked its history as compacted, so that watchers read again"
+            )),
+            Err(why) => output.warn(format_args!(
+                "the revision could not be moved past the old cluster's, because {why}: restart all clients"
+            )),
+        }
+        transfer(&copy, live, output).await?.report(output)?;
         delete_key(&copy, marker_key(&copy.new_prefix)).await?;
     }
-    warn_of_omissions(&copy, output).await;
+    warn_of_omissions(&copy, reason, output).await;
     Ok(())
 }
 
-async fn warn_of_omissions(copy: &Copier, output: &mut Output) {
-    output.warn(
-        "not copied: revisions and history, leases without keys, users and roles, and v2 keys (see --v2). `import \
-         --data-dir` takes them all",
-    );
+async fn warn_of_omissions(copy: &Copier, reason: &str, output: &mut Output) {
+    output.warn(format_args!(
+        "the import is not exact, because {reason}. It keeps the values, the order of creation and the leases. Not copied: \
+         revisions, versions and history, users and roles, and v2 keys (see --v2)"
+    ));
     // etcd 3.4 does not tell whether authentication is on.
     let has_users = match copy.from.send(AuthUserListRequest {}).await {
         Ok(list) => !list.users.is_empty(),
@@ -105,16 +120,8 @@ async fn warn_of_omissions(copy: &Copier, output: &mut Output) {
 }
 
 /// Copies keys, changes and leases into an empty destination, and compares the clusters.
-async fn transfer(copy: &Copier, live: &LiveFlags) -> Result<Difference> {
-    let mut bar = None;
-    let copied = copy.all(|done, total| {
-        let bar = bar.get_or_insert_with(|| progress::of_steps(total, "keys"));
-        bar.set_position(done);
-    });
-    let revision = copied.await.map_err(text).context("copy the keys")?;
-    if let Some(bar) = bar {
-        bar.finish_and_clear();
-    }
+async fn transfer(copy: &Copier, live: &LiveFlags, output: &mut Output) -> Result<Difference> {
+    let revision = creation_order::copy(copy, output).await.context("copy the keys")?;
     note(format_args!("copied the keys of revision {revision}"));
 
     let mut stream = ChangeStream::new(copy, revision).await?;
@@ -137,20 +144,50 @@ async fn transfer(copy: &Copier, live: &LiveFlags) -> Result<Difference> {
         }
     }
     if live.stop_writes {
-        stop_writes(&copy.from)
-            .await
-            .context("stop writes to the old cluster")?;
-        note(format_args!(
-            "the old cluster refuses writes now; `etcdctl alarm disarm` there allows them again"
-        ));
+        stop_writes(&copy.from).await?;
     }
-    stream.reach(newest(copy).await?).await?;
-    let leased = copy_leases(copy).await.context("copy the leases")?;
+    let finished = finish(&mut stream, live).await;
+    if live.stop_writes
+        && !finished.as_ref().is_ok_and(|found| found.count == 0)
+        && fence::lift(&copy.from).await.is_ok()
+    {
+        note(format_args!("the old cluster accepts writes again"));
+    }
+    finished
+}
+
+async fn finish(stream: &mut ChangeStream<'_>, live: &LiveFlags) -> Result<Difference> {
+    let (copy, deadline) = (stream.copy, Instant::now() + QUIET_TIMEOUT);
+    let found = loop {
+        stream.reach(newest(copy).await?).await?;
+        let (changes, quiet_until) = (stream.changes, Instant::now() + QUIET_TIME);
+        let found = compare(copy, stream.at).await.context("compare the clusters")?;
+        if !live.stop_writes {
+            tokio::time::sleep_until(quiet_until).await;
+            stream.reach(newest(copy).await?).await?;
+        }
+        if stream.changes == changes {
+            break found;
+        }
+        if Instant::now() > deadline {
+            bail!("the old cluster keeps changing: stop its clients or add --stop-writes, and run this command again");
+        }
+    };
+    let leased = leases::copy(copy, stream.at).await.context("copy the leases")?;
     note(format_args!(
         "copied {} changes up to revision {}, and {leased} leases",
         stream.changes, stream.at
     ));
-    compare(copy, stream.at).await.context("compare the clusters")
+    Ok(found)
+}
+
+async fn stop_writes(client: &Client) -> Result<()> {
+    fence::raise(client)
+        .await
+        .map_err(text)
+        .context("stop writes to the old cluster")?;
+    note(format_args!("{}", fence::ANNOUNCEMENT));
+    Ok(())
 }
 
 async fn delete_key(copy: &Copier, key: bytes::Bytes) -> Result<()> {
@@ -259,69 +296,6 @@ impl<'a> ChangeStream<'a> {
         }
         Ok(())
     }
-}
-
-/// Lets each member of the old cluster raise the alarm NOSPACE, which refuses everything but deletions.
-async fn stop_writes(client: &Client) -> Result<()> {
-    let members = client
-        .send(MemberListRequest { linearizable: true })
-        .await
-        .map_err(text)?;
-    for member in members.members {
-        let request = AlarmRequest {
-            action: AlarmAction::Activate as i32,
-            member_id: member.id,
-            alarm: AlarmType::Nospace as i32,
-        };
-        client.send(request).await.map_err(text)?;
-    }
-    Ok(())
-}
-
-/// Grants the leases of the copied keys with their ids, and attaches the keys. Each begins anew, so that no key expires
-/// early.
-async fn copy_leases(copy: &Copier) -> Result<usize> {
-    let listed = copy.from.send(LeaseLeasesRequest {}).await.map_err(text)?;
-    let mut count = 0;
-    for lease in listed.leases {
-        let request = LeaseTimeToLiveRequest {
-            id: lease.id,
-            keys: true,
-        };
-        let lease = copy.from.send(request).await.map_err(text)?;
-        let keys = lease.keys.iter().filter(|key| key.starts_with(&copy.prefix));
-        let puts = keys.map(|key| PutRequest {
-            key: copy.renamed(key).into(),
-            lease: lease.id,
-            ignore_value: true,
-            ..Default::default()
-        });
-        let puts: Vec<_> = puts.collect();
-        if puts.is_empty() || lease.ttl <= 0 {
-            continue;
-        }
-        let grant = LeaseGrantRequest {
-            ttl: lease.granted_ttl,
-            id: lease.id,
-        };
-        match copy.to.send(grant).await {
-            Ok(_) => {}
-            // An earlier import may have granted it.
-            Err(status) if status.is(quorate_types::Error::LeaseExists) => {}
-            Err(status) => return Err(text(status)),
-        }
-        for put in puts {
-            // A key that was deleted meanwhile is no fault.
-            match copy.write(vec![Request::RequestPut(put)]).await {
-                Err(status) if !status.is(quorate_types::Error::KeyNotFound) => {
-                    return Err(text(status));
-                }
-                _ => {}
-            }
-        }
-        count += 1;
-    }
-    Ok(count)
 }
 
 /// Compares all keys with their values: those of the old cluster at the revision up to which they are copied, and those

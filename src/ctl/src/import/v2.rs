@@ -1,37 +1,45 @@
-//! The keys of the v2 API, to another cluster's v2 API, or to its v3 API.
+//! The inexact import of v2 keys: to another cluster's v2 API, or to its v3 API. [`listing`] serves the exact one.
 //!
 //! The server lists no hidden keys (those with a name that begins with `_`), so they are not copied, unless --prefix
 //! names them.
 
+mod listing;
 mod target;
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail};
 use http::Method;
-use tokio::time::{Duration, timeout};
+use quorate_stream::Reporter;
+use quorate_stream::plan::SAME_CLUSTER;
+use quorate_types::proto::quorate::Bump;
+use tokio::time::{Duration, Instant, sleep};
 
+pub use self::listing::source;
 use self::target::{Destination, Target};
-use super::{Difference, LiveFlags, SAME_CLUSTER, occupied};
+use super::{Difference, LiveFlags, QUIET_TIME, QUIET_TIMEOUT, bump, occupied};
 use crate::Output;
 use crate::etcdctl::GlobalFlags;
-use crate::progress::{self, note};
+use crate::progress::{Console, note};
 use crate::signals::StopSignal;
 use crate::v2::client::{Body, Client, Error};
 use crate::v2::keys::{Node, parse_response, path};
 
-/// How long the last changes may take to come.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Between two listings. A watch would miss the refreshes of TTLs, and fall behind a busy server.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-const LEFT_OUT: &str = "not copied: hidden keys (names that begin with _), which no server lists, indexes, users and \
-                        roles, and v3 keys. `import --data-dir` takes them all";
+pub const UNREADABLE: &str = "not copied: hidden keys (names that begin with _) and the users of the v2 API, which the \
+                              old cluster does not list. `import --data-dir` takes them";
 
-/// A key or an empty directory of the old cluster.
+/// A key or a directory of the old cluster.
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     value: Option<String>,
-    /// Seconds; of the directory above it, if that expires first.
+    /// Seconds.
     ttl: Option<i64>,
+    /// Changes with each write or refresh: the index, and when it expires.
+    version: (u64, Option<String>),
+    has_children: bool,
 }
 
 type Entries = BTreeMap<String, Entry>;
@@ -44,22 +52,28 @@ async fn v2_client(settings: &GlobalFlags) -> Result<Client> {
     Client::of(settings).await.map_err(|failure| anyhow!(failure.text))
 }
 
-/// Collects all keys below a node. Of directories, only empty ones and those with a TTL count by themselves.
-fn collect(node: &Node, ttl: Option<i64>, entries: &mut Entries) {
-    let own = (node.ttl > 0).then_some(node.ttl);
-    let ttl = ttl.into_iter().chain(own).min();
+/// Collects a node and all below it. `inherits`: a key gets the TTL of a directory above it if that expires first,
+/// because v3 has no directories. `above` has that TTL and its end.
+fn collect(node: &Node, inherits: bool, above: Option<(i64, &String)>, entries: &mut Entries) {
+    let own = node.expiration.as_ref().map(|end| (node.ttl.max(1), end));
+    let expiry = above.into_iter().chain(own).min();
     let children = node.nodes.as_deref().unwrap_or_default();
-    if !node.dir || children.is_empty() {
-        let value = (!node.dir).then(|| node.value.clone());
-        if !node.key.is_empty() && node.key != "/" {
-            entries.insert(node.key.clone(), Entry { value, ttl });
-        }
+    if !node.key.is_empty() && node.key != "/" {
+        let entry = Entry {
+            value: (!node.dir).then(|| node.value.clone()),
+            ttl: expiry.map(|(ttl, _)| ttl),
+            version: (node.modified_index, expiry.map(|(_, end)| end.clone())),
+            has_children: !children.is_empty(),
+        };
+        entries.insert(node.key.clone(), entry);
     }
-    children.iter().for_each(|child| collect(child, ttl, entries));
+    for child in children {
+        collect(child, inherits, expiry.filter(|_| inherits), entries);
+    }
 }
 
-/// All keys below `prefix`, and the index of the store at that time.
-async fn all(client: &Client, prefix: &str) -> Result<(Entries, u64)> {
+/// All nodes at and below `prefix`, and the index of the store at that time.
+async fn all(client: &Client, prefix: &str, inherits: bool) -> Result<(Entries, u64)> {
     let query = [("quorum", "true".to_owned()), ("recursive", "true".to_owned())];
     let response = client.send(Method::GET, &path(prefix, &query), Body::None).await;
     let response = match response {
@@ -68,12 +82,12 @@ async fn all(client: &Client, prefix: &str) -> Result<(Entries, u64)> {
         Err(error) => return Err(v2_error(error)),
     };
     let mut entries = Entries::new();
-    collect(&response.node, None, &mut entries);
+    collect(&response.node, inherits, None, &mut entries);
     Ok((entries, response.index))
 }
 
 /// A path as the server spells it, except that the root is empty.
-fn normalized(path: &str) -> String {
+pub fn normalized(path: &str) -> String {
     let mut names = Vec::new();
     for name in path.split('/') {
         match name {
@@ -138,15 +152,19 @@ async fn reject_same_cluster(from: &Client, destination: &Destination, prefix: &
     Ok(())
 }
 
-pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFlags, output: &mut Output) -> Result<()> {
-    if live.stop_writes {
-        bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
-    }
+/// `reason`: why the import cannot be exact.
+pub async fn run(
+    live: &LiveFlags,
+    source: &GlobalFlags,
+    settings: &GlobalFlags,
+    reason: &str,
+    output: &mut Output,
+) -> Result<()> {
     let from = v2_client(source).await.context("connect to the old cluster")?;
     let destination = match live.v2_to_v3 {
-        true => Destination::V3(destination.client().await.map_err(|failure| anyhow!(failure.text))?),
+        true => Destination::V3(settings.client().await.map_err(|failure| anyhow!(failure.text))?),
         false => Destination::V2(Box::new(
-            v2_client(destination).await.context("connect to the new cluster")?,
+            v2_client(settings).await.context("connect to the new cluster")?,
         )),
     };
     let prefix = &normalized(&live.prefix);
@@ -154,9 +172,12 @@ pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFla
         Some(given) if live.v2_to_v3 => given.trim_end_matches('/').to_owned(),
         _ => normalized(live.new_prefix()),
     };
-    let (entries, index) = all(&from, prefix).await.context("read the old cluster")?;
-    let mut target = Target::new(destination, prefix, new_prefix, live.replace);
+    let (entries, index) = all(&from, prefix, live.v2_to_v3)
+        .await
+        .context("read the old cluster")?;
+    let target = Target::new(destination, prefix, new_prefix, live.replace);
     let present = target.entries().await.context("read the new cluster");
+    let inexact = format!("the import is not exact, because {reason}. The keys get new indexes");
     if live.dry_run {
         list(&entries, &target, output);
         match present.map(|present| present.len()) {
@@ -167,14 +188,21 @@ pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFla
             ),
             Err(error) => live.preview(0, Some(format!("{error:#}")), output),
         }
-        output.warn(LEFT_OUT);
+        output.warn(inexact);
+        output.warn(UNREADABLE);
         return Ok(());
     }
     let present = present?;
     reject_same_cluster(&from, &target.destination, prefix, new_prefix).await?;
     if !present.is_empty() {
         if !live.replace {
-            bail!(occupied(present.len()));
+            let found = compare(&entries, &target).await.context("compare the clusters")?;
+            if found.count > 0 {
+                bail!(occupied(present.len()));
+            }
+            found.report(output)?;
+            output.line("nothing was copied");
+            return Ok(());
         }
         target.validate(&entries).await.context("nothing was deleted")?;
         target
@@ -183,78 +211,124 @@ pub async fn run(live: &LiveFlags, source: &GlobalFlags, destination: &GlobalFla
             .context("delete the keys of the new cluster")?;
         note(format_args!("deleted {} keys of the new cluster", present.len()));
     }
-    let bar = progress::of_steps(entries.len() as u64, "keys");
-    for (key, entry) in &entries {
-        target.set(key, entry).await.with_context(|| format!("copy {key}"))?;
-        bar.inc(1);
+    let mut mirror = Mirror {
+        from: &from,
+        prefix,
+        inherits: live.v2_to_v3,
+        target,
+        copied: Entries::new(),
+        index,
+    };
+    mirror.copy(entries).await?;
+    note(format_args!("copied the keys of index {index}"));
+    if live.follow {
+        mirror.follow().await?;
     }
-    bar.finish_and_clear();
-    note(format_args!("copied {} keys of index {index}", entries.len()));
-    follow(live, &from, prefix, index, &mut target).await?;
-    let found = compare(&from, prefix, &target).await.context("compare the clusters")?;
-    output.warn(LEFT_OUT);
+    mirror.copy_until_quiet().await?;
+    // The name of a new entry of a queue is the index, so it must be higher than those of the copied ones.
+    let v2_index = mirror.index;
+    if !live.v2_to_v3
+        && let Err(why) = bump(settings, Bump { revision: 0, v2_index }).await?
+    {
+        output.warn(format_args!(
+            "the index could not be moved past the old cluster's, because {why}: new entries of queues may sort first"
+        ));
+    }
+    let found = compare(&mirror.copied, &mirror.target)
+        .await
+        .context("compare the clusters")?;
+    output.warn(inexact);
+    output.warn(UNREADABLE);
     found.report(output)
 }
 
 fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
-    for (key, entry) in entries {
+    for (key, entry) in entries.iter().filter(|(_, entry)| !entry.has_children) {
         let kind = entry.value.as_ref().map_or(", an empty directory", |_| "");
         let ttl = entry.ttl.map_or_else(String::new, |ttl| format!(", ends in {ttl} s"));
         output.line(format_args!("{key} -> {}{kind}{ttl}", target.renamed(key)));
     }
 }
 
-/// Copies the changes after `index`.
-async fn follow(live: &LiveFlags, from: &Client, prefix: &str, index: u64, target: &mut Target<'_>) -> Result<()> {
-    let mut next = index + 1;
-    let mut changes = 0;
-    let mut stop = StopSignal::new()?;
-    let mut is_stopping = !live.follow;
-    if live.follow {
-        note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
-    }
-    loop {
-        let query = [
-            ("recursive", "true".to_owned()),
-            ("wait", "true".to_owned()),
-            ("waitIndex", next.to_string()),
-        ];
-        let target_path = path(prefix, &query);
-        let waited = from.wait(&target_path);
-        let response = match is_stopping {
-            true => match timeout(IDLE_TIMEOUT, waited).await {
-                Ok(response) => response,
-                Err(_) => break,
-            },
-            false => tokio::select! {
-                response = waited => response,
-                () = stop.received() => {
-                    is_stopping = true;
-                    continue;
-                }
-            },
-        };
-        let response = response.map_err(v2_error).context("follow the changes")?;
-        if response.body().is_empty() {
-            continue;
-        }
-        let change = parse_response(&response).map_err(v2_error)?;
-        next = change.node.modified_index + 1;
-        target
-            .change(&change)
-            .await
-            .with_context(|| format!("copy the change of {}", change.node.key))?;
-        changes += 1;
-    }
-    note(format_args!("copied {changes} changes"));
-    Ok(())
+/// Keeps the keys of the new cluster equal to the last listing of the old one.
+struct Mirror<'a> {
+    from: &'a Client,
+    prefix: &'a str,
+    /// See [`collect`].
+    inherits: bool,
+    target: Target<'a>,
+    copied: Entries,
+    index: u64,
 }
 
-async fn compare(from: &Client, prefix: &str, target: &Target<'_>) -> Result<Difference> {
-    let (entries, _) = all(from, prefix).await?;
+impl Mirror<'_> {
+    /// Writes the difference to the last listing. Returns whether there was one.
+    async fn copy(&mut self, entries: Entries) -> Result<bool> {
+        let is_replaced = |key, old: &Entry| {
+            entries
+                .get(key)
+                .is_none_or(|new| new.value.is_some() != old.value.is_some())
+        };
+        let removed: Vec<_> = self.copied.iter().filter(|(key, old)| is_replaced(*key, old)).collect();
+        for (key, _) in &removed {
+            self.target
+                .remove(&self.target.renamed(key))
+                .await
+                .with_context(|| format!("copy the deletion of {key}"))?;
+        }
+        let is_changed = |key, new: &Entry| self.copied.get(key).is_none_or(|old| old.version != new.version);
+        let changed: Vec<_> = entries.iter().filter(|(key, new)| is_changed(*key, new)).collect();
+        let console = Console::default();
+        for (done, (key, entry)) in changed.iter().enumerate() {
+            self.target
+                .set(key, entry)
+                .await
+                .with_context(|| format!("copy {key}"))?;
+            console.progress("keys", done as u64 + 1, changed.len() as u64);
+        }
+        let has_changed = !removed.is_empty() || !changed.is_empty();
+        self.copied = entries;
+        Ok(has_changed)
+    }
+
+    async fn poll(&mut self) -> Result<bool> {
+        let (entries, index) = all(self.from, self.prefix, self.inherits)
+            .await
+            .context("follow the changes")?;
+        self.index = index;
+        self.copy(entries).await
+    }
+
+    async fn follow(&mut self) -> Result<()> {
+        let mut stop = StopSignal::new()?;
+        note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
+        loop {
+            let begun = Instant::now();
+            self.poll().await?;
+            tokio::select! {
+                () = stop.received() => return Ok(()),
+                () = sleep(POLL_INTERVAL.max(begun.elapsed())) => {}
+            }
+        }
+    }
+
+    async fn copy_until_quiet(&mut self) -> Result<()> {
+        let deadline = Instant::now() + QUIET_TIMEOUT;
+        self.poll().await?;
+        while Instant::now() < deadline {
+            sleep(QUIET_TIME).await;
+            if !self.poll().await? {
+                return Ok(());
+            }
+        }
+        bail!("the old cluster keeps changing: stop its clients, and run this command again with --replace")
+    }
+}
+
+async fn compare(entries: &Entries, target: &Target<'_>) -> Result<Difference> {
     let mut destination = target.entries().await?;
     let mut found = Difference::default();
-    for (key, entry) in &entries {
+    for (key, entry) in entries.iter().filter(|(_, entry)| !entry.has_children) {
         if matches!(target.destination, Destination::V3(_)) && entry.value.is_none() {
             continue;
         }
@@ -288,27 +362,28 @@ mod tests {
             dir: nodes.is_some(),
             value: if nodes.is_some() { "" } else { "v" }.to_owned(),
             ttl,
+            expiration: (ttl > 0).then(|| format!("in {ttl} s")),
             nodes,
             ..Node::default()
         }
     }
 
     #[test]
-    fn keys_expire_with_the_directory_above_them() {
+    fn only_v3_keys_get_the_ttl_of_the_directory_above_them() {
         let inner = vec![
             node("/d/a", 0, None),
             node("/d/b", 5, None),
             node("/d/e", 0, Some(Vec::new())),
         ];
         let tree = node("", 0, Some(vec![node("/d", 9, Some(inner)), node("/k", 0, None)]));
-        let mut entries = Entries::new();
-        collect(&tree, None, &mut entries);
-        let ttls: Vec<_> = entries.iter().map(|(key, entry)| (&key[..], entry.ttl)).collect();
-        assert_eq!(
-            ttls,
-            [("/d/a", Some(9)), ("/d/b", Some(5)), ("/d/e", Some(9)), ("/k", None)]
-        );
-        assert_eq!(entries["/d/e"].value, None);
+        let ttls = |inherits| {
+            let mut entries = Entries::new();
+            collect(&tree, inherits, None, &mut entries);
+            assert!(entries.keys().eq(["/d", "/d/a", "/d/b", "/d/e", "/k"]));
+            entries.values().map(|entry| entry.ttl).collect::<Vec<_>>()
+        };
+        assert_eq!(ttls(true), [Some(9), Some(9), Some(5), Some(9), None]);
+        assert_eq!(ttls(false), [Some(9), None, Some(5), None, None]);
     }
 
     #[test]

@@ -1,16 +1,22 @@
-//! `backup`: the data directory of a new cluster with one member, made from that of a stopped one.
+//! `backup`: the data directory of a new cluster with one member, made from that of another one.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use quorate_datadir::restore::{self, Input, Settings};
+use quorate_datadir::{Contents, DataDir, inspect};
+use quorate_types::proto::quorate::ReplicationStatusRequest;
 
-use super::{BAD_ARGS, CommandResult, Failure, Session};
+use super::{BAD_ARGS, CommandResult, Failure, GlobalFlags, Session};
+use crate::etcdctl::{self, save_snapshot};
 
-/// Copy the data of a stopped member to a new data directory, with new ids
+/// Copy the data of a member to a new data directory, with new ids
+///
+/// A member of etcd must be stopped. A running member of Quorate sends its data through --endpoints.
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// Data directory of the stopped member, of etcd or Quorate
+    /// Data directory of the member, of etcd or Quorate
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
     /// The --wal-dir of that member, if it had one
@@ -28,12 +34,28 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub fn run(self, session: Session<'_>) -> CommandResult {
-        let restored = restore::restore(&Settings {
-            input: Input::Member {
+    pub async fn run(self, session: Session<'_>) -> CommandResult {
+        let scratch = DataDir::is_in_use(&self.data_dir).then(tempfile::tempdir).transpose()?;
+        let input = match &scratch {
+            Some(scratch) => {
+                let file = scratch.path().join("snapshot.db");
+                self.download(session.global, &file).await.map_err(|error| {
+                    let data_dir = self.data_dir.display();
+                    Failure::new(BAD_ARGS, format!("a member is running with {data_dir}: {error:#}"))
+                })?;
+                Input::Snapshot {
+                    file,
+                    skip_hash_check: false,
+                    bump_revision: 0,
+                }
+            }
+            None => Input::Member {
                 data_dir: self.data_dir,
                 wal_dir: self.wal_dir,
             },
+        };
+        let restored = restore::restore(&Settings {
+            input,
             name: "default".to_owned(),
             initial_cluster: "default=http://localhost:2380".to_owned(),
             initial_cluster_token: format!("backup-{:016x}", rand::random::<u64>()),
@@ -52,5 +74,38 @@ impl Backup {
             session.err,
             "copied the data to {dir}: start a member with it"
         )?)
+    }
+
+    /// The files of a running member change while they are read, so this takes a snapshot.
+    async fn download(&self, settings: &GlobalFlags, file: &Path) -> anyhow::Result<()> {
+        let Contents::Ready(record) = inspect(&self.data_dir, self.wal_dir.as_deref())? else {
+            bail!("stop it first");
+        };
+        let client = v3_settings(settings)
+            .client()
+            .await
+            .map_err(|failure| anyhow!(failure.text))?;
+        let status = client.send(ReplicationStatusRequest {}).await;
+        let status = status.map_err(|status| anyhow!("{}. Stop it, or give its --endpoints", status.message()))?;
+        ensure!(
+            status.cluster_id == record.cluster.0,
+            "--endpoints lead to another cluster"
+        );
+        save_snapshot(&client, file)
+            .await
+            .map(drop)
+            .map_err(|text| anyhow!(text))
+    }
+}
+
+fn v3_settings(v2: &GlobalFlags) -> etcdctl::GlobalFlags {
+    let given = |flag: &Option<String>, variable| flag.clone().or_else(|| std::env::var(variable).ok());
+    etcdctl::GlobalFlags {
+        endpoints: given(&v2.endpoints, "ETCDCTL_ENDPOINTS"),
+        cacert: given(&v2.ca_file, "ETCDCTL_CA_FILE"),
+        cert: given(&v2.cert_file, "ETCDCTL_CERT_FILE"),
+        key: given(&v2.key_file, "ETCDCTL_KEY_FILE"),
+        user: given(&v2.username, "ETCDCTL_USERNAME"),
+        ..Default::default()
     }
 }

@@ -13,9 +13,15 @@ use quorate_store::tables::auth::v2::ENABLED;
 use quorate_store::{RestoredLease, Restorer, SystemTables};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
+use quorate_types::proto::quorate::{Table, TableRecord};
 
 fn is_auth_on((bucket, key, value): &(Bytes, Bytes, Bytes)) -> bool {
     schema::is_auth_on(bucket, key, value)
+}
+
+pub fn switch_auth_off(tables: &mut SystemTables) {
+    tables.auth.retain(|entry| !is_auth_on(entry));
+    tables.v2_users.retain(|record| record.name != ENABLED);
 }
 
 /// A checked file, and what must be known before its keys are read.
@@ -152,10 +158,29 @@ impl Database {
         )
     }
 
+    /// Reads the v2 data that a snapshot of Quorate has into [`Database::system_tables`].
+    pub fn read_v2(&mut self) -> anyhow::Result<()> {
+        let (mut keys, mut users) = (Table::default(), Table::default());
+        let mut visited = self.file.visited();
+        for bucket in self.file.buckets(&mut visited)? {
+            let table = match std::str::from_utf8(&bucket.name) {
+                Ok(schema::V2_KEYS) => &mut keys,
+                Ok(schema::V2_USERS) => &mut users,
+                _ => continue,
+            };
+            self.file.entries(&bucket, &mut visited, &mut |_, value| {
+                table.records.push(TableRecord::decode(value)?);
+                anyhow::Ok(())
+            })?;
+        }
+        self.system_tables
+            .set_v2(&keys, &users)
+            .context("its v2 keys are corrupt")
+    }
+
     /// From now on users do not have to log in.
     pub fn switch_auth_off(&mut self) {
-        self.system_tables.auth.retain(|entry| !is_auth_on(entry));
-        self.system_tables.v2_users.retain(|record| record.name != ENABLED);
+        switch_auth_off(&mut self.system_tables);
     }
 
     /// Leaves out keys, leases, users and roles of the v3 API.
@@ -165,11 +190,14 @@ impl Database {
         self.system_tables.auth.clear();
     }
 
-    /// Increases the revision, and marks everything up to it as compacted.
+    /// Increases the revision and the v2 index, and marks everything up to it as compacted.
     pub fn bump(&mut self, by: u64) -> anyhow::Result<()> {
         let bumped = i64::try_from(by).ok().and_then(|by| self.revision.checked_add(by));
         self.revision = bumped.context("--bump-revision is too large")?;
         self.compacted = self.revision;
+        if let Some(tree) = &mut self.system_tables.v2 {
+            tree.bump(tree.index().saturating_add(by));
+        }
         Ok(())
     }
 

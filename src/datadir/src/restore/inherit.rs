@@ -6,7 +6,7 @@ use super::{Input, Settings};
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_URL: &str = "http://localhost:2380";
 
-impl Settings {
+impl Settings<'_> {
     /// Whether a part of the new membership comes from the old member.
     pub(super) fn inherits(&self) -> bool {
         let flags = [&self.name, &self.initial_cluster, &self.initial_advertise_peer_urls];

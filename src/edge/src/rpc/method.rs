@@ -112,6 +112,9 @@ methods! {
     ElectionResign = Unary, "v3electionpb.Election", "Resign";
     LockLock = Unary, "v3lockpb.Lock", "Lock";
     LockUnlock = Unary, "v3lockpb.Lock", "Unlock";
+    ReplicationStatus = Unary, "quorate.Replication", "Status";
+    ReplicationFollow = ServerStream, "quorate.Replication", "Follow";
+    ReplicationReplicate = Unary, "quorate.Replication", "Replicate";
     ReflectionV1 = Bidi, "grpc.reflection.v1.ServerReflection", "ServerReflectionInfo";
     ReflectionV1Alpha = Bidi, "grpc.reflection.v1alpha.ServerReflection", "ServerReflectionInfo";
 }
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn every_method_is_found_by_its_path() {
-        assert_eq!(Method::ALL.len(), 54);
+        assert_eq!(Method::ALL.len(), 57);
         for (index, method) in Method::ALL.iter().enumerate() {
             assert_eq!(method.index(), index);
             assert_eq!(Method::from_path(method.path()), Some(*method));
@@ -177,6 +180,7 @@ mod tests {
                 "Snapshot",
                 "Watch",
                 "Observe",
+                "Follow",
                 "ServerReflectionInfo",
                 "ServerReflectionInfo"
             ]

@@ -185,15 +185,7 @@ impl Shared {
         if self.applied.clone().wait_for(|applied| *applied >= last).await.is_err() {
             return std::future::pending().await;
         }
-        let known = || {
-            let all = self.store.leases();
-            let known = |lease: &quorate_store::LeaseInfo| StoredLease {
-                id: lease.id.0,
-                ttl_secs: lease.ttl_secs,
-                remaining_secs: lease.remaining_secs,
-            };
-            all.iter().map(known).collect()
-        };
+        let known = || StoredLease::expiring_in(&self.store);
         self.lessor.lead(term, self.election_timeout, known);
         self.v2_clock.lead(term, self.store.v2(Tree::clock));
     }

@@ -43,7 +43,7 @@ const SERVER: &str = "server_stream";
 /// Name of a service, whether its series exist before the first call, and its methods.
 type Service = (&'static str, bool, &'static [(&'static str, &'static str)]);
 
-const SERVICES: [Service; 11] = [
+const SERVICES: [Service; 12] = [
     (
         "etcdserverpb.KV",
         true,
@@ -132,6 +132,11 @@ const SERVICES: [Service; 11] = [
             ("Observe", SERVER),
             ("Resign", UNARY),
         ],
+    ),
+    (
+        "quorate.Replication",
+        false,
+        &[("Status", UNARY), ("Follow", SERVER), ("Replicate", UNARY)],
     ),
     (
         "grpc.reflection.v1.ServerReflection",

@@ -4,7 +4,7 @@ use quorate_edge::rpc::Method;
 use quorate_types::LeaseId;
 use quorate_types::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_types::proto::grpc::{health::v1 as health, reflection::v1 as reflection};
-use quorate_types::proto::{v3electionpb as election, v3lockpb as lock};
+use quorate_types::proto::{quorate as wire, v3electionpb as election, v3lockpb as lock};
 
 use super::key_ranges::{Access, Keys, RangePermission};
 
@@ -57,6 +57,7 @@ pub fn only_reads(method: Method) -> bool {
             | Method::AuthRoleGet
             | Method::AuthRoleList
             | Method::ElectionLeader
+            | Method::ReplicationStatus
     )
 }
 
@@ -106,6 +107,9 @@ decided_by_method! {
     pb::AuthRoleGrantPermissionRequest,
     pb::AuthRoleRevokePermissionRequest,
     reflection::ServerReflectionRequest,
+    wire::ReplicationStatusRequest,
+    wire::FollowRequest,
+    wire::Replicate,
 }
 
 macro_rules! checked_step_by_step {
@@ -166,6 +170,9 @@ impl Requirement {
             | Method::MaintenanceSnapshot
             | Method::MaintenanceMoveLeader
             | Method::MaintenanceDowngrade
+            | Method::ReplicationStatus
+            | Method::ReplicationFollow
+            | Method::ReplicationReplicate
             | Method::AuthEnable
             | Method::AuthDisable
             | Method::AuthUserAdd

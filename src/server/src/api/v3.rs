@@ -13,6 +13,7 @@ mod lock;
 mod maintenance;
 mod range;
 mod reflection;
+mod replication;
 mod request_size;
 mod require_leader;
 mod snapshot;
@@ -124,6 +125,7 @@ impl rpc::Api for Services {
             Method::LeaseKeepAlive => lease::keep_alive(member, caller, incoming, outgoing).await,
             Method::KvRangeStream => range::stream(member, caller, incoming, outgoing).await,
             Method::MaintenanceSnapshot => snapshot::send(member, caller, incoming, outgoing).await,
+            Method::ReplicationFollow => replication::follow(member, caller, incoming, outgoing).await,
             Method::HealthWatch => health::watch(member, caller, incoming, outgoing).await,
             Method::ElectionObserve => election::observe(member, caller, incoming, outgoing).await,
             Method::ReflectionV1 | Method::ReflectionV1Alpha => {
@@ -193,6 +195,8 @@ async fn handle_other(
         Method::AuthRoleDelete => auth::role_delete(member, caller, message).await,
         Method::AuthRoleGrantPermission => auth::role_grant_permission(member, caller, message).await,
         Method::AuthRoleRevokePermission => auth::role_revoke_permission(member, caller, message).await,
+        Method::ReplicationStatus => replication::status(member, caller, message).await,
+        Method::ReplicationReplicate => replication::replicate(member, caller, message).await,
         Method::HealthCheck => health::check(member, caller, message),
         Method::HealthList => health::list(member, caller, message),
         other => Err(misrouted(other)),
@@ -216,7 +220,7 @@ fn serves_data(method: Method) -> bool {
     matches!(
         method.service(),
         "etcdserverpb.KV" | "etcdserverpb.Watch" | "etcdserverpb.Lease" | "v3electionpb.Election" | "v3lockpb.Lock"
-    ) || method == Method::MaintenanceSnapshot
+    ) || matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow)
 }
 
 /// The error for a stream that was called as a unary method, or the reverse. Only a bug can cause it.

@@ -53,6 +53,20 @@ pub fn write(page: &mut Page, store: Option<&Store>, quota_bytes: Option<u64>) {
         "The quota of the backend; -1 means no quota.",
         quota_bytes.map_or(-1.0, |quota| quota as f64),
     );
+    let standby = store.and_then(Store::standby).filter(|standby| !standby.is_promoted);
+    gauge(
+        "quorate_standby",
+        "1 while the cluster is a read-only copy of another one.",
+        f64::from(u8::from(standby.is_some())),
+    );
+    if let Some(standby) = standby.filter(|standby| standby.time_ms > 0) {
+        let lag_ms = jiff::Timestamp::now().as_millisecond().saturating_sub(standby.time_ms);
+        gauge(
+            "quorate_standby_lag_seconds",
+            "Time since the standby last had all of its source's writes.",
+            lag_ms.max(0) as f64 / 1000.0,
+        );
+    }
     if let Some(store) = store {
         let alarms = store.alarms();
         if !alarms.is_empty() {

@@ -54,6 +54,11 @@ impl MemoryQuota {
         self.v2_bytes
     }
 
+    /// Memory for the changes that one change stream has yet to send.
+    pub fn journal_bytes(&self) -> usize {
+        (self.state_bytes / 8).clamp(4 << 20, 64 << 20)
+    }
+
     /// Memory that the state and the running deletions may take together. It is more than the quota, so that a full
     /// member can delete.
     fn ceiling(&self) -> usize {

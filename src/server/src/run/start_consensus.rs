@@ -369,6 +369,10 @@ impl EventSink for EventPublisher {
         }
     }
 
+    fn replaced_v2(&self) {
+        self.keys.replaced();
+    }
+
     fn replaced(&self) {
         self.keys.replaced();
         if let Some(hub) = self.hub.get() {

@@ -2,6 +2,7 @@
 //! long commands, and collects the changes for the backend and the events for watchers.
 
 mod kv;
+mod standby;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,6 +51,14 @@ pub(super) struct Step<'s> {
     unread: Option<Error>,
     compactions: Vec<Compaction>,
     view: Option<View>,
+    unpublished: Unpublished,
+}
+
+/// Changes that have no events, so that watchers have to read the history.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Unpublished {
+    pub v3: bool,
+    pub v2: bool,
 }
 
 /// A compaction command that was applied.
@@ -69,6 +78,7 @@ pub(super) struct EntryEffects {
     /// The first error in reading a value that a response needs.
     pub unread: Option<Error>,
     pub compactions: Vec<Compaction>,
+    pub unpublished: Unpublished,
 }
 
 impl<'s> Step<'s> {
@@ -93,6 +103,7 @@ impl<'s> Step<'s> {
             unread: None,
             compactions: Vec::new(),
             view: None,
+            unpublished: Unpublished::default(),
         }
     }
 
@@ -115,6 +126,7 @@ impl<'s> Step<'s> {
             fills: self.fills,
             unread: self.unread,
             compactions: self.compactions,
+            unpublished: self.unpublished,
         }
     }
 
@@ -128,7 +140,10 @@ impl<'s> Step<'s> {
         }
         let fresh = self.tables.origins.advance(origin);
         if fresh && let Some(time) = time {
-            self.v2().advance(time);
+            match self.tables.standby.source() {
+                Some(source) if source.has_v2 => self.v2().set_clock(time),
+                _ => self.v2().advance(time),
+            }
         }
         fresh
     }
@@ -164,10 +179,13 @@ impl<'s> Step<'s> {
         })
     }
 
-    /// Refuses commands whose principal no longer has permission for them, and those that a raised alarm forbids. The
-    /// module `access` of `quorate-server` decides which permissions a request needs.
+    /// Refuses commands whose principal no longer has permission for them, and those that a standby or an alarm forbids.
+    /// The module `access` of `quorate-server` decides which permissions a request needs.
     fn authorize(&mut self, principal: &Principal, command: &Command) -> Result<(), Error> {
         self.tables.authorize(principal, command)?;
+        if self.tables.standby.forbids(command) {
+            return Err(ApiError::Standby.into());
+        }
         let alarms = &self.tables.alarms;
         let corrupt = alarms.any(AlarmType::Corrupt);
         let no_space = alarms.any(AlarmType::Nospace);
@@ -259,6 +277,7 @@ impl<'s> Step<'s> {
                 self.tables.members.downgrade(downgrade.target, &mut self.system);
                 Ok(Reply::Done)
             }
+            Command::Replicate(replicate) => self.replicate(replicate),
             Command::V2Write(write) => Ok(Reply::V2(write.kind(), self.v2().run(&write))),
             Command::AuthWrite(write) => {
                 if let Some(change) = write.change {

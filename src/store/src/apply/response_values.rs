@@ -94,6 +94,7 @@ fn each_pair(reply: &mut Reply, each: &mut impl FnMut(&mut KeyValue)) {
         Reply::Compact
         | Reply::LeaseGrant { .. }
         | Reply::LeaseRevoke
+        | Reply::Promoted
         | Reply::Members(_)
         | Reply::V2(..)
         | Reply::Alarm(_)

@@ -2,6 +2,7 @@
 //! count it. A new command needs a line in each match here, and the compiler demands it.
 
 use quorate_types::proto::quorate::auth_write::Change;
+use quorate_types::proto::quorate::replicate::Step;
 use quorate_types::proto::quorate::v2_write::Kind;
 
 use super::Command;
@@ -14,7 +15,7 @@ pub const FIRST_LEVEL: u32 = 1;
 ///
 /// An older member can't decode a new kind of command, and drops a new field of an old one. So a new kind or field gets
 /// a new level, and is proposed only after all members have reported that level.
-pub const LEVEL_MAX: u32 = TOKENS_BOUND;
+pub const LEVEL_MAX: u32 = STANDBYS_KNOWN;
 
 /// The feature level of the commands that change v2 keys.
 pub const V2_KNOWN: u32 = 2;
@@ -37,6 +38,9 @@ pub const AUTH_KNOWN: u32 = 6;
 /// The feature level of members that bind simple tokens to the password hash. No command needs it.
 pub const TOKENS_BOUND: u32 = 7;
 
+/// The feature level of the command that copies the changes of another cluster.
+pub const STANDBYS_KNOWN: u32 = 8;
+
 /// The feature level that a member needs to apply this command.
 pub fn level_of(command: &Command) -> u32 {
     match command {
@@ -58,6 +62,7 @@ pub fn level_of(command: &Command) -> u32 {
         Command::LevelRaise(_) | Command::V2Write(_) => V2_KNOWN,
         Command::Downgrade(_) => DOWNGRADES_KNOWN,
         Command::AuthWrite(_) => AUTH_KNOWN,
+        Command::Replicate(_) => STANDBYS_KNOWN,
     }
 }
 
@@ -81,6 +86,11 @@ impl Effect {
             Command::V2Write(write) => match write.kind() {
                 Kind::Delete | Kind::CompareAndDelete => Self::Frees,
                 _ => Self::Grows,
+            },
+            Command::Replicate(replicate) => match replicate.step {
+                Some(Step::Part(_)) => Self::Grows,
+                Some(Step::Bump(_)) => Self::Frees,
+                Some(Step::Begin(_) | Step::Promote(_)) | None => Self::Administers,
             },
             Command::Txn(txn) if validate::txn_cost(txn) > 0 => Self::Grows,
             Command::Txn(_) | Command::DeleteRange(_) | Command::Compact(_) | Command::LeaseRevoke(_) => Self::Frees,
@@ -133,10 +143,12 @@ pub enum Op {
     AuthRoleRevokePermission,
     /// The key that signs tokens.
     TokenKey,
+    /// A step of an import or a standby.
+    Replicate,
 }
 
 impl Op {
-    pub const ALL: [Op; 25] = [
+    pub const ALL: [Op; 26] = [
         Op::Put,
         Op::DeleteRange,
         Op::Txn,
@@ -162,6 +174,7 @@ impl Op {
         Op::AuthRoleGrantPermission,
         Op::AuthRoleRevokePermission,
         Op::TokenKey,
+        Op::Replicate,
     ];
 
     pub fn of(command: &Command) -> Self {
@@ -184,6 +197,7 @@ impl Op {
             | Command::Downgrade(_) => Op::Membership,
             Command::LevelRaise(_) => Op::Level,
             Command::V2Write(_) => Op::V2Write,
+            Command::Replicate(_) => Op::Replicate,
             Command::AuthWrite(write) => match write.change {
                 Some(Change::Enable(_)) => Op::AuthEnable,
                 Some(Change::Disable(_)) => Op::AuthDisable,
@@ -225,7 +239,7 @@ impl Op {
             Op::AuthRoleDelete => "AuthRoleDelete",
             Op::AuthRoleGrantPermission => "AuthRoleGrantPermission",
             Op::AuthRoleRevokePermission => "AuthRoleRevokePermission",
-            Op::Membership | Op::Level | Op::V2Write | Op::TokenKey => return None,
+            Op::Membership | Op::Level | Op::V2Write | Op::TokenKey | Op::Replicate => return None,
         })
     }
 }

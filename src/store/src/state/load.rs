@@ -83,6 +83,7 @@ impl Restored {
             values: ValueCache::new(options.value_cache_bytes),
             reads: Arc::new(OpenReads::default()),
             hashes: Hashes::default(),
+            journals: Default::default(),
             learners,
             level,
             auth,

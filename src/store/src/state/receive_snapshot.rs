@@ -38,10 +38,6 @@ pub struct Incoming {
 impl Incoming {
     /// See [`crate::Store::receive`].
     pub(crate) fn begin(root: &Arc<Root>) -> Result<Self, Error> {
-        let slot = Slot::for_snapshot(root)?;
-        let backend = &root.options.backend;
-        let disk = root.location.incoming()?;
-        let indexing = IndexThread::default();
         let (limit, used) = (root.options.state_bytes, root.current.load().footprint.get().total());
         // A restart would gain nothing if the current state is small.
         let room = if used < limit / 16 {
@@ -49,6 +45,15 @@ impl Incoming {
         } else {
             limit.saturating_sub(used)
         };
+        Self::begin_with_room(root, room)
+    }
+
+    /// `room`: the memory that the new state may take. A larger one is not loaded.
+    pub(crate) fn begin_with_room(root: &Arc<Root>, room: usize) -> Result<Self, Error> {
+        let slot = Slot::for_snapshot(root)?;
+        let (backend, limit) = (&root.options.backend, root.options.state_bytes);
+        let disk = root.location.incoming()?;
+        let indexing = IndexThread::default();
         let on_rows = indexing.clone().takes(limit, room);
         // Rows take several times their size until they are indexed, and several commits are in flight.
         let commit_bytes = backend.commit_bytes.min(limit / 128);

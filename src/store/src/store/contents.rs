@@ -12,7 +12,9 @@ use crate::error::Error;
 use crate::mvcc::pair;
 use crate::mvcc::version::Version;
 use crate::tables::Tables;
+use crate::tables::auth::v2 as v2_users;
 use crate::tables::leases::LeaseInfo;
+use crate::tables::v2::records::is_event;
 use crate::yielding::Yielding;
 
 /// One version of a key, or the tombstone that ends a generation.
@@ -77,6 +79,27 @@ impl Image {
             each(&StoredVersion::of(row), value)
         })?;
         Ok(())
+    }
+
+    /// Calls `each` with the stored records of the v2 keys, by ascending name. There are none before the first write.
+    pub fn each_v2_record(&self, each: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Error> {
+        // The record of the clock exists without a write, too. It sorts last.
+        let mut is_used = false;
+        Ok(self.image.scan_system(SystemTable::V2, &mut |name, value| {
+            is_used |= is_event(name);
+            if is_used {
+                each(name, value);
+            }
+        })?)
+    }
+
+    /// Calls `each` with the users and roles of the v2 API, by ascending name.
+    pub fn each_v2_user_record(&self, each: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Error> {
+        Ok(self.image.scan_system(SystemTable::Secret, &mut |name, value| {
+            if let Some(name) = v2_users::name_of(name) {
+                each(name, value);
+            }
+        })?)
     }
 
     pub fn contents(&self) -> Result<Contents, Error> {

@@ -3,6 +3,7 @@
 use quorate_types::KeyRange;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_types::proto::quorate::replicate::Step;
 
 use super::Store;
 use crate::command::Command;
@@ -73,6 +74,10 @@ impl Store {
             Command::AuthWrite(write) => {
                 growth(self.auth(|auth| write.change.as_ref().map_or(0, |change| auth.growth(change))))
             }
+            Command::Replicate(replicate) => match &replicate.step {
+                Some(Step::Part(part)) => growth(part.growth_bytes.min(u32::MAX.into()) as usize),
+                _ => MemoryDemand::default(),
+            },
             Command::Compact(_)
             | Command::LeaseRevoke(_)
             | Command::LeaseCheckpoint(_)

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_types::proto::quorate::auth_write::Change;
-use quorate_types::proto::quorate::{ClusterInit, V2UsersRecord, V2UsersWrite};
+use quorate_types::proto::quorate::{ClusterInit, Table, V2UsersRecord, V2UsersWrite};
 
 use super::Store;
 use crate::backend::{Applied, Row, SnapshotBuilder, SystemTable, SystemWrite};
@@ -11,10 +11,11 @@ use crate::command::{AUTH_KNOWN, V2_KNOWN};
 use crate::error::Error;
 use crate::state::load::RAFT_MEMBERSHIP_RECORD;
 use crate::state::receive_snapshot::{Incoming, Received};
-use crate::tables::auth::Auth;
+use crate::tables::auth::{Auth, v2 as v2_users};
 use crate::tables::leases::Leases;
 use crate::tables::members::Members;
 use crate::tables::v2::Tree;
+use crate::tables::v2::replicate::Update;
 
 /// Takes all versions of all keys, in the order of their revisions. Dropping it deletes the partial file.
 pub struct Restorer {
@@ -43,6 +44,26 @@ pub struct SystemTables {
     pub v2_users: Vec<V2UsersRecord>,
 }
 
+impl SystemTables {
+    /// Takes the v2 data from whole tables of records. `None` if a record is malformed.
+    pub fn set_v2(&mut self, keys: &Table, users: &Table) -> Option<()> {
+        let mut tree = Tree::default();
+        tree.replicate(Update::decode(keys)?);
+        self.v2 = (tree.index() > 0).then_some(tree);
+        self.v2_users = v2_users::records_of(users);
+        Some(())
+    }
+
+    /// Takes the v3 users from a whole table of records.
+    pub fn set_users(&mut self, users: &Table) {
+        let records = users.records.iter().filter_map(|record| {
+            let (bucket, key) = auth_parts(&record.name);
+            Some((bucket, key, record.value.clone()?))
+        });
+        self.auth = records.collect();
+    }
+}
+
 /// The name of a record of users and roles: the bucket of etcd that has it, and its key there.
 fn auth_record(bucket: &[u8], key: &[u8]) -> Bytes {
     [bucket, b"/", key].concat().into()
@@ -57,14 +78,27 @@ pub(super) fn auth_parts(name: &[u8]) -> (Bytes, Bytes) {
 impl Store {
     /// `applied`: the position of the last raft entry that the data stands for.
     pub fn begin_restore(&self, applied: Applied, revision: i64, compacted: i64) -> Result<Restorer, Error> {
-        let mut incoming = self.receive()?;
-        let (builder, first) = SnapshotBuilder::begin(applied, revision, compacted);
-        incoming.push(first)?;
-        Ok(Restorer { incoming, builder })
+        Restorer::begin(self.receive()?, applied, revision, compacted)
+    }
+
+    /// Like [`Store::begin_restore`], in constant memory. The result is not [loaded](Received::is_loaded) if it has keys.
+    pub fn begin_restore_without_index(
+        &self,
+        applied: Applied,
+        revision: i64,
+        compacted: i64,
+    ) -> Result<Restorer, Error> {
+        Restorer::begin(Incoming::begin_with_room(&self.root, 0)?, applied, revision, compacted)
     }
 }
 
 impl Restorer {
+    fn begin(mut incoming: Incoming, applied: Applied, revision: i64, compacted: i64) -> Result<Self, Error> {
+        let (builder, first) = SnapshotBuilder::begin(applied, revision, compacted);
+        incoming.push(first)?;
+        Ok(Self { incoming, builder })
+    }
+
     pub fn version(&mut self, row: &Row) -> Result<(), Error> {
         match self.builder.row(row)? {
             Some(piece) => self.incoming.push(piece),

@@ -14,7 +14,7 @@
 //! stay among the members.
 //!
 //! * [`permissions`] — the merged permissions of a user; [`ranges`] — sets of keys;
-//! * [`write`] — applies the changes;
+//! * [`write`] — applies the changes; [`replace`] — takes over all users of a standby's source;
 //! * [`authorize`] — authorizes a command again when it is applied;
 //! * [`v2`] — users and roles of the v2 API.
 //!
@@ -25,6 +25,7 @@ pub(crate) mod authorize;
 pub(crate) mod footprint;
 pub mod permissions;
 pub mod ranges;
+mod replace;
 #[cfg(test)]
 mod tests;
 pub mod v2;

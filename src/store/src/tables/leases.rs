@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_types::proto::quorate::{self as wire, LeaseTable};
 use quorate_types::{Error as ApiError, LeaseId};
 
 use super::auth::permissions::Permissions;
@@ -147,6 +148,40 @@ impl Leases {
         }
     }
 
+    /// Takes over the leases of a standby's source. A lease stays while it has keys, because a source's list of leases
+    /// may be older than its keys.
+    pub fn replicate(&mut self, table: &LeaseTable, system: &mut Vec<SystemWrite>) {
+        let mut revoked: BTreeSet<i64> = self.by_id.keys().copied().take_while(|_| table.is_whole).collect();
+        for lease in table.leases.iter().filter(|lease| lease.id != 0) {
+            if lease.is_revoked {
+                revoked.insert(lease.id);
+            } else {
+                revoked.remove(&lease.id);
+                self.set(lease, system);
+            }
+        }
+        for id in revoked {
+            if self.by_id.get(&id).is_some_and(|lease| lease.keys.is_empty()) {
+                self.revoke(id, system);
+            }
+        }
+    }
+
+    fn set(&mut self, new: &wire::Lease, system: &mut Vec<SystemWrite>) {
+        let ttl_secs = new.ttl_secs.clamp(1, TTL_SECS_MAX);
+        let remaining_secs = Some(new.remaining_secs).filter(|left| (1..ttl_secs).contains(left));
+        let lease = self.by_id.entry(new.id).or_insert_with(|| Lease {
+            ttl_secs: 0,
+            remaining_secs: None,
+            keys: BTreeSet::new(),
+            checked: Checked::default(),
+        });
+        if (lease.ttl_secs, lease.remaining_secs) != (ttl_secs, remaining_secs) {
+            (lease.ttl_secs, lease.remaining_secs) = (ttl_secs, remaining_secs);
+            system.push(stored(new.id, lease));
+        }
+    }
+
     /// Moves `key` from one lease to another; 0 means no lease.
     pub fn move_key(&mut self, key: &[u8], from: i64, to: i64) {
         if from == to {
@@ -185,6 +220,21 @@ impl Leases {
         self.by_id.insert(i64::from_be_bytes(key), lease);
         true
     }
+}
+
+/// A stored record, or its deletion, as the change stream carries it.
+pub(crate) fn change_of(name: &[u8], value: Option<&[u8]>) -> Option<wire::Lease> {
+    let mut lease = wire::Lease {
+        id: i64::from_be_bytes(name.try_into().ok()?),
+        is_revoked: value.is_none(),
+        ..Default::default()
+    };
+    if let Some(value) = value {
+        let (ttl_secs, remaining_secs) = value.split_first_chunk()?;
+        lease.ttl_secs = i64::from_le_bytes(*ttl_secs);
+        lease.remaining_secs = i64::from_le_bytes(remaining_secs.try_into().ok()?);
+    }
+    Some(lease)
 }
 
 fn info(id: i64, lease: &Lease) -> LeaseInfo {

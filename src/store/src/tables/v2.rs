@@ -14,7 +14,7 @@
 //! * [`listing`] — responses to reads; [`json`] — how etcd writes all of them;
 //! * [`write`] — runs the command that the log carries; [`records`] — how the tree is stored;
 //! * [`footprint`] — the memory of the nodes; [`readers`] — the memory that listings keep alive;
-//! * [`import`] — builds a tree from etcd's.
+//! * [`import`] — builds a tree from etcd's; [`replicate`] — takes over the records of another cluster.
 
 mod children;
 mod encode;
@@ -28,6 +28,7 @@ mod node;
 pub mod path;
 mod readers;
 pub mod records;
+pub mod replicate;
 #[cfg(test)]
 mod tests;
 pub mod write;

@@ -7,7 +7,7 @@ use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::{ChangeStream, compare, delete_key, text};
+use super::{BUMP, ChangeStream, compare, delete_key, text};
 use crate::import::{LiveFlags, occupied};
 use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
 use crate::key_copier::{Copier, Pages};
@@ -18,6 +18,7 @@ pub struct Preflight {
     pub old_keys: i64,
     /// Keys that are in the way.
     pub new_keys: i64,
+    new_revision: i64,
     pub claim: Claim,
     /// Earlier releases left a marker that names only the prefix.
     has_plain_marker: bool,
@@ -38,9 +39,21 @@ impl Preflight {
         Ok(Self {
             old_keys,
             new_keys,
+            new_revision: new.revision,
             claim: Claim::new(origin, old.revision, new.revision),
             has_plain_marker: v2_error.is_some_and(|marker| marker.value == copy.new_prefix),
         })
+    }
+
+    /// Whether an earlier import has ended, and neither cluster has changed below the prefix since.
+    pub async fn is_done(&self, copy: &Copier, live: &LiveFlags) -> Result<bool> {
+        // Equal values may also come from another tool, which has not kept the order and the leases.
+        let is_bumped = self.new_revision > self.claim.old_revision.saturating_add(BUMP / 2);
+        let has_marker = self.has_plain_marker || read_marker(copy, marker_key(&copy.new_prefix)).await?.is_some();
+        if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !is_bumped && live.replace {
+            return Ok(false);
+        }
+        Ok(compare(copy, 0).await.context("compare the clusters")?.count == 0)
     }
 
     /// The reason why the keys in the destination must not be deleted; `None` if they may.
@@ -81,6 +94,8 @@ impl Preflight {
         }
         if self.new_keys > 0 {
             self.validate(copy, live).await.context("nothing was deleted")?;
+        } else if live.stop_writes {
+            may_raise_alarms(&copy.from).await?;
         }
         self.claim
             .begin(copy, live.replace)

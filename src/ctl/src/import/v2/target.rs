@@ -15,7 +15,7 @@ use crate::import::live::text;
 use crate::key_copier::claim::{self, conflict};
 use crate::key_copier::{Pages, range_of};
 use crate::v2::client::{Body, Client, Error};
-use crate::v2::keys::{KeysResponse, encoded, parse_response, path};
+use crate::v2::keys::{encoded, parse_response, path};
 
 /// Keys with their values. `None`: an empty directory.
 pub type Values = BTreeMap<String, Option<String>>;
@@ -54,21 +54,6 @@ impl<'a> Target<'a> {
         format!("{}{}", self.new_prefix, key.strip_prefix(self.prefix).unwrap_or(key))
     }
 
-    /// Writes one change of the old cluster.
-    pub async fn change(&mut self, change: &KeysResponse) -> Result<()> {
-        let node = &change.node;
-        match &change.action[..] {
-            // A watch also reports the deletion of a directory above its key.
-            "delete" | "expire" if node.key.len() < self.prefix.len() => self.remove(self.new_prefix).await,
-            "delete" | "expire" | "compareAndDelete" => self.remove(&self.renamed(&node.key)).await,
-            _ => {
-                let value = (!node.dir).then(|| node.value.clone());
-                let ttl = (node.ttl > 0).then_some(node.ttl);
-                self.set(&node.key, &Entry { value, ttl }).await
-            }
-        }
-    }
-
     /// `key` is the name in the old cluster.
     pub async fn set(&mut self, key: &str, entry: &Entry) -> Result<()> {
         let key = self.renamed(key);
@@ -105,10 +90,14 @@ impl<'a> Target<'a> {
         let Destination::V2(client) = &self.destination else {
             return Ok(());
         };
-        let created = put(client, &key, ("dir", "true"), ttl, &[("prevExist", "false".to_owned())]).await;
+        if key.is_empty() {
+            return Ok(());
+        }
+        let exists = [("prevExist", self.directories.contains(&key).to_string())];
+        let created = put(client, &key, ("dir", "true"), ttl, &exists).await;
         self.directories.insert(key);
         match created {
-            // It exists already. If it is a client's key, the final comparison says so.
+            // It was there before the import. If it is a client's key, the final comparison says so.
             Err(error) if error.is_key_error() => Ok(()),
             created => created.map(drop).map_err(v2_error),
         }
@@ -138,7 +127,7 @@ impl<'a> Target<'a> {
     }
 
     /// Deletes what this import has written at and below a key of the new cluster.
-    async fn remove(&mut self, key: &str) -> Result<()> {
+    pub async fn remove(&mut self, key: &str) -> Result<()> {
         // `0` is the character after the slash.
         let below = format!("{key}/")..format!("{key}0");
         let files = self.written.range(below.clone()).chain(self.written.get_key_value(key));
@@ -231,8 +220,9 @@ impl<'a> Target<'a> {
     pub async fn entries(&self) -> Result<Values> {
         let client = match &self.destination {
             Destination::V2(client) => {
-                let (entries, _) = all(client, self.new_prefix).await?;
-                return Ok(entries.into_iter().map(|(key, entry)| (key, entry.value)).collect());
+                let (entries, _) = all(client, self.new_prefix, false).await?;
+                let leaves = entries.into_iter().filter(|(_, entry)| !entry.has_children);
+                return Ok(leaves.map(|(key, entry)| (key, entry.value)).collect());
             }
             Destination::V3(client) => client,
         };

@@ -120,6 +120,13 @@ impl From<Status> for KeyError {
         if status.is(ApiError::V2NoSpace) {
             return Self::full(status.message.into_owned());
         }
+        // Not 500, because etcd's client reports that as "no leader".
+        if status.is(ApiError::Standby) {
+            return Self {
+                status: 403,
+                ..Self::new(Refusal::Internal, status.message.into_owned())
+            };
+        }
         // etcd's v2 API has no error for a missing leader.
         let text = match status.code {
             Code::DeadlineExceeded => ApiError::Timeout.text().to_owned(),

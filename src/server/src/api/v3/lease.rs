@@ -8,6 +8,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply as RpcReply};
 use quorate_raft::LeaseError;
+use quorate_raft::lessor::TimeToLive;
 use quorate_store::command::{Command, Principal, Reply};
 use quorate_store::lease_ttl::lease_ttl;
 use quorate_store::validate;
@@ -85,7 +86,7 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
         ttl: -1,
         ..Default::default()
     };
-    if let Some(left) = with_timeout(member, member.node.time_to_live(request.id)).await? {
+    if let Some(left) = remaining(member, request.id).await? {
         response.ttl = left.remaining_secs;
         response.granted_ttl = left.granted_secs;
         if request.keys {
@@ -98,11 +99,21 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     reply(&response)
 }
 
+async fn remaining(member: &Member, id: i64) -> Result<Option<TimeToLive>, Status> {
+    if !member.store.is_v3_standby() {
+        return with_timeout(member, member.node.time_to_live(id)).await;
+    }
+    Ok(member.store.lease(LeaseId(id)).map(|lease| TimeToLive {
+        granted_secs: lease.ttl_secs,
+        remaining_secs: lease.remaining_secs.unwrap_or(lease.ttl_secs),
+    }))
+}
+
 pub async fn leases(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let _: pb::LeaseLeasesRequest = decode(member, caller, Method::LeaseLeases, message)?;
     let ids = match member.node.lessor().by_deadline() {
-        Some(ids) => ids,
-        None => member.store.leases().into_iter().map(|lease| lease.id.0).collect(),
+        Some(ids) if !member.store.is_v3_standby() => ids,
+        _ => member.store.leases().into_iter().map(|lease| lease.id.0).collect(),
     };
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     let response = pb::LeaseLeasesResponse {
@@ -175,6 +186,13 @@ async fn renew_all(
 /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
 pub async fn renewed(member: &Member, lease: i64) -> Result<Option<i64>, Status> {
     refuse_if_stale()?;
+    if member.store.is_v3_standby() {
+        // Another member may have applied the promotion already.
+        Box::pin(member.linearize()).await?;
+        if member.store.is_v3_standby() {
+            return Err(Error::Standby.into());
+        }
+    }
     with_timeout(member, member.node.renew(lease)).await
 }
 

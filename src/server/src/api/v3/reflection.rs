@@ -56,7 +56,10 @@ fn handle(request: pb::ServerReflectionRequest) -> pb::ServerReflectionResponse 
 }
 
 fn services() -> MessageResponse {
-    let mut names: Vec<_> = Method::ALL.iter().map(|method| method.service()).collect();
+    let described = Method::ALL
+        .iter()
+        .filter(|method| method.service() != "quorate.Replication");
+    let mut names: Vec<_> = described.map(|method| method.service()).collect();
     names.sort_unstable();
     names.dedup();
     let service = names

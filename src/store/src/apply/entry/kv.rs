@@ -98,7 +98,7 @@ impl Step<'_> {
 
     /// The previous pair for an event: the one from before this transaction, even if the transaction itself has written
     /// the key since.
-    fn replaced(&self, key: &[u8], old: Revision) -> Option<Revision> {
+    pub(super) fn replaced(&self, key: &[u8], old: Revision) -> Option<Revision> {
         let own = self.revision + 1;
         if old.0 < own {
             return Some(old);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_types::Error as ApiError;
-use quorate_types::proto::quorate::V2UsersWrite;
+use quorate_types::proto::quorate::{Table, V2UsersRecord, V2UsersWrite};
 
 use super::record;
 use crate::backend::{Record, SystemTable, SystemWrite};
@@ -17,6 +17,23 @@ pub const ENABLED: &str = "enabled";
 
 /// Begins the names of the stored records. The one with nothing after it is the version.
 pub(super) const PREFIX: u8 = b'2';
+
+/// The name that a record of [`SystemTable::Secret`] has among the v2 users, if it is one of them.
+pub(crate) fn name_of(record: &[u8]) -> Option<&[u8]> {
+    record.strip_prefix(&[PREFIX]).filter(|name| !name.is_empty())
+}
+
+/// The records of a whole table. Names that are no text can't be those of users or roles.
+pub fn records_of(table: &Table) -> Vec<V2UsersRecord> {
+    let records = table.records.iter().filter_map(|record| {
+        let name = std::str::from_utf8(&record.name).ok().filter(|name| !name.is_empty())?;
+        Some(V2UsersRecord {
+            name: name.to_owned(),
+            value: record.value.clone(),
+        })
+    });
+    records.collect()
+}
 
 #[derive(Clone, Default, PartialEq)]
 pub struct V2Users {
@@ -72,6 +89,34 @@ impl V2Users {
             };
         }
         Ok(())
+    }
+
+    /// Takes over the users of a standby's source. A source that has never had any leaves the present ones.
+    pub fn replace(&mut self, table: &Table, system: &mut Vec<SystemWrite>) {
+        let new: BTreeMap<_, _> = records_of(table)
+            .into_iter()
+            .map(|record| (record.name, record.value))
+            .collect();
+        let removed = self
+            .records
+            .keys()
+            .filter(|name| !new.is_empty() && !new.contains_key(*name));
+        let changed = new.iter().filter(|(name, value)| self.get(name) != value.as_ref());
+        let records = removed
+            .map(|name| (name, &None))
+            .chain(changed)
+            .map(|(name, value)| V2UsersRecord {
+                name: name.clone(),
+                value: value.clone(),
+            });
+        let write = V2UsersWrite {
+            version: self.version,
+            records: records.collect(),
+        };
+        if !write.records.is_empty() {
+            // It can't fail, because it has the current version.
+            let _ = self.run(write, system);
+        }
     }
 
     /// Restores a stored record. Returns false if it can't be decoded.

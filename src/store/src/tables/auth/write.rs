@@ -63,7 +63,7 @@ impl Auth {
         }
     }
 
-    fn set_token_key(&mut self, key: Option<&[u8]>, system: &mut Records) {
+    pub(super) fn set_token_key(&mut self, key: Option<&[u8]>, system: &mut Records) {
         self.token_key = key.map(Bytes::copy_from_slice);
         system.push((
             SystemTable::Secret,
@@ -252,7 +252,7 @@ impl Auth {
     }
 
     /// The user's password is set at the present revision.
-    fn record_password_change(&mut self, user: &[u8], system: &mut Records) {
+    pub(super) fn record_password_change(&mut self, user: &[u8], system: &mut Records) {
         self.passwords.insert(Bytes::copy_from_slice(user), self.revision);
         let value = Bytes::copy_from_slice(&self.revision.to_be_bytes());
         system.push((SystemTable::Secret, password_record(user), Some(value.into())));

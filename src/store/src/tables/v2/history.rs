@@ -33,6 +33,29 @@ pub(super) struct StoredEvent {
 }
 
 impl Event {
+    /// Stands for an event that an import could not copy, because the file needs one for each of the last indexes.
+    pub(super) fn unknown(index: u64) -> Self {
+        let node = NodeView {
+            path: b"/"[..].into(),
+            value: None,
+            is_dir: true,
+            remaining_ttl: None,
+            modified: index,
+            created: index,
+        };
+        Self {
+            action: Action::Get,
+            index,
+            node,
+            before: None,
+            is_refresh: true,
+        }
+    }
+
+    fn is_unknown(&self) -> bool {
+        self.action == Action::Get
+    }
+
     /// Its memory, if it shares no value with the tree or with another event.
     pub fn bytes(&self) -> usize {
         let view = |view: &NodeView| view.path.len() + view.value.as_ref().map_or(0, |value| value.len());
@@ -97,14 +120,24 @@ impl History {
     pub fn first_since(&self, path: &[u8], recursive: bool, index: u64) -> Result<Option<&Arc<Event>>, Error> {
         let oldest = self.events.front().map_or(0, |event| event.index);
         if index < oldest {
-            return Err(Error {
-                code: ErrorCode::HistoryCleared,
-                cause: Cause::Text(format!("the requested history has been cleared [{oldest}/{index}]").into_bytes()),
-                index: 0,
-            });
+            return Err(cleared(oldest, index));
         }
         let mut later = self.events.iter().skip((index - oldest) as usize);
-        Ok(later.find(|event| !event.is_refresh && concerns(event, path, recursive)))
+        match later.find(|event| event.is_unknown() || !event.is_refresh && concerns(event, path, recursive)) {
+            Some(event) if event.is_unknown() => {
+                let last_unknown = self.events.iter().rfind(|event| event.is_unknown());
+                Err(cleared(last_unknown.unwrap_or(event).index + 1, index))
+            }
+            found => Ok(found),
+        }
+    }
+}
+
+fn cleared(oldest: u64, index: u64) -> Error {
+    Error {
+        code: ErrorCode::HistoryCleared,
+        cause: Cause::Text(format!("the requested history has been cleared [{oldest}/{index}]").into_bytes()),
+        index: 0,
     }
 }
 

@@ -128,7 +128,7 @@ impl Tree {
     }
 }
 
-fn walk(children: &Children, at: &mut Vec<u8>, found: &mut Vec<(Vec<u8>, Option<i64>)>) {
+pub(super) fn walk(children: &Children, at: &mut Vec<u8>, found: &mut Vec<(Vec<u8>, Option<i64>)>) {
     for (name, node) in children.iter() {
         let parent = at.len();
         at.push(b'/');

@@ -19,14 +19,18 @@ use super::{Path, Tree, encode, footprint};
 use crate::backend::{Encode, Record, SystemTable, SystemWrite, View};
 use crate::error::Error;
 
-const NODE: u8 = b'n';
-const EVENT: u8 = b'e';
-const STATE: u8 = b's';
+pub(super) const NODE: u8 = b'n';
+pub(super) const EVENT: u8 = b'e';
+pub(super) const STATE: u8 = b's';
 
 /// The key of `V2Event.sum`: field 6, fixed32.
 const CHECKSUM_KEY: u8 = 6 << 3 | 5;
 /// The field with its key.
 const CHECKSUM_BYTES: usize = 5;
+
+pub(crate) fn is_event(name: &[u8]) -> bool {
+    name.first() == Some(&EVENT)
+}
 
 impl Tree {
     /// Appends the records that have changed since the last call.
@@ -213,7 +217,7 @@ fn slot(index: u64) -> Bytes {
     Bytes::from_static(&SLOTS[(index % EVENTS_MAX as u64) as usize])
 }
 
-fn restored(node: V2Node) -> Option<Node> {
+pub(super) fn restored(node: V2Node) -> Option<Node> {
     let content = match (node.value, node.dir) {
         (Some(value), false) => Content::File(value[..].into()),
         (None, true) => Content::Directory(Children::default()),
@@ -239,7 +243,7 @@ fn restored_view(node: V2Node) -> NodeView {
     }
 }
 
-fn restored_event(event: V2Event) -> Option<Event> {
+pub(super) fn restored_event(event: V2Event) -> Option<Event> {
     Some(Event {
         action: *Action::ALL.get(event.action as usize)?,
         index: event.index,

@@ -1,0 +1,256 @@
+//! The envelope of all objects: a line of JSON, a body, and the SHA-256 of both. A body is a sequence of [`Changes`],
+//! compressed and optionally encrypted.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead, Read, Write};
+use std::rc::Rc;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use aws_lc_rs::digest::{self, SHA256};
+use bytes::Bytes;
+use prost::Message;
+use quorate_types::proto::quorate::Changes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::encryption::{Identities, Recipients};
+
+/// In hexadecimal, with a newline.
+pub const CHECKSUM_BYTES: usize = 65;
+const HEADER_BYTES_MAX: u64 = 4096;
+/// Higher levels save little on keys and values, and cost several times the CPU.
+const ZSTD_LEVEL: i32 = 1;
+
+const DAMAGED: &str = "its checksum does not match, so it was changed or truncated";
+
+/// The given keys do not decrypt an object. The object may be intact.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct WrongKey(&'static str);
+
+fn checksum_line(checksum: digest::Context) -> Vec<u8> {
+    let hex: String = checksum
+        .finish()
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    (hex + "\n").into()
+}
+
+/// An object without a body.
+pub fn of_header(header: &impl Serialize) -> anyhow::Result<Bytes> {
+    let mut object = serde_json::to_vec(header)?;
+    object.push(b'\n');
+    let mut checksum = digest::Context::new(&SHA256);
+    checksum.update(&object);
+    object.extend(checksum_line(checksum));
+    Ok(object.into())
+}
+
+/// Checks a whole object. Returns its header and body.
+pub fn open<H: DeserializeOwned>(object: &[u8]) -> anyhow::Result<(H, &[u8])> {
+    let (mut content, stored) = object.split_at(object.len().saturating_sub(CHECKSUM_BYTES));
+    let mut checksum = digest::Context::new(&SHA256);
+    checksum.update(content);
+    ensure!(checksum_line(checksum) == stored, DAMAGED);
+    Ok((read_header(&mut content)?, content))
+}
+
+pub fn read_header<H: DeserializeOwned>(content: &mut impl BufRead) -> anyhow::Result<H> {
+    let mut line = Vec::new();
+    content.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
+    serde_json::from_slice(&line).context("its header is malformed")
+}
+
+/// Appends one frame of a body: its length and the message.
+pub fn append_frame(frames: &mut Vec<u8>, changes: &Changes) {
+    frames.extend_from_slice(&(changes.encoded_len() as u64).to_le_bytes());
+    changes.encode_raw(frames);
+}
+
+pub fn read_frame(frames: &mut impl BufRead) -> anyhow::Result<Option<Changes>> {
+    if frames.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut length = [0; 8];
+    frames.read_exact(&mut length)?;
+    let length = u64::from_le_bytes(length);
+    // The length is unchecked so far, so it must not size an allocation.
+    let mut frame = Vec::with_capacity(length.min(1 << 20) as usize);
+    ensure!(frames.take(length).read_to_end(&mut frame)? as u64 == length, DAMAGED);
+    Ok(Some(Changes::decode(Bytes::from(frame))?))
+}
+
+/// Decrypts and decompresses a body. `identities`: `None` if the backup is not encrypted.
+pub fn frames<'a>(body: impl BufRead + 'a, identities: Option<&Identities>) -> anyhow::Result<impl BufRead + 'a> {
+    let compressed: Box<dyn Read + 'a> = match identities {
+        None => Box::new(body),
+        Some(identities) if identities.is_empty() => {
+            bail!(WrongKey("it is encrypted: give the secret key with --identity"))
+        }
+        Some(identities) => {
+            let identities = identities.0.iter().map(|identity| &**identity);
+            match age::Decryptor::new_buffered(body).and_then(|decryptor| decryptor.decrypt(identities)) {
+                Ok(decrypted) => Box::new(decrypted),
+                Err(age::DecryptError::NoMatchingKeys) => bail!(WrongKey("no key of --identity decrypts it")),
+                Err(error) => bail!("decrypt it: {error}"),
+            }
+        }
+    };
+    Ok(io::BufReader::new(zstd::Decoder::new(compressed)?))
+}
+
+/// Reads the content of an object piece by piece, and computes its checksum.
+pub struct CheckedReader<R> {
+    content: io::Take<R>,
+    checksum: digest::Context,
+}
+
+impl<R: Read> CheckedReader<R> {
+    pub fn new(object: R, bytes: u64) -> Self {
+        Self {
+            content: object.take(bytes.saturating_sub(CHECKSUM_BYTES as u64)),
+            checksum: digest::Context::new(&SHA256),
+        }
+    }
+
+    /// Reads the rest, and compares the checksum.
+    pub fn finish(mut self) -> anyhow::Result<()> {
+        io::copy(&mut self, &mut io::sink())?;
+        let mut stored = Vec::new();
+        self.content.into_inner().read_to_end(&mut stored)?;
+        ensure!(checksum_line(self.checksum) == stored, DAMAGED);
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for CheckedReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.content.read(buffer)?;
+        self.checksum.update(&buffer[..read]);
+        Ok(read)
+    }
+}
+
+/// Builds an object piece by piece.
+pub struct Encoder {
+    compressor: zstd::Encoder<'static, Body>,
+    output: Output,
+    checksum: digest::Context,
+}
+
+#[derive(Clone, Default)]
+struct Output(Rc<RefCell<Vec<u8>>>);
+
+enum Body {
+    Plain(Output),
+    Encrypted(Box<age::stream::StreamWriter<Output>>),
+}
+
+impl Encoder {
+    pub fn new(header: &impl Serialize, recipients: &Recipients) -> anyhow::Result<Self> {
+        let mut output = Output::default();
+        serde_json::to_writer(&mut output, header)?;
+        output.write_all(b"\n")?;
+        let body = match recipients.0.is_empty() {
+            true => Body::Plain(output.clone()),
+            false => {
+                let recipients = recipients.0.iter().map(|recipient| &**recipient);
+                let encryptor =
+                    age::Encryptor::with_recipients(recipients).map_err(|error| anyhow!("encrypt: {error}"))?;
+                Body::Encrypted(Box::new(encryptor.wrap_output(output.clone())?))
+            }
+        };
+        Ok(Self {
+            compressor: zstd::Encoder::new(body, ZSTD_LEVEL)?,
+            output,
+            checksum: digest::Context::new(&SHA256),
+        })
+    }
+
+    /// Returns the next piece of the object, which may be empty.
+    pub fn write(&mut self, frames: &[u8]) -> io::Result<Vec<u8>> {
+        self.compressor.write_all(frames)?;
+        let piece = self.output.0.take();
+        self.checksum.update(&piece);
+        Ok(piece)
+    }
+
+    /// Returns the last piece.
+    pub fn finish(mut self) -> io::Result<Vec<u8>> {
+        if let Body::Encrypted(writer) = self.compressor.finish()? {
+            writer.finish()?;
+        }
+        let mut piece = self.output.0.take();
+        self.checksum.update(&piece);
+        piece.extend(checksum_line(self.checksum));
+        Ok(piece)
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.borrow_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Write for Body {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(output) => output.write(bytes),
+            Self::Encrypted(writer) => writer.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::proto::quorate::Row;
+
+    use super::*;
+
+    #[test]
+    fn an_object_reads_back_and_any_damage_is_detected() {
+        let key = age::pq::Identity::generate();
+        let recipients = Recipients(vec![Box::new(key.to_public())]);
+        let identities = Identities(vec![Box::new(key)]);
+        let row = Row {
+            key: "key".into(),
+            value: "a secret value".into(),
+            ..Row::default()
+        };
+        let (rows, checkpoint) = (vec![row], None);
+        let (changes, mut plain) = (Changes { rows, checkpoint }, Vec::new());
+        append_frame(&mut plain, &changes);
+        let mut encoder = Encoder::new(&7, &recipients).unwrap();
+        let object = [encoder.write(&plain).unwrap(), encoder.finish().unwrap()].concat();
+        assert!(!object.windows(6).any(|bytes| bytes == b"secret"));
+        let (header, body) = open::<u32>(&object).unwrap();
+        let mut read = frames(body, Some(&identities)).unwrap();
+        assert_eq!((header, read_frame(&mut read).unwrap()), (7, Some(changes)));
+        assert_eq!(read_frame(&mut read).unwrap(), None);
+        let other = Identities(vec![Box::new(age::pq::Identity::generate())]);
+        assert!(frames(body, Some(&other)).err().unwrap().is::<WrongKey>());
+        CheckedReader::new(&object[..], object.len() as u64).finish().unwrap();
+        for at in 0..object.len() {
+            let mut changed = object.clone();
+            changed[at] ^= 1;
+            for damaged in [&changed[..], &object[..at]] {
+                assert!(open::<u32>(damaged).is_err(), "{at}");
+                assert!(
+                    CheckedReader::new(damaged, damaged.len() as u64).finish().is_err(),
+                    "{at}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! `quoratectl backup run`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use axum::Router;
+use axum::routing::get;
+use quorate_backup::encryption::Recipients;
+use quorate_backup::store::Store;
+use quorate_backup::writer::{self, Metrics, Options};
+use quorate_runtime::metrics::CONTENT_TYPE;
+use quorate_stream::{Reporter, is_denied};
+use tokio::net::TcpListener;
+
+use super::Location;
+use crate::etcdctl::GlobalFlags;
+use crate::progress::Console;
+use crate::signals::StopSignal;
+use crate::{Output, source_flags, time_flags};
+
+/// Copy all changes of the cluster at --endpoints, until Ctrl-C or SIGTERM
+///
+/// It covers keys with their history, leases, users and the v2 data. The next run continues where this one ended.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    location: Location,
+    /// How often changes are uploaded. A disaster loses about this much
+    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = time_flags::positive_duration)]
+    interval: Duration,
+    /// How often a new base is taken. A restore reads one base and all changes since
+    #[arg(long, default_value = "6h", value_name = "TIME", value_parser = time_flags::positive_duration)]
+    base_interval: Duration,
+    /// After each base, prune what is needed only for older moments. By default nothing is deleted
+    #[arg(long, value_name = "TIME", value_parser = time_flags::duration)]
+    retention: Option<Duration>,
+    /// Encrypt for this public key of age. May be repeated
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<String>,
+    /// Serve /metrics at this address, such as 127.0.0.1:2382
+    #[arg(long, value_name = "ADDRESS")]
+    listen_metrics: Option<String>,
+}
+
+impl Arguments {
+    pub async fn run(self, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
+        let options = Options {
+            interval: self.interval,
+            base_interval: self.base_interval,
+            retention: self.retention,
+            recipients: Recipients::parse(&self.recipient)?,
+        };
+        let (console, metrics) = (Arc::new(Console::default()), Arc::new(Metrics::default()));
+        if let Some(address) = &self.listen_metrics {
+            serve_metrics(address, metrics.clone()).await?;
+        }
+        let source = source_flags::source(cluster, console.clone())
+            .await?
+            .map_err(|status| match is_denied(&status) {
+                true => anyhow!("{}: a backup needs a --user with the role root", status.message()),
+                false => anyhow!("{}", status.message()),
+            })?;
+        ensure!(
+            source.is_quorate(),
+            "a continuous backup needs Quorate 0.3 or later: use `snapshot save`, or back up a standby of this cluster"
+        );
+        let store = Store::open(&self.location.location, true)?;
+        let mut stop = StopSignal::new()?;
+        let stopped = async {
+            console.note(&format!("backing up to {}. Ctrl-C or SIGTERM stops", store.location));
+            stop.received().await;
+        };
+        let moment = writer::run(&source, &store, &options, metrics, &*console, stopped).await?;
+        output.line(format_args!("stopped; the last restorable moment is {moment}"));
+        Ok(())
+    }
+}
+
+async fn serve_metrics(address: &str, metrics: Arc<Metrics>) -> Result<()> {
+    let all_interfaces = if address.starts_with(':') { "0.0.0.0" } else { "" };
+    let listener = TcpListener::bind(format!("{all_interfaces}{address}")).await;
+    let listener = listener.with_context(|| format!("listen at {address} for --listen-metrics"))?;
+    let page = async move || ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], metrics.page());
+    tokio::spawn(axum::serve(listener, Router::new().route("/metrics", get(page))).into_future());
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! `quoratectl backup undo`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use anyhow::Result;
+use quorate_backup::catalog::Catalog;
+use quorate_backup::encryption::Identities;
+use quorate_backup::replay::Replay;
+use quorate_backup::undo::{Action, Past};
+use tokio::runtime::Runtime;
+
+use super::{Keys, Location, MomentFlags};
+use crate::etcdctl::GlobalFlags;
+use crate::key_copier::range_of;
+use crate::progress::Console;
+use crate::{Output, source_flags};
+
+/// Put the v3 keys below a prefix of a serving cluster back as they were
+///
+/// It creates, overwrites and deletes keys with ordinary writes, so watchers see the changes.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("when").args(["time", "revision"]).required(true))]
+pub struct Arguments {
+    #[command(flatten)]
+    location: Location,
+    /// Only keys that begin with this. An empty prefix means all keys
+    #[arg(long)]
+    prefix: OsString,
+    #[command(flatten)]
+    moment: MomentFlags,
+    #[command(flatten)]
+    keys: Keys,
+    /// Only show the difference
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Arguments {
+    pub fn run(self, runtime: &Runtime, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
+        let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
+        let (store, identities) = (self.location.open()?, Identities::read(&self.keys.identity)?);
+        let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
+        let replay = Replay::open(runtime, &catalog, &identities, &console, self.moment.target())?;
+        replay.warnings.iter().for_each(|warning| output.warn(warning));
+        let (start, end) = range_of(self.prefix.as_bytes());
+        let past = Past::read(&replay, (start.into(), end.into()))?;
+        let (differences, cluster_id) = runtime.block_on(past.compare(&client))?;
+        if format!("{cluster_id:x}") != catalog.cluster_id() {
+            output.warn(format_args!(
+                "the backup is of cluster {}, and --endpoints lead to {cluster_id:x}",
+                catalog.cluster_id()
+            ));
+        }
+        if !self.dry_run {
+            runtime.block_on(past.write(&client, &differences))?;
+        }
+        for difference in &differences {
+            let verb = match difference.action {
+                Action::Create => "create",
+                Action::Overwrite => "overwrite",
+                Action::Delete => "delete",
+                Action::Skip => "skip",
+            };
+            output.line(format_args!("{verb:9} {}", difference.key.escape_ascii()));
+        }
+        let skipped = differences
+            .iter()
+            .filter(|difference| difference.action == Action::Skip)
+            .count();
+        let verb = if self.dry_run { "would put" } else { "put" };
+        output.line(format_args!(
+            "{verb} {} keys back to {}",
+            differences.len() - skipped,
+            replay.moment
+        ));
+        if skipped > 0 {
+            output.warn(format_args!("skipped {skipped} keys, because their leases have ended"));
+        }
+        Ok(())
+    }
+}

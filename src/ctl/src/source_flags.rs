@@ -1,0 +1,106 @@
+//! The flags that name the source of an import or a standby, and the clients of both clusters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use quorate_client::{Client, Credentials, Status};
+use quorate_stream::Reporter;
+use quorate_stream::destination::Destination;
+use quorate_stream::source::Source;
+
+use crate::etcdctl::{Failure, GlobalFlags};
+
+/// How long a request may take. Large responses need time on slow links.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Args)]
+pub struct SourceFlags {
+    /// Endpoints of the running cluster that has the keys
+    #[arg(long, value_name = "LIST")]
+    pub from: Option<String>,
+    /// The authorities that sign the certificates of --from
+    #[arg(long, value_name = "FILE")]
+    from_cacert: Option<String>,
+    /// The client's certificate for --from
+    #[arg(long, value_name = "FILE")]
+    from_cert: Option<String>,
+    /// The key of that certificate
+    #[arg(long, value_name = "FILE")]
+    from_key: Option<String>,
+    /// Accept any certificate of --from. Only for tests
+    #[arg(long)]
+    from_insecure_skip_tls_verify: bool,
+    /// Log in at --from as this user: NAME or NAME:PASSWORD
+    #[arg(long, value_name = "USER")]
+    pub from_user: Option<String>,
+    /// The user's password there. Better in the variable QUORATECTL_FROM_PASSWORD
+    #[arg(long, value_name = "PASSWORD")]
+    from_password: Option<String>,
+}
+
+impl SourceFlags {
+    /// The settings for the old cluster; `None` without `--from`.
+    pub fn settings(&self, destination: &GlobalFlags) -> Option<GlobalFlags> {
+        let password = self.from_password.clone();
+        Some(GlobalFlags {
+            endpoints: Some(self.from.clone()?),
+            cacert: self.from_cacert.clone(),
+            cert: self.from_cert.clone(),
+            key: self.from_key.clone(),
+            insecure_skip_tls_verify: self.from_insecure_skip_tls_verify.then(|| "true".to_owned()),
+            user: self.from_user.clone(),
+            password: password.or_else(|| std::env::var("QUORATECTL_FROM_PASSWORD").ok()),
+            dial_timeout: destination.dial_timeout.clone(),
+            command_timeout: destination.command_timeout.clone(),
+            ..GlobalFlags::default()
+        })
+    }
+}
+
+pub fn failure(failure: Failure) -> anyhow::Error {
+    anyhow!(failure.text)
+}
+
+fn patient(client: Client, settings: &GlobalFlags) -> Result<Client, Failure> {
+    let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIMEOUT);
+    Ok(client.within(timeout + settings.dial_timeout()?))
+}
+
+/// A client of all endpoints. `whose` describes the cluster in errors.
+pub async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
+    let client = async { patient(settings.client().await?, settings) };
+    client
+        .await
+        .map_err(failure)
+        .with_context(|| format!("connect to the {whose} cluster"))
+}
+
+/// The inner error is the cluster's response.
+pub async fn source(settings: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Result<Result<Source, Status>> {
+    let endpoints = settings.endpoints().await.map_err(failure)?.into_iter();
+    let clients = endpoints.map(|endpoint| patient(settings.client_for(vec![endpoint])?, settings));
+    let clients = clients.collect::<Result<_, _>>().map_err(failure)?;
+    Ok(Source::connect(clients, reporter).await)
+}
+
+pub async fn destination(
+    settings: &GlobalFlags,
+    source: Option<&GlobalFlags>,
+    patience: Duration,
+) -> Result<Destination> {
+    let mut second = None;
+    if let Some(Credentials::Password { user, password }) =
+        source.map(GlobalFlags::credentials).transpose().map_err(failure)?
+    {
+        let endpoints = settings.endpoints().await.map_err(failure)?;
+        let as_source = GlobalFlags {
+            user: Some(user),
+            password: Some(password),
+            auth_jwt_token: None,
+            ..settings.with_endpoints(endpoints.join(","))
+        };
+        second = Some(client(&as_source, "new").await?);
+    }
+    Ok(Destination::new(client(settings, "new").await?, second, patience))
+}

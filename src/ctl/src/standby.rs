@@ -1,0 +1,174 @@
+//! `quoratectl standby`: an exact import that keeps running, and its promotion.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use quorate_backup::format_time;
+use quorate_client::StatusExt;
+use quorate_stream::plan::Plan;
+use quorate_stream::{Error, Reporter, cutover, now_ms};
+use quorate_types::proto::quorate::Standby;
+use quorate_types::{ClusterId, Error as ApiError};
+
+use crate::error_style::Dialect;
+use crate::etcdctl::GlobalFlags;
+use crate::import::exact::{self, Pair};
+use crate::signals::StopSignal;
+use crate::source_flags::{self, SourceFlags, failure};
+use crate::{Output, UsageError};
+
+/// How long a promotion waits for a cluster that is unavailable.
+const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
+
+/// Keep a read-only copy of another cluster, and promote it
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    standby: GlobalFlags,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Copy the cluster at --from to the empty one at --endpoints, and follow it
+    ///
+    /// It runs until Ctrl-C or SIGTERM. The standby stays read-only, and the next run continues where this one ended.
+    #[command(mut_arg("from", |flag| flag.required(true)))]
+    Run(SourceFlags),
+    /// Show how far the standby is behind its source
+    Status,
+    /// Let the standby accept writes and expire leases
+    ///
+    /// With --from, it first copies the last changes and compares both clusters. Without it, the source may be gone, and
+    /// the standby keeps what it has.
+    Promote {
+        #[command(flatten)]
+        source: SourceFlags,
+        /// Let the source refuse all further writes, by its alarm CORRUPT
+        #[arg(long, requires = "from")]
+        stop_writes: bool,
+    },
+}
+
+impl Arguments {
+    pub fn run(mut self, output: &mut Output) -> Result<()> {
+        self.standby.fill(Dialect::Quoratectl).map_err(failure)?;
+        let standby = &self.standby;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let ended = runtime.block_on(async {
+            match &self.command {
+                Command::Run(source) => {
+                    let from = source
+                        .settings(standby)
+                        .ok_or_else(|| UsageError("give --from".to_owned()))?;
+                    follow(&from, standby, output).await
+                }
+                Command::Status => status(standby, output).await,
+                Command::Promote { source, stop_writes } => match source.settings(standby) {
+                    Some(from) => promote(&from, standby, *stop_writes, output).await,
+                    None => promote_alone(standby, output).await,
+                },
+            }
+        });
+        runtime.shutdown_background();
+        ended
+    }
+}
+
+async fn connect(from: &GlobalFlags, to: &GlobalFlags, patience: Duration) -> Result<Pair> {
+    let pair = Pair::connect(from, to, false, patience).await?;
+    pair.map_err(|reason| anyhow!("a standby is not possible, because {reason}"))
+}
+
+async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Result<()> {
+    const PROMOTED: &str = "the standby has been promoted, so nothing is copied any more";
+    let mut stop = StopSignal::new()?;
+    let pair = connect(from, to, Duration::MAX).await?;
+    let Plan::Exact(scope) = pair.plan else {
+        output.line(PROMOTED);
+        return Ok(());
+    };
+    exact::warn_of_omissions(&pair.source, scope, from, output).await;
+    std::mem::take(&mut output.warnings)
+        .lines()
+        .for_each(|warning| pair.console.note(warning));
+    let replicator = pair.replicator(scope);
+    let announce = async {
+        replicator.wait_for(|progress| progress.checkpoints > 0).await;
+        pair.console
+            .note("following the changes. Ctrl-C or SIGTERM stops, and leaves the standby read-only");
+        std::future::pending().await
+    };
+    let followed = replicator.during(async {
+        tokio::select! {
+            () = exact::report_until(&replicator, stop.received()) => Ok(()),
+            never = announce => never,
+        }
+    });
+    match followed.await {
+        Ok(()) => output.line(format_args!(
+            "stopped at revision {}",
+            replicator.progress().status.revision
+        )),
+        Err(Error::Destination(status)) if status.is(ApiError::NotStandby) => output.line(PROMOTED),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+async fn status(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
+    let destination = source_flags::destination(settings, None, Duration::ZERO).await?;
+    let Some(standby) = destination.status().await?.standby else {
+        bail!(ApiError::NotStandby.text());
+    };
+    let source = ClusterId(standby.source.unwrap_or_default().cluster_id);
+    match (standby.is_promoted, standby.is_complete) {
+        (true, _) => output.line(format_args!(
+            "promoted at revision {}; it was a standby of cluster {source}",
+            standby.revision
+        )),
+        (false, false) => output.line(format_args!(
+            "standby of cluster {source}: loading a base, and cannot be promoted yet"
+        )),
+        (false, true) => output.line(format_args!("standby of cluster {source}: {}", position(&standby))),
+    }
+    Ok(())
+}
+
+fn position(standby: &Standby) -> String {
+    let lag_secs = now_ms().saturating_sub(standby.time_ms).max(0) as f64 / 1000.0;
+    let time = format_time(standby.time_ms);
+    format!(
+        "revision {}, with all writes up to {time} ({lag_secs:.1} s ago)",
+        standby.revision
+    )
+}
+
+async fn promote(from: &GlobalFlags, to: &GlobalFlags, stop_writes: bool, output: &mut Output) -> Result<()> {
+    let destination = source_flags::destination(to, Some(from), PROMOTION_PATIENCE).await?;
+    if destination.status().await?.standby.is_none() {
+        bail!(ApiError::NotStandby.text());
+    }
+    let pair = connect(from, to, PROMOTION_PATIENCE).await;
+    let pair = pair.map_err(|error| anyhow!("{error:#}. If the source is gone, leave --from out"))?;
+    pair.finish(false, stop_writes, output).await
+}
+
+async fn promote_alone(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
+    let destination = source_flags::destination(settings, None, PROMOTION_PATIENCE).await?;
+    let (standby, was_standby) = cutover::promote_alone(&destination).await?;
+    if !was_standby {
+        output.line(format_args!(
+            "the standby was promoted already, at revision {}",
+            standby.revision
+        ));
+        return Ok(());
+    }
+    output.line(format_args!("promoted at {}", position(&standby)));
+    output.warn(
+        "later writes of the source are not here. Keep it stopped, and restart clients that cache keys, such as \
+         kube-apiserver, because they may have seen later revisions",
+    );
+    Ok(())
+}

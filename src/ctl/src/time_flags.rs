@@ -1,0 +1,49 @@
+//! Parses the values of flags that are durations or points in time.
+
+use std::time::Duration;
+
+use quorate_types::go;
+
+/// As in Go, and also whole days such as `7d`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    if let Some(days) = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
+        return Ok(Duration::from_secs(u64::from(days) * 24 * 3600));
+    }
+    let nanos = go::parse_duration(text)
+        .ok()
+        .and_then(|nanos| u64::try_from(nanos).ok());
+    nanos
+        .map(Duration::from_nanos)
+        .ok_or_else(|| "give a duration such as 5s, 6h or 7d".to_owned())
+}
+
+pub fn positive_duration(text: &str) -> Result<Duration, String> {
+    let duration = Some(duration(text)?).filter(|duration| *duration >= Duration::from_millis(10));
+    duration.ok_or_else(|| "give at least 10ms".to_owned())
+}
+
+/// Unix time in milliseconds, of a time with its zone or of a duration before now.
+pub fn time(text: &str) -> Result<i64, String> {
+    match (text.parse::<jiff::Timestamp>(), duration(text)) {
+        (Ok(time), _) => Ok(time.as_millisecond()),
+        (_, Ok(ago)) => Ok(ms_ago(ago)),
+        _ => Err("give a time with its zone, such as 2026-01-31T08:15:00Z, or how long ago, such as 10m".to_owned()),
+    }
+}
+
+pub fn ms_ago(ago: Duration) -> i64 {
+    quorate_stream::now_ms().saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_its_zone() {
+        assert_eq!(time("1970-01-01T01:00:01.5+01:00"), Ok(1500));
+        assert!(time("2026-01-31T08:15:00").is_err());
+        assert!(time("2d").unwrap() < time("47h").unwrap());
+        assert!(duration("-1s").is_err() && positive_duration("0").is_err());
+    }
+}

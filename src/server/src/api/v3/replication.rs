@@ -1,0 +1,162 @@
+//! The service `quorate.Replication`: sends this cluster's change stream, and applies that of another cluster.
+
+use super::{decode, decode_command, reply};
+use crate::access;
+use crate::member::Member;
+use bytes::Bytes;
+use prost::Message;
+use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
+use quorate_store::command::{Command, STANDBYS_KNOWN};
+use quorate_store::{FEED_PART_BYTES, Feed, FeedStart};
+use quorate_types::error::transport;
+use quorate_types::proto::quorate::replicate::Step;
+use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatus, ReplicationStatusRequest};
+use quorate_types::{Code, Error, Status};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The time between two checkpoints while the store changes. A restore to a time is this precise.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two checkpoints of an idle store. They tell the client that it has missed nothing.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// A client that reads nothing for this long loses its stream, because the stream holds back compaction.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Memory that a stream takes besides its journal: the parts that are being read, waiting and being sent.
+const HELD_BYTES: usize = 4 * FEED_PART_BYTES;
+
+pub async fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+    let _: ReplicationStatusRequest = decode(member, caller, Method::ReplicationStatus, message)?;
+    member.linearize().await?;
+    reply(&status_of(member))
+}
+
+fn status_of(member: &Member) -> ReplicationStatus {
+    let store = &member.store;
+    let revision = store.revision().0;
+    let (is_v2_empty, v2_index) = store.v2(|keys| (keys.is_empty(), keys.index()));
+    ReplicationStatus {
+        cluster_id: member.cluster.0,
+        lineage: lineage(member),
+        revision,
+        compacted: store.compacted().max(0),
+        is_v3_empty: revision == 1 && !store.has_leases(),
+        is_v2_empty,
+        v2_index,
+        standby: store.standby(),
+        request_bytes_max: member.limits.request_bytes as u64,
+        can_replicate: member.node.can_reach_level(STANDBYS_KNOWN),
+    }
+}
+
+fn lineage(member: &Member) -> u64 {
+    member.handshake.lineage.get().unwrap_or_default().0
+}
+
+pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+    let (request, principal): (Replicate, _) = decode_command(member, caller, Method::ReplicationReplicate, message)?;
+    match &request.step {
+        // No member could decode such a command from the log.
+        None => return Err(Error::InvalidChanges.into()),
+        Some(Step::Part(part)) => {
+            member.check_size(request.encoded_len(), &principal)?;
+            member.check_quota(part.data.len() as u64)?;
+        }
+        Some(Step::Begin(_) | Step::Promote(_) | Step::Bump(_)) => {}
+    }
+    if !member.reach_level(STANDBYS_KNOWN).await? {
+        return Err(Error::NotCapable.into());
+    }
+    member.propose(&principal, &Command::Replicate(request)).await?.result?;
+    reply(&status_of(member))
+}
+
+pub async fn follow(
+    member: &Arc<Member>,
+    caller: Caller<'_>,
+    mut incoming: Incoming,
+    mut outgoing: Outgoing,
+) -> Result<(), Status> {
+    let Some(message) = incoming.message().await? else {
+        return Ok(());
+    };
+    let request = FollowRequest::decode(message).map_err(transport::bad_stream_message)?;
+    let principal = access::admit(member, caller, Method::ReplicationFollow, &request).await?;
+    let _held = member.memory.reserve(HELD_BYTES).await?;
+    let start = match request.after_revision {
+        _ if request.with_base => FeedStart::Base,
+        ..=0 => FeedStart::Now,
+        revision => FeedStart::After(revision),
+    };
+    let check_source = async || {
+        member.linearize().await?;
+        if member.node.is_quarantined() {
+            return Err(Error::MemberQuarantined.into());
+        }
+        if request.lineage != 0 && request.lineage != lineage(member) {
+            let text = "the cluster has another lineage now: it was restored, founded again or started by force";
+            return Err(Status::new(Code::FailedPrecondition, text));
+        }
+        Ok(())
+    };
+    check_source().await?;
+    let (store, journal_bytes) = (member.store.clone(), member.memory_quota.journal_bytes());
+    let opened = tokio::task::spawn_blocking(move || store.feed(start, journal_bytes, now_ms)).await;
+    let mut feed = opened.map_err(|_| Status::from(Error::Stopped))??;
+    let mut heartbeat = Instant::now();
+    loop {
+        if feed.has_changes() || heartbeat <= Instant::now() {
+            heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
+            let time_ms = now_ms();
+            check_source().await?;
+            let authorize = || access::recheck(member, caller, Method::ReplicationFollow, &request, &principal);
+            feed = send_changes(feed, time_ms, &mut outgoing, authorize).await?;
+        }
+        sleep(CHECKPOINT_INTERVAL).await;
+    }
+}
+
+/// Sends what the feed has, up to its next checkpoint.
+async fn send_changes(
+    mut feed: Feed,
+    time_ms: i64,
+    outgoing: &mut Outgoing,
+    authorize: impl Fn() -> Result<(), Status>,
+) -> Result<Feed, Status> {
+    let (sender, mut responses) = mpsc::channel(1);
+    let reading = tokio::task::spawn_blocking(move || {
+        let read = feed.read(
+            time_ms,
+            &mut |response| match sender.blocking_send(response.encode_to_vec()) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(_) => ControlFlow::Break(()),
+            },
+        );
+        read.map(|()| feed)
+    });
+    let too_slow = || Status::new(Code::Unavailable, "the change stream was read too slowly");
+    let mut pace = outgoing.pace();
+    while let Some(response) = responses.recv().await {
+        authorize()?;
+        let len = response.len();
+        let sent = timeout(STALL_TIMEOUT, pace.keep(outgoing.send(response))).await;
+        sent.map_err(|_| too_slow())???;
+        pace.sent(len);
+    }
+    match reading.await.map_err(|_| Status::from(Error::Stopped))? {
+        Err(quorate_store::Error::Refused(Error::TooManyRequests)) => Err(too_slow()),
+        // The client continues with a new stream, if necessary at another member.
+        Err(error) => Err(Status::new(
+            Code::Unavailable,
+            format!("read the change stream: {error}"),
+        )),
+        Ok(feed) => Ok(feed),
+    }
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}

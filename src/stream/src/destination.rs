@@ -1,0 +1,181 @@
+//! Writes changes to a standby.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_client::{Call, Client, Status};
+use quorate_types::proto::quorate::replicate::Step;
+use quorate_types::proto::quorate::{
+    Bump, Changes, ChangesPart, Promote, Replicate, ReplicationStatus, ReplicationStatusRequest, Row, StandbySource,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{Error, is_denied, is_transient};
+
+const PART_BYTES_MAX: usize = 1 << 20;
+/// What a request has besides its data.
+const REQUEST_OVERHEAD: usize = 512;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The memory that a member needs for a row, and for a lease, a user or a v2 key, besides their own bytes.
+const ROW_BYTES: usize = 80;
+const RECORD_BYTES: usize = 384;
+
+pub struct Destination {
+    /// With different credentials, because the source's users replace the destination's during the import.
+    clients: Vec<Client>,
+    current: Cell<usize>,
+    /// How long the destination may be unavailable.
+    patience: Duration,
+}
+
+impl Destination {
+    pub fn new(client: Client, with_source_credentials: Option<Client>, patience: Duration) -> Self {
+        Self {
+            clients: [client].into_iter().chain(with_source_credentials).collect(),
+            current: 0.into(),
+            patience,
+        }
+    }
+
+    /// The client whose credentials work now.
+    pub(crate) async fn client(&self) -> Result<&Client, Error> {
+        self.status().await?;
+        Ok(&self.clients[self.current.get()])
+    }
+
+    /// Makes one attempt with each of the credentials.
+    pub(crate) async fn send_once<C: Call>(&self, request: C) -> Result<C::Response, Status> {
+        let response = self.clients[self.current.get()].send(request.clone()).await;
+        if !response.as_ref().is_err_and(is_denied) || self.clients.len() == 1 {
+            return response;
+        }
+        let other = 1 - self.current.get();
+        let second = self.clients[other].send(request).await;
+        if second.as_ref().is_err_and(is_denied) {
+            return response;
+        }
+        self.current.set(other);
+        second
+    }
+
+    /// For requests that may run twice.
+    pub(crate) async fn send<C: Call>(&self, request: C) -> Result<C::Response, Error> {
+        let begun = Instant::now();
+        loop {
+            match self.send_once(request.clone()).await {
+                Err(status) if is_transient(&status) && begun.elapsed() < self.patience => sleep(RETRY_DELAY).await,
+                response => return response.map_err(Error::Destination),
+            }
+        }
+    }
+
+    pub async fn status(&self) -> Result<ReplicationStatus, Error> {
+        self.send(ReplicationStatusRequest {}).await
+    }
+
+    /// Makes the cluster a standby, or takes over from its last writer. `id` tells this process's writers from others.
+    pub(crate) async fn begin(
+        &self,
+        source: StandbySource,
+        before: &ReplicationStatus,
+        id: u32,
+    ) -> Result<Writer<'_>, Error> {
+        let generation = before.standby.map_or(0, |standby| standby.writer >> 32) + 1;
+        let writer = generation << 32 | u64::from(id);
+        let step = Some(Step::Begin(source));
+        let status = self.send(Replicate { writer, step }).await?;
+        let limit = usize::try_from(status.request_bytes_max).unwrap_or(usize::MAX);
+        Ok(Writer {
+            destination: self,
+            number: writer,
+            sequence: 0,
+            part_bytes: limit.saturating_sub(REQUEST_OVERHEAD).clamp(64, PART_BYTES_MAX),
+            status,
+        })
+    }
+
+    /// Moves a cluster that is no standby past the history of another one.
+    pub async fn bump(&self, bump: Bump) -> Result<ReplicationStatus, Error> {
+        let step = Some(Step::Bump(bump));
+        self.send(Replicate { writer: 0, step }).await
+    }
+
+    pub(crate) async fn promote(&self, writer: u64) -> Result<ReplicationStatus, Error> {
+        let step = Some(Step::Promote(Promote {}));
+        self.send(Replicate { writer, step }).await
+    }
+}
+
+pub(crate) struct Writer<'a> {
+    destination: &'a Destination,
+    pub number: u64,
+    sequence: u64,
+    pub part_bytes: usize,
+    /// After the last write.
+    pub status: ReplicationStatus,
+}
+
+impl Writer<'_> {
+    pub async fn write(&mut self, changes: Changes, is_base: bool) -> Result<(), Error> {
+        let Changes { rows, checkpoint } = changes;
+        let (mut batch, mut bytes) = (Changes::default(), 0);
+        for revision in rows.chunk_by(|one, next| one.revision == next.revision) {
+            let size: usize = revision.iter().map(|row| row.encoded_len() + 4).sum();
+            // Cut between revisions where possible, because a member holds the pieces of one message in memory.
+            if bytes > 0 && bytes + size > self.part_bytes {
+                self.write_whole(std::mem::take(&mut batch), is_base).await?;
+                bytes = 0;
+            }
+            batch.rows.extend_from_slice(revision);
+            bytes += size;
+        }
+        batch.checkpoint = checkpoint;
+        match batch == Changes::default() {
+            true => Ok(()),
+            false => self.write_whole(batch, is_base).await,
+        }
+    }
+
+    async fn write_whole(&mut self, changes: Changes, is_base: bool) -> Result<(), Error> {
+        let growth_bytes = growth(&changes, is_base) as u64;
+        let mut data = Bytes::from(changes.encode_to_vec());
+        while !data.is_empty() {
+            self.sequence += 1;
+            let part = ChangesPart {
+                sequence: self.sequence,
+                data: data.split_to(data.len().min(self.part_bytes)),
+                more: !data.is_empty(),
+                is_base,
+                growth_bytes,
+            };
+            let (writer, step) = (self.number, Some(Step::Part(part)));
+            self.status = self.destination.send(Replicate { writer, step }).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Estimates the memory that the changes add to the standby's state.
+fn growth(changes: &Changes, is_base: bool) -> usize {
+    let of_row = |row: &Row| ROW_BYTES + row.key.len() + if row.lease == 0 { 0 } else { RECORD_BYTES };
+    let rows: usize = changes.rows.iter().map(of_row).sum();
+    let Some(checkpoint) = &changes.checkpoint else {
+        return rows;
+    };
+    // Outside of a base, a whole table replaces one of about the same size.
+    let leases = checkpoint.leases.iter().filter(|table| is_base || !table.is_whole);
+    let leases = leases.flat_map(|table| &table.leases).filter(|lease| !lease.is_revoked);
+    let tables = [&checkpoint.users, &checkpoint.v2_users, &checkpoint.v2_keys]
+        .into_iter()
+        .flatten();
+    let records = tables
+        .filter(|table| is_base || !table.is_whole)
+        .flat_map(|table| &table.records);
+    // The v2 history and clock do not count towards the memory quota.
+    let records = records.filter(|record| !record.name.starts_with(b"e") && record.name != "s");
+    let values = records.filter_map(|record| Some(RECORD_BYTES + record.value.as_ref()?.len()));
+    rows + leases.count() * RECORD_BYTES + values.sum::<usize>()
+}

@@ -1,0 +1,71 @@
+//! Why a stream ended, and whether a new one can continue it.
+
+use quorate_client::{Code, Status, StatusExt};
+use quorate_types::Error as ApiError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Only a new base can continue the stream.
+    #[error("the source has compacted revisions that were not copied yet")]
+    Gap,
+    #[error("the source: {}", .0.message())]
+    Source(Status),
+    #[error("the destination: {}{}", .0.message(), advice(.0))]
+    Destination(Status),
+    #[error("{0:#}")]
+    Other(#[from] anyhow::Error),
+}
+
+impl Error {
+    pub(crate) fn of_source(status: Status) -> Self {
+        match status.is(ApiError::Compacted) {
+            true => Self::Gap,
+            false => Self::Source(status),
+        }
+    }
+
+    /// Whether the source may respond a little later, or at another endpoint.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Source(status) if is_transient(status))
+    }
+}
+
+fn advice(status: &Status) -> &'static str {
+    if status.is(ApiError::NoSpace) {
+        ". Raise its --quota-backend-bytes or its memory limit, disarm its alarms, and run this command again"
+    } else if is_denied(status) {
+        ". A standby has its source's users, so give the source's root with --user"
+    } else {
+        ""
+    }
+}
+
+/// Whether the same request may succeed a little later.
+pub fn is_transient(status: &Status) -> bool {
+    // A broken connection ends a stream with any of the first five.
+    let is_temporary = matches!(
+        status.code(),
+        Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Internal | Code::Cancelled
+    );
+    is_temporary
+        || status.code() == Code::ResourceExhausted && !status.is(ApiError::NoSpace)
+        || [
+            ApiError::InvalidAuthToken,
+            ApiError::AuthOldRevision,
+            ApiError::NotSupportedForLearner,
+        ]
+        .into_iter()
+        .any(|error| status.is(error))
+}
+
+/// Whether the caller is not root.
+pub fn is_denied(status: &Status) -> bool {
+    [
+        ApiError::PermissionDenied,
+        ApiError::UserEmpty,
+        ApiError::UserNotFound,
+        ApiError::AuthFailed,
+    ]
+    .into_iter()
+    .any(|error| status.is(error))
+}

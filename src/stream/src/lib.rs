@@ -1,0 +1,43 @@
+//! The change stream: a base, then ordered, gap-free changes with their original revisions. Imports, standbys and
+//! backups all read it. `proto/replication.proto` defines its messages.
+//!
+//! ```text
+//!   Quorate ── Follow ───────────────────┐                ┌─► replicator ─► a standby ─► cutover
+//!   etcd ───── snapshot, watch, polling ─┼─► Changes ─────┤
+//!   etcd v2 ── listings ─────────────────┘                └─► the package `quorate-backup`
+//! ```
+//!
+//! * [`source`] — reads the stream of a cluster; [`tables`] — merges checkpoints;
+//! * [`plan`] — decides whether an exact import is possible;
+//! * [`replicator`] — keeps a standby current; [`destination`] — writes to it; `newer_base` — repairs it after a gap;
+//! * [`cutover`] — stops the source with the [`fence`], compares both clusters (`verify`), and promotes the standby.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod cutover;
+pub mod destination;
+mod error;
+pub mod fence;
+mod newer_base;
+pub mod plan;
+pub mod replicator;
+pub mod source;
+pub mod tables;
+mod verify;
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub use error::{Error, is_denied, is_transient};
+
+/// Shows a person how long work advances.
+pub trait Reporter: Send + Sync {
+    fn note(&self, text: &str);
+    /// The task has ended when `done` reaches `total`.
+    fn progress(&self, task: &str, done: u64, total: u64);
+}
+
+/// Unix time.
+pub fn now_ms() -> i64 {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,193 @@
+//! A cluster whose change stream is read.
+//!
+//! * `quorate` — Quorate sends the stream itself;
+//! * `etcd` — builds it from etcd's client API; [`v2`] — from listings of the v2 API;
+//! * `leases`, `users` — read those through the client API.
+
+mod etcd;
+pub(crate) mod leases;
+mod quorate;
+pub(crate) mod users;
+pub mod v2;
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use quorate_client::{Client, Code, Status};
+use quorate_types::proto::etcdserverpb::{AuthUserListRequest, RangeRequest, ResponseHeader};
+use quorate_types::proto::quorate::{Changes, ReplicationStatusRequest};
+use tokio::sync::mpsc;
+
+use self::v2::V2Api;
+use crate::{Error, Reporter, is_transient};
+
+/// Where a stream begins. Its first checkpoint has all tables whole, except for users that have not changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// With all stored rows. They end with the first checkpoint.
+    Base,
+    After(i64),
+    /// At the current revision. Only for Quorate.
+    Now,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub start: Start,
+    /// The `users_version` that the reader has; 0 if none.
+    pub users_version: u64,
+    /// The first checkpoint has the time that each lease has left.
+    pub with_remaining_times: bool,
+}
+
+impl From<Start> for Request {
+    fn from(start: Start) -> Self {
+        Self {
+            start,
+            users_version: 0,
+            with_remaining_times: false,
+        }
+    }
+}
+
+enum Kind {
+    Quorate,
+    Etcd,
+    V2(Box<dyn V2Api>),
+}
+
+pub struct Source {
+    pub cluster_id: u64,
+    /// 0 for etcd.
+    pub lineage: u64,
+    kind: Kind,
+    /// One for each endpoint, because the requests of a stream must see one member's state.
+    clients: Vec<Client>,
+    current: Cell<usize>,
+    /// See [`Source::recheck_passwords`].
+    rechecks_passwords: Cell<bool>,
+    reporter: Arc<dyn Reporter>,
+}
+
+impl Source {
+    /// Uses the first endpoint that responds. Fails unless the caller is root there.
+    pub async fn connect(clients: Vec<Client>, reporter: Arc<dyn Reporter>) -> Result<Self, Status> {
+        let mut failure = Status::invalid_argument("no endpoint is given");
+        for (current, client) in clients.iter().enumerate() {
+            match identify(client).await {
+                Ok((kind, cluster_id, lineage)) => {
+                    return Ok(Self {
+                        cluster_id,
+                        lineage,
+                        kind,
+                        clients,
+                        current: current.into(),
+                        rechecks_passwords: false.into(),
+                        reporter,
+                    });
+                }
+                Err(status) if is_transient(&status) => failure = status,
+                Err(status) => return Err(status),
+            }
+        }
+        Err(failure)
+    }
+
+    pub fn of_v2(api: Box<dyn V2Api>, cluster_id: u64, reporter: Arc<dyn Reporter>) -> Self {
+        Self {
+            cluster_id,
+            lineage: 0,
+            kind: Kind::V2(api),
+            clients: Vec::new(),
+            current: 0.into(),
+            rechecks_passwords: false.into(),
+            reporter,
+        }
+    }
+
+    /// Whether the source sends its own change stream, which also has the v2 data.
+    pub fn is_quorate(&self) -> bool {
+        matches!(self.kind, Kind::Quorate)
+    }
+
+    pub(crate) fn v2_api(&self) -> Option<&dyn V2Api> {
+        match &self.kind {
+            Kind::V2(api) => Some(&**api),
+            _ => None,
+        }
+    }
+
+    /// The client of the current endpoint. A source of only the v2 API has none.
+    pub fn client(&self) -> Result<&Client, Error> {
+        let client = self.clients.get(self.current.get());
+        client.ok_or_else(|| Error::Source(Status::unimplemented("it serves only the v2 API")))
+    }
+
+    pub fn use_next_endpoint(&self) {
+        self.current.set((self.current.get() + 1) % self.clients.len().max(1));
+    }
+
+    /// Lets the next checkpoint read the users again if the source is etcd 3.4, which does not tell of new passwords.
+    pub(crate) fn recheck_passwords(&self) {
+        self.rechecks_passwords.set(true);
+    }
+
+    /// The current revision and v2 index. Each is 0 if the stream does not carry those data.
+    pub async fn position(&self) -> Result<(i64, u64), Error> {
+        match &self.kind {
+            Kind::Quorate => {
+                let status = self.client()?.send(ReplicationStatusRequest {}).await;
+                let status = status.map_err(Error::Source)?;
+                Ok((status.revision, status.v2_index))
+            }
+            Kind::Etcd => Ok((header(self.client()?).await.map_err(Error::Source)?.revision, 0)),
+            Kind::V2(api) => Ok((0, api.index().await.map_err(Error::Source)?)),
+        }
+    }
+
+    /// Sends the stream to `out`, until it fails. Dropping the future ends it.
+    pub async fn read(&self, request: Request, out: &mpsc::Sender<Changes>) -> Error {
+        let read = async {
+            match &self.kind {
+                Kind::Quorate => quorate::read(self.client()?, self.lineage, request, out).await,
+                Kind::Etcd => etcd::read(self, request, out).await,
+                Kind::V2(api) => v2::read(&**api, out).await,
+            }
+        };
+        let Err::<Infallible, _>(error) = read.await;
+        error
+    }
+}
+
+async fn identify(client: &Client) -> Result<(Kind, u64, u64), Status> {
+    match client.send(ReplicationStatusRequest {}).await {
+        Ok(status) => Ok((Kind::Quorate, status.cluster_id, status.lineage)),
+        Err(status) if status.code() == Code::Unimplemented => {
+            // It needs the same permission as a snapshot.
+            client.send(AuthUserListRequest {}).await?;
+            Ok((Kind::Etcd, header(client).await?.cluster_id, 0))
+        }
+        Err(status) => Err(status),
+    }
+}
+
+/// Afterwards, the member has applied all writes that were acknowledged before the call.
+async fn header(client: &Client) -> Result<ResponseHeader, Status> {
+    Ok(client.send(probe(0)).await?.header.unwrap_or_default())
+}
+
+/// The cheapest read at a revision.
+fn probe(revision: i64) -> RangeRequest {
+    RangeRequest {
+        key: b"\0"[..].into(),
+        revision,
+        count_only: true,
+        ..Default::default()
+    }
+}
+
+async fn send(out: &mpsc::Sender<Changes>, changes: Changes) -> Result<(), Error> {
+    let sent = out.send(changes).await;
+    sent.map_err(|_| anyhow::anyhow!("the reader of the change stream has ended").into())
+}

@@ -1,0 +1,165 @@
+//! Builds the change stream from etcd's client API.
+//!
+//! ```text
+//!   watch of all keys ─► spool ─────────────────────────┐
+//!   snapshot ─► the base ───────────────────────────────┼─► rows, and a checkpoint every second
+//!   polling: leases, users and compactions, which make no events ─┘
+//! ```
+//!
+//! The watch begins before the snapshot and never waits for the reader, so that a compaction cannot overtake it. Only
+//! events count as progress: some versions of etcd send progress notifications too early, or lose events.
+
+mod polling;
+mod snapshot;
+mod spool;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use quorate_client::{Client, Status};
+use quorate_types::proto::etcdserverpb::WatchCreateRequest;
+use quorate_types::proto::mvccpb::Event;
+use quorate_types::proto::mvccpb::event::EventType;
+use quorate_types::proto::quorate::{Changes, Checkpoint, Row};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use self::polling::Poller;
+use self::spool::Spool;
+use super::{Request, Source, Start, header, send};
+use crate::Error;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the watch may lag behind a revision that the member has reported.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>) -> Result<Infallible, Error> {
+    let client = source.client()?;
+    let current = header(client).await.map_err(Error::Source)?.revision;
+    let after = match request.start {
+        Start::After(revision) => revision,
+        Start::Base | Start::Now => current,
+    };
+    let spool = Spool::new()?;
+    let mut forwarder = Forwarder {
+        spool: &spool,
+        out,
+        poller: Poller::new(source, client, request),
+        revision: after,
+    };
+    let forward = async {
+        if request.start == Start::Base {
+            let users_version = forwarder.poller.begin_snapshot().await?;
+            let base = snapshot::read(client, &source.reporter, Some(out.clone())).await?;
+            forwarder.revision = base.revision;
+            forwarder.send_checkpoint(Checkpoint { users_version, ..base }).await?;
+        }
+        forwarder.run().await
+    };
+    let watch = async {
+        // The reader gets what has arrived before it learns of the error.
+        spool.close(watch(client, after, &spool).await);
+        std::future::pending().await
+    };
+    tokio::select! {
+        ended = forward => ended,
+        never = watch => never,
+    }
+}
+
+async fn watch(client: &Client, after: i64, spool: &Spool) -> Error {
+    let request = WatchCreateRequest {
+        key: b"\0"[..].into(),
+        range_end: b"\0"[..].into(),
+        start_revision: after + 1,
+        fragment: true,
+        ..Default::default()
+    };
+    let mut watch = match client.watch(request).await {
+        Ok(watch) => watch,
+        Err(status) => return Error::of_source(status),
+    };
+    while let Some(response) = watch.next().await {
+        let pushed = match response {
+            Ok(response) => spool.push(rows_of(response.events)),
+            Err(status) => Err(Error::of_source(status)),
+        };
+        if let Err(error) = pushed {
+            return error;
+        }
+    }
+    Error::Source(Status::unavailable("the member has ended the watch"))
+}
+
+/// Keeps the order of the events, because the hash of the history covers it.
+fn rows_of(events: Vec<Event>) -> Vec<Row> {
+    let mut rows: Vec<Row> = Vec::with_capacity(events.len());
+    for event in events {
+        let is_put = event.r#type() == EventType::Put;
+        let kv = event.kv.unwrap_or_default();
+        let previous = rows.last().filter(|row| row.revision == kv.mod_revision);
+        rows.push(Row {
+            revision: kv.mod_revision,
+            sub: previous.map_or(0, |row| row.sub + 1),
+            key: kv.key,
+            value: kv.value,
+            create_revision: kv.create_revision,
+            version: if is_put { kv.version } else { 0 },
+            lease: kv.lease,
+        });
+    }
+    rows
+}
+
+struct Forwarder<'a> {
+    spool: &'a Spool,
+    out: &'a mpsc::Sender<Changes>,
+    poller: Poller<'a>,
+    /// All rows up to this revision were sent.
+    revision: i64,
+}
+
+impl Forwarder<'_> {
+    async fn run(&mut self) -> Result<Infallible, Error> {
+        loop {
+            let checkpoint = self.poller.checkpoint().await?;
+            while self.revision < checkpoint.revision {
+                let Ok(rows) = timeout(EVENT_TIMEOUT, self.spool.pop()).await else {
+                    return Err(match checkpoint.compacted > self.revision {
+                        true => Error::Gap,
+                        false => Error::Source(Status::unavailable("the watch has stopped sending events")),
+                    });
+                };
+                self.send_rows(rows?).await?;
+            }
+            self.send_checkpoint(checkpoint).await?;
+            let next = Instant::now() + POLL_INTERVAL;
+            while Instant::now() < next
+                && let Ok(rows) = timeout_at(next, self.spool.pop()).await
+            {
+                self.send_rows(rows?).await?;
+            }
+        }
+    }
+
+    async fn send_rows(&mut self, mut rows: Vec<Row>) -> Result<(), Error> {
+        rows.retain(|row| row.revision > self.revision);
+        for row in &rows {
+            if row.revision != self.revision + i64::from(row.sub == 0) {
+                return Err(Error::Gap);
+            }
+            self.revision = row.revision;
+            self.poller.saw_lease(row.lease);
+        }
+        match rows.is_empty() {
+            true => Ok(()),
+            false => send(self.out, Changes { rows, checkpoint: None }).await,
+        }
+    }
+
+    async fn send_checkpoint(&mut self, mut checkpoint: Checkpoint) -> Result<(), Error> {
+        checkpoint.revision = self.revision;
+        let (rows, checkpoint) = (Vec::new(), Some(checkpoint));
+        send(self.out, Changes { rows, checkpoint }).await
+    }
+}

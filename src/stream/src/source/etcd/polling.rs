@@ -1,0 +1,119 @@
+//! Polls etcd for the state that makes no events: leases, users and the compacted revision.
+
+use std::collections::BTreeSet;
+
+use quorate_client::{Client, Status, StatusExt};
+use quorate_types::Error as ApiError;
+use quorate_types::proto::quorate::{Checkpoint, Lease, LeaseTable};
+
+use super::snapshot;
+use crate::source::{Request, Source, header, leases, probe, users};
+use crate::{Error, now_ms};
+
+pub struct Poller<'a> {
+    source: &'a Source,
+    client: &'a Client,
+    /// The leases that checkpoints have described. `None` before the first one.
+    described: Option<BTreeSet<i64>>,
+    /// The leases that rows have named since the last poll. The reader has created them, so it must learn of their end.
+    seen: BTreeSet<i64>,
+    users_version: u64,
+    with_remaining_times: bool,
+    compacted: i64,
+}
+
+impl<'a> Poller<'a> {
+    pub fn new(source: &'a Source, client: &'a Client, request: Request) -> Self {
+        Self {
+            source,
+            client,
+            described: None,
+            seen: BTreeSet::new(),
+            users_version: request.users_version,
+            with_remaining_times: request.with_remaining_times,
+            compacted: 0,
+        }
+    }
+
+    pub fn saw_lease(&mut self, id: i64) {
+        self.seen.extend((id != 0).then_some(id));
+    }
+
+    /// Returns the version of the users that a snapshot taken afterwards has at least.
+    pub async fn begin_snapshot(&mut self) -> Result<u64, Error> {
+        self.users_version = users::version(self.client).await.map_err(Error::Source)?.number;
+        Ok(self.users_version)
+    }
+
+    /// The caller must send the rows up to its revision first.
+    pub async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
+        let time_ms = now_ms();
+        let rechecks_passwords = self.source.rechecks_passwords.take();
+        // Lists of leases and users are not linearizable by themselves.
+        let newest = header(self.client).await.map_err(Error::Source)?.revision;
+        let version = users::version(self.client).await.map_err(Error::Source)?;
+        let mut users = None;
+        if version.number != self.users_version || version.ignores_passwords && rechecks_passwords {
+            // Only a snapshot has the password hashes.
+            users = snapshot::read(self.client, &self.source.reporter, None).await?.users;
+            self.users_version = version.number;
+        }
+        let leases = self.leases().await.map_err(Error::Source)?;
+        self.find_compacted(newest).await.map_err(Error::Source)?;
+        Ok(Checkpoint {
+            // Last, so that it includes the deletion of the keys of all revoked leases.
+            revision: header(self.client).await.map_err(Error::Source)?.revision,
+            compacted: self.compacted,
+            time_ms,
+            changed_ms: time_ms,
+            leases: Some(leases),
+            users,
+            users_version: self.users_version,
+            ..Checkpoint::default()
+        })
+    }
+
+    async fn leases(&mut self) -> Result<LeaseTable, Status> {
+        let listed = leases::list(self.client).await?;
+        let is_whole = self.described.is_none();
+        let described = self.described.take().unwrap_or_default();
+        let mut leases = leases::describe(self.client, listed.difference(&described).copied().collect()).await?;
+        if !self.with_remaining_times {
+            leases.iter_mut().for_each(|lease| lease.remaining_secs = 0);
+        }
+        let seen = std::mem::take(&mut self.seen);
+        leases.extend(
+            described
+                .union(&seen)
+                .filter(|id| !listed.contains(id))
+                .map(|id| Lease {
+                    id: *id,
+                    is_revoked: true,
+                    ..Lease::default()
+                }),
+        );
+        self.described = Some(listed);
+        Ok(LeaseTable { is_whole, leases })
+    }
+
+    /// Searches for the oldest revision that can be read. No request of etcd returns it without reading all keys.
+    async fn find_compacted(&mut self, newest: i64) -> Result<(), Status> {
+        let is_compacted = async |revision| match self.client.send(probe(revision)).await {
+            Err(status) if status.is(ApiError::Compacted) => Ok(true),
+            response => response.map(|_| false),
+        };
+        let (mut low, mut high) = (self.compacted.max(1), newest);
+        if !is_compacted(low).await? {
+            return Ok(());
+        }
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            match is_compacted(middle).await? {
+                true => low = middle,
+                false => high = middle,
+            }
+        }
+        self.compacted = high.max(self.compacted);
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Reads the stream that a Quorate member sends.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use quorate_client::{Client, Status};
+use quorate_types::proto::quorate::{Changes, FollowRequest};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::{Request, Start, leases, send};
+use crate::Error;
+use crate::tables::{self, Records};
+
+/// A member sends a checkpoint every second. The first one waits for a sync of its disk.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub async fn read(
+    client: &Client,
+    lineage: u64,
+    request: Request,
+    out: &mpsc::Sender<Changes>,
+) -> Result<Infallible, Error> {
+    let follow = FollowRequest {
+        after_revision: match request.start {
+            Start::After(revision) => revision,
+            Start::Base | Start::Now => 0,
+        },
+        with_base: request.start == Start::Base,
+        lineage,
+    };
+    let mut responses = client.stream(follow).await.map_err(Error::of_source)?;
+    let (mut users, mut v2_users) = (Records::default(), Records::default());
+    let (mut changes, mut needs_remaining_times) = (Changes::default(), request.with_remaining_times);
+    loop {
+        let unavailable = |text| Error::Source(Status::unavailable(text));
+        let response = timeout(SILENCE_TIMEOUT, responses.message()).await;
+        let response = response.map_err(|_| unavailable("the member has stopped sending changes"))?;
+        let response = response.map_err(Error::of_source)?;
+        let response = response.ok_or_else(|| unavailable("the member has ended the change stream"))?;
+        tables::append(&mut changes, response.changes.unwrap_or_default());
+        if response.more {
+            continue;
+        }
+        if let Some(checkpoint) = &mut changes.checkpoint {
+            // Readers get users only as a whole, as from etcd.
+            for (records, table) in [
+                (&mut users, &mut checkpoint.users),
+                (&mut v2_users, &mut checkpoint.v2_users),
+            ] {
+                if let Some(table) = table {
+                    records.apply(table);
+                    *table = records.whole();
+                }
+            }
+            if let Some(table) = checkpoint.leases.as_mut().filter(|_| needs_remaining_times) {
+                let ids = table
+                    .leases
+                    .iter()
+                    .filter(|lease| !lease.is_revoked)
+                    .map(|lease| lease.id);
+                let described = leases::describe(client, ids.collect()).await.map_err(Error::Source)?;
+                table
+                    .leases
+                    .extend(described.into_iter().filter(|lease| !lease.is_revoked));
+            }
+            needs_remaining_times = false;
+        }
+        send(out, std::mem::take(&mut changes)).await?;
+    }
+}

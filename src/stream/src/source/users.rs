@@ -1,0 +1,63 @@
+//! Reads users and roles through the client API, which has no password hashes.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_client::{Client, Code, Status, StatusExt};
+use quorate_types::Error as ApiError;
+use quorate_types::proto::authpb::Permission;
+use quorate_types::proto::etcdserverpb::*;
+
+const PARALLEL_REQUESTS: usize = 16;
+
+#[derive(Debug, Default, PartialEq)]
+pub struct Listing {
+    pub roles_of_users: BTreeMap<String, Vec<String>>,
+    pub permissions_of_roles: BTreeMap<String, Vec<Permission>>,
+}
+
+pub async fn list(client: &Client) -> Result<Listing, Status> {
+    let user = async |name: String| match client.send(AuthUserGetRequest { name: name.clone() }).await {
+        Err(status) if status.is(ApiError::UserNotFound) => Ok((name, Vec::new())),
+        response => response.map(|user| (name, user.roles)),
+    };
+    let role = async |name: String| match client.send(AuthRoleGetRequest { role: name.clone() }).await {
+        Err(status) if status.is(ApiError::RoleNotFound) => Ok((name, Vec::new())),
+        // Root may do everything, and versions differ in how they show that.
+        response => response.map(|role| (name.clone(), if name == "root" { Vec::new() } else { role.perm })),
+    };
+    let users = stream::iter(client.send(AuthUserListRequest {}).await?.users).map(user);
+    let roles = stream::iter(client.send(AuthRoleListRequest {}).await?.roles).map(role);
+    Ok(Listing {
+        roles_of_users: users.buffer_unordered(PARALLEL_REQUESTS).try_collect().await?,
+        permissions_of_roles: roles.buffer_unordered(PARALLEL_REQUESTS).try_collect().await?,
+    })
+}
+
+/// A number that changes with the users and roles.
+#[derive(Clone, Copy, Debug)]
+pub struct Version {
+    /// Never 0.
+    pub number: u64,
+    /// A password may have changed although the number has not.
+    pub ignores_passwords: bool,
+}
+
+pub async fn version(client: &Client) -> Result<Version, Status> {
+    match client.send(AuthStatusRequest {}).await {
+        // Enabling authentication does not change the revision.
+        Ok(status) => Ok(Version {
+            number: 1 + (status.auth_revision << 1 | u64::from(status.enabled)),
+            ignores_passwords: false,
+        }),
+        // etcd 3.4.
+        Err(status) if status.code() == Code::Unimplemented => {
+            let listing = list(client).await?;
+            Ok(Version {
+                number: 1 << 63 | u64::from(crc32c::crc32c(format!("{listing:?}").as_bytes())),
+                ignores_passwords: !listing.roles_of_users.is_empty(),
+            })
+        }
+        Err(status) => Err(status),
+    }
+}

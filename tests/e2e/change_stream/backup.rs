@@ -1,0 +1,205 @@
+//! A restored backup equals the original.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorate_client::StatusExt;
+use quorate_kit::{Cluster, Node, http, ports, wait};
+use quorate_types::Error;
+use quorate_types::proto::etcdserverpb::LeaseRevokeRequest;
+use serde_json::Value;
+
+use super::history::{Db, Generator, delete};
+use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
+use crate::support::{TestDir, binary};
+
+pub const RUN: &str = "backup run --interval=200ms";
+
+/// The last moment that can be restored, as a revision and a time.
+pub fn restorable(list: &str) -> Option<(i64, String)> {
+    let list: Value = serde_json::from_str(list).unwrap();
+    let to = &list["restorable"].as_array()?.last()?["to"];
+    Some((to["revision"].as_i64()?, to["time"].as_str()?.to_owned()))
+}
+
+/// Waits until the backup has all that was written. Returns a time at which the cluster had its present state.
+pub fn wait_for_backup(dir: &TestDir) -> String {
+    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+    let written = quorate_backup::format_time(now_ms() + 1);
+    wait::until("the backup to catch up", TIMEOUT, || {
+        std::thread::sleep(Duration::from_millis(100));
+        restorable(&ok(dir, "backup list -w json"))
+            .map(|(_, time)| time)
+            .filter(|time| *time > written)
+    })
+}
+
+pub fn restore(dir: &TestDir, flags: &str) -> Node {
+    let config = config(dir, binary());
+    ok(dir, &format!("backup restore {flags} {}", member_flags(&config)));
+    Node::start(config)
+}
+
+#[test]
+fn generated_histories_are_restored_at_random_moments() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let (db, mut history) = (Db::of(&node), Generator::new());
+    history.write(&db, 40);
+    let line = format!("{RUN} --base-interval=3s --endpoints={}", url(&node));
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    let (mut moments, mut revisions) = (Vec::new(), Vec::new());
+    for round in 0..6 {
+        match round % 3 {
+            1 => {
+                drop(run);
+                history.write(&db, 20);
+                run = Tool::spawn(dir.path(), &line);
+            }
+            2 => {
+                node.kill();
+                node.restart();
+            }
+            _ => {}
+        }
+        wait_for_backup(&dir);
+        let first = db.revision();
+        history.write(&db, 40);
+        let revision = first + history.below((db.revision() - first) as usize) as i64;
+        revisions.push((revision, db.keys(revision)));
+        // At once, so that it would overtake a backup that did not hold it back.
+        db.compact();
+        history.write(&db, 10);
+        history.write_v2(&db, 20);
+        history.add_user(&db);
+        moments.push((wait_for_backup(&dir), db.state(), db.v2_keys(), db.hash()));
+    }
+    history.write(&db, 10);
+    run.stop();
+    assert_eq!(ok(&dir, "backup verify").matches("restorable from").count(), 1);
+
+    for (time, state, v2_keys, hash) in moments {
+        let node = restore(&dir, &format!("--time={time} --bump-revision=0"));
+        let copy = Db::of(&node);
+        assert_eq!(
+            (copy.state(), copy.v2_keys(), copy.hash()),
+            (state, v2_keys, hash),
+            "{time}"
+        );
+    }
+    for (revision, keys) in revisions {
+        let node = restore(&dir, &format!("--revision={revision} --bump-revision=0"));
+        let state = Db::of(&node).state();
+        assert!(
+            keys.iter()
+                .all(|kv| kv.lease == 0 || state.leases[&kv.lease].1.contains(&kv.key))
+        );
+        assert_eq!((state.revision, state.keys), (revision, keys));
+    }
+
+    assert_has(&ok(&dir, "backup prune --retention=0s --dry-run"), &["would delete"]);
+    assert!(!ok(&dir, "backup prune --retention=0s").contains("deleted 0 bases"));
+    assert_has(&ok(&dir, "backup verify"), &["1 bases"]);
+    assert_has(
+        &fails(&dir, "backup restore --revision=2"),
+        &["does not reach revision 2"],
+    );
+    let mut cluster = Cluster::of(&binary()).members(3).prepare();
+    for member in 0..3 {
+        ok(
+            &dir,
+            &format!("backup restore {}", member_flags(&cluster[member].config)),
+        );
+    }
+    cluster.start_all();
+    let (copy, mut state) = (Db::of(&cluster[2]), db.state());
+    assert!(copy.events(state.revision + 1, 0).unwrap_err().is(Error::Compacted));
+    state.revision += 1_000_000_000;
+    assert_eq!((copy.state(), copy.v2_keys()), (state, db.v2_keys()));
+    let printed = fails(&dir, &format!("{RUN} --endpoints={}", cluster.endpoints()));
+    assert_has(&printed, &["the backup of another history"]);
+}
+
+#[test]
+fn a_gap_is_reported_and_a_new_base_is_taken() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let (db, mut history) = (Db::of(&node), Generator::new());
+    let metrics = std::net::SocketAddr::from(([127, 0, 0, 1], ports::free()));
+    let line = format!("{RUN} --endpoints={} --listen-metrics={metrics}", url(&node));
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    history.write(&db, 20);
+    run.stop();
+    let before = db.state();
+    history.write(&db, 20);
+    db.compact();
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    history.write(&db, 20);
+    wait_for_backup(&dir);
+    let revision = format!("quorate_backup_last_restorable_revision {}\n", db.revision());
+    let page = wait::until("the metrics", TIMEOUT, || {
+        Some(http::get(metrics, "/metrics").unwrap().text()).filter(|page| page.contains(&revision))
+    });
+    assert_has(&page, &["quorate_backup_gaps_total 1\n"]);
+    assert_has(&run.stop(), &[&format!("has a gap after revision {}", before.revision)]);
+    assert_has(&ok(&dir, "backup verify"), &["after a gap, restorable"]);
+    let printed = fails(&dir, &format!("backup restore --revision={}", before.revision + 2));
+    assert_has(
+        &printed,
+        &["does not reach", &format!("(revision {})", before.revision)],
+    );
+    let earlier = restore(&dir, &format!("--revision={} --bump-revision=0", before.revision));
+    assert_eq!(Db::of(&earlier).state(), before);
+    assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+}
+
+#[test]
+fn an_undo_puts_one_prefix_back() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let (db, endpoints) = (Db::of(&node), format!("--endpoints={}", url(&node)));
+    let mut run = Tool::spawn(dir.path(), &format!("{RUN} {endpoints}"));
+    run.wait_for("stored a base");
+    let (living, ending) = (db.grant(600), db.grant(600));
+    for (key, lease) in [
+        ("/app/changed", 0),
+        ("/app/deleted", living),
+        ("/app/expired", ending),
+        ("/app/same", 0),
+        ("/other", 0),
+    ] {
+        db.put(key, "old", lease);
+    }
+    let revision = db.revision();
+    for key in ["/app/changed", "/app/created", "/other"] {
+        db.put(key, "new", 0);
+    }
+    db.send(delete("/app/deleted", ""));
+    db.send(LeaseRevokeRequest { id: ending });
+    run.stop();
+    let (line, before) = (
+        format!("backup undo --prefix=/app/ --revision={revision} {endpoints}"),
+        db.state(),
+    );
+    let difference = "overwrite /app/changed\ndelete    /app/created\ncreate    /app/deleted\nskip      /app/expired\n";
+    assert_has(
+        &ok(&dir, &format!("{line} --dry-run")),
+        &[difference, "would put 3 keys back"],
+    );
+    assert_eq!(db.state(), before);
+    assert_has(&ok(&dir, &line), &[difference, "their leases have ended"]);
+    assert_has(&ok(&dir, &line), &["put 0 keys back"]);
+    let keys: Vec<_> = db.keys(0).into_iter().map(|kv| (kv.key, kv.value, kv.lease)).collect();
+    let expected = [
+        ("/app/changed", "old", 0),
+        ("/app/deleted", "old", living),
+        ("/app/same", "old", 0),
+        ("/other", "new", 0),
+    ];
+    assert_eq!(
+        keys,
+        expected.map(|(key, value, lease)| (key.into(), value.into(), lease))
+    );
+}

@@ -1,0 +1,179 @@
+//! Each fault of a backup gives an error that names the last good moment, and leaves nothing half-written.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_kit::{requires, wait};
+
+use super::backup::{RUN, restore, wait_for_backup};
+use super::history::{Db, Generator};
+use super::{TIMEOUT, Tool, assert_has, fails, ok, start, url};
+use crate::mounts::{Tmpfs, fill_up};
+use crate::support::TestDir;
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let mut files: Vec<_> = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    files.sort();
+    files
+}
+
+/// The time in "The last good moment is TIME (revision N)".
+#[track_caller]
+fn last_good(printed: &str) -> &str {
+    let (_, rest) = printed
+        .split_once("The last good moment is ")
+        .unwrap_or_else(|| panic!("{printed}"));
+    rest.split(' ').next().unwrap()
+}
+
+#[test]
+fn a_missing_truncated_or_changed_object_is_named() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let (db, mut history) = (Db::of(&node), Generator::new());
+    let line = format!("{RUN} --endpoints={}", url(&node));
+    for base_interval in ["1h", "1s"] {
+        let mut run = Tool::spawn(dir.path(), &format!("{line} --base-interval={base_interval}"));
+        run.wait_for("stored a base");
+        assert_has(&fails(&dir, &line), &["another `backup run` is writing"]);
+        history.write(&db, 20);
+        wait_for_backup(&dir);
+        run.stop();
+    }
+    let run = Tool::spawn(dir.path(), &line);
+    for _ in 0..2 {
+        history.write(&db, 10);
+        wait_for_backup(&dir);
+    }
+    run.stop();
+
+    let root = dir.path().join("quorate.backup");
+    let (segments, base_data) = (files(&root.join("segments")), files(&root.join("base-data")));
+    let description: serde_json::Value = {
+        let text = fs::read_to_string(files(&root.join("bases")).last().unwrap()).unwrap();
+        serde_json::from_str(text.lines().next().unwrap()).unwrap()
+    };
+    let newest_base = root.join(description["data"].as_str().unwrap());
+    assert!(base_data.len() > 1);
+    for object in [
+        &segments[segments.len() - 2],
+        &segments[segments.len() - 1],
+        &newest_base,
+        &root.join("head"),
+    ] {
+        let (intact, name) = (
+            fs::read(object).unwrap(),
+            object.strip_prefix(&root).unwrap().to_str().unwrap(),
+        );
+        let mut changed = intact.clone();
+        changed[intact.len() - 80] ^= 1;
+        for damaged in [None, Some(&intact[..intact.len() - 1]), Some(&changed[..])] {
+            match damaged {
+                None => fs::remove_file(object).unwrap(),
+                Some(damaged) => fs::write(object, damaged).unwrap(),
+            }
+            assert_has(&fails(&dir, "backup verify"), &[name, "The last good moment is"]);
+            let printed = fails(&dir, "backup restore --data-dir=restored");
+            assert_has(&printed, &[name]);
+            assert!(!dir.path().join("restored").exists());
+            let node = restore(&dir, &format!("--time={} --bump-revision=0", last_good(&printed)));
+            let copy = Db::of(&node);
+            assert_eq!(copy.keys(0), db.keys(copy.revision()));
+        }
+        fs::write(object, intact).unwrap();
+    }
+    ok(&dir, "backup verify");
+
+    // A writer that finds its last segment damaged begins anew.
+    fs::write(segments.last().unwrap(), "damaged").unwrap();
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    history.write(&db, 10);
+    run.stop();
+    assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+}
+
+#[test]
+fn an_encrypted_backup_needs_its_key_and_opens_with_age() {
+    requires!(program("age"), program("age-keygen"));
+    let dir = TestDir::new();
+    let shell = |script: &str| {
+        let output = Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(dir.path())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    let recipient = String::from_utf8(shell("age-keygen -o wrong; age-keygen -o right; age-keygen -y right")).unwrap();
+    let node = start(&dir);
+    let (db, mut history) = (Db::of(&node), Generator::new());
+    history.write(&db, 20);
+    let line = format!("{RUN} --endpoints={}", url(&node));
+    let mut run = Tool::spawn(dir.path(), &format!("{line} --recipient={recipient}"));
+    run.wait_for("stored a base");
+    history.write(&db, 20);
+    run.stop();
+    assert_has(&fails(&dir, &line), &["is encrypted: give --recipient"]);
+    assert_has(&ok(&dir, "backup verify"), &["only the checksums"]);
+    for (flags, text) in [
+        ("", "give the secret key"),
+        ("--identity=wrong", "no key of --identity decrypts"),
+    ] {
+        assert_has(
+            &fails(&dir, &format!("backup restore --data-dir=restored {flags}")),
+            &[text, "The last good moment is"],
+        );
+        assert!(!dir.path().join("restored").exists());
+    }
+    fails(&dir, "backup verify --identity=wrong");
+    ok(&dir, "backup verify --identity=wrong --identity=right");
+    assert_eq!(
+        Db::of(&restore(&dir, "--identity=right --bump-revision=0")).state(),
+        db.state()
+    );
+    let body = shell("tail -n +2 quorate.backup/base-data/* | head -c -65 | age -d -i right");
+    assert_eq!(body[..4], [0x28, 0xb5, 0x2f, 0xfd], "the magic number of zstd");
+}
+
+#[test]
+fn a_full_disk_is_reported_and_the_backup_continues_when_there_is_room() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let root = dir.path().join("quorate.backup");
+    fs::create_dir(&root).unwrap();
+    let _volume = Tmpfs::mount(&root, 4);
+    let node = start(&dir);
+    let (db, mut history) = (Db::of(&node), Generator::new());
+    let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&node)));
+    run.wait_for("stored a base");
+    history.write(&db, 20);
+    wait_for_backup(&dir);
+    let filler = root.join("filler");
+    wait::until("the writer to report the full disk", TIMEOUT, || {
+        fill_up(&filler);
+        history.write(&db, 5);
+        run.printed().contains("No space left on device").then_some(())
+    });
+    last_good(&run.printed());
+    ok(&dir, "backup verify");
+    let printed = fails(&dir, "backup restore --data-dir=quorate.backup/restored");
+    assert_has(&printed, &["o space"]);
+    last_good(&printed);
+    assert!(!root.join("restored").exists());
+    history.write(&db, 20);
+    fs::remove_file(filler).unwrap();
+    wait_for_backup(&dir);
+    run.stop();
+    assert!(
+        files(&root.join("segments"))
+            .iter()
+            .all(|file| !file.to_str().unwrap().contains('#'))
+    );
+    assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+}

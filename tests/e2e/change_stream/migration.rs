@@ -1,0 +1,306 @@
+//! Exact imports.
+
+use std::time::Duration;
+
+use quorate_client::StatusExt;
+use quorate_kit::tools::{self, require};
+use quorate_kit::{Binary, Node, requires, wait};
+use quorate_types::Error;
+use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatusRequest};
+
+use super::history::{Db, Generator, delete, put, txn};
+use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
+use crate::support::{TestDir, binary};
+
+#[test]
+fn from_etcd_3_4() {
+    requires!(Etcd34);
+    interrupted_import_is_exact(Binary::etcd34());
+}
+
+#[test]
+fn from_etcd_3_7() {
+    requires!(Etcd37);
+    interrupted_import_is_exact(Binary::oracle());
+}
+
+#[test]
+fn from_the_last_release() {
+    let Some(release) = require(tools::LastRelease) else {
+        return;
+    };
+    interrupted_import_is_exact(release);
+}
+
+#[test]
+fn from_quorate() {
+    interrupted_import_is_exact(binary());
+}
+
+fn interrupted_import_is_exact(source: Binary) {
+    let dir = TestDir::new();
+    let (mut old_node, mut new_node) = (Node::start(config(&dir, source)), start(&dir));
+    let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+    history.write(&old, 100);
+    old.compact();
+    history.write(&old, 50);
+    history.add_user(&old);
+    old.put("/outlives-the-first-import", "1", 0);
+    let line = format!(
+        "import --from={} --endpoints={} --stop-writes",
+        url(&old_node),
+        url(&new_node)
+    );
+    let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
+    import.wait_for("following");
+    for refused in [
+        new.try_send(put("a", "1", 0)).err(),
+        new.try_send(LeaseGrantRequest { ttl: 5, id: 0 }).err(),
+    ] {
+        assert!(refused.unwrap().is(Error::Standby));
+    }
+
+    // Each party is killed once. The source then compacts a deletion that the standby has not seen.
+    new_node.kill();
+    history.write(&old, 30);
+    new_node.restart();
+    old_node.kill();
+    old_node.restart();
+    history.write(&old, 30);
+    new.wait_for_revision(old.revision());
+    drop(import);
+    history.write(&old, 30);
+    old.send(delete("/outlives-the-first-import", ""));
+    history.write(&old, 30);
+    old.compact();
+    let first = old.revision() + 1;
+    history.add_user(&old);
+    let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
+    import.wait_for("following");
+
+    let idle = old.grant(500);
+    let (acknowledged, printed) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| std::iter::from_fn(|| history.try_write(&old).ok()).last().unwrap());
+        new.wait_for_revision(first + 100);
+        let printed = import.stop();
+        (writer.join().unwrap(), printed)
+    });
+    assert_has(
+        &printed,
+        &[
+            "keys are equal",
+            "hashes of the history are equal",
+            "2 users are equal",
+            "alarm disarm",
+        ],
+    );
+    assert!(old.try_send(delete("/k/", "/k0")).unwrap_err().is(Error::Corrupt));
+    let state = old.state();
+    assert_eq!(state.revision, acknowledged);
+    assert!(state.leases.contains_key(&idle));
+    assert_eq!(new.state(), state);
+    assert_eq!(new.hash(), old.hash());
+    assert_eq!(
+        new.events(first, acknowledged).unwrap(),
+        old.events(first, acknowledged).unwrap()
+    );
+
+    assert_eq!(new.put("/after", "1", idle), acknowledged + 1);
+    let state = new.state();
+    for flags in ["", "--replace"] {
+        assert_has(&ok(&dir, &format!("{line} {flags}")), &["nothing was copied"]);
+    }
+    new_node.kill();
+    new_node.restart();
+    assert_eq!(new.state(), state);
+}
+
+#[test]
+fn leases_keep_their_remaining_time_and_expire_only_after_the_cutover() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let (old_node, new_node) = (Node::start(config(&dir, Binary::oracle())), start(&dir));
+    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let (long, short) = (old.grant(600), old.grant(4));
+    old.put("/short", "1", short);
+    let _renewal = Tool::spawn(
+        dir.path(),
+        &format!("--endpoints={} lease keep-alive {short:x}", url(&old_node)),
+    );
+    let line = format!(
+        "import --from={} --endpoints={} --stop-writes --follow",
+        url(&old_node),
+        url(&new_node)
+    );
+    let mut import = Tool::spawn(dir.path(), &line);
+    import.wait_for("following");
+    let left = |db: &Db, id| db.send(LeaseTimeToLiveRequest { id, keys: false }).ttl;
+    let start = left(&old, long);
+    wait::until("more than the short TTL to pass", TIMEOUT, || {
+        (left(&old, long) < start - 6).then_some(())
+    });
+    assert_eq!(new.keys(0).len(), 1);
+    import.stop();
+    assert!((left(&old, long) - 1..=start - 5).contains(&left(&new, long)));
+    wait::until("the short lease to expire", TIMEOUT, || {
+        new.keys(0).is_empty().then_some(())
+    });
+}
+
+#[test]
+fn passwords_and_permissions_arrive_although_they_change_during_the_import() {
+    requires!(Etcd34, Etcd37);
+    for source in [Binary::etcd34(), Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let cheap = |binary| Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
+        let (old_node, new_node) = (cheap(source), cheap(binary()));
+        let at_old = format!("--endpoints={} --user=root:pw", url(&old_node));
+        for line in [
+            "put /app/a 1",
+            "user add root:pw",
+            "user grant-role root root",
+            "user add app:first",
+            "role add r",
+            "role grant-permission r read /app/ --prefix",
+            "user grant-role app r",
+            "auth enable",
+        ] {
+            ok(&dir, &format!("{at_old} {line}"));
+        }
+        let line = format!(
+            "import --from={} --endpoints={} --from-user=root:pw --stop-writes",
+            url(&old_node),
+            url(&new_node)
+        );
+        let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
+        import.wait_for("following");
+        let (name, password) = ("app".to_owned(), "second".to_owned());
+        Db::login(&old_node, "root", "pw").send(AuthUserChangePasswordRequest {
+            name,
+            password,
+            ..Default::default()
+        });
+        assert_has(&import.stop(), &["2 users are equal"]);
+        assert_has(&ok(&dir, &line), &["nothing was copied"]);
+
+        let read = RangeRequest {
+            key: "/app/a".into(),
+            ..Default::default()
+        };
+        let app = Db::login(&new_node, "app", "second");
+        assert_eq!(app.send(read.clone()).kvs.len(), 1);
+        assert!(
+            Db::login(&new_node, "app", "first")
+                .try_send(read.clone())
+                .unwrap_err()
+                .is(Error::AuthFailed)
+        );
+        assert!(Db::of(&new_node).try_send(read).unwrap_err().is(Error::UserEmpty));
+        assert!(
+            app.try_send(put("/app/a", "2", 0))
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.try_send(ReplicationStatusRequest {})
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.try_send(Replicate::default())
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.follow(FollowRequest::default())
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+    }
+}
+
+#[test]
+fn revisions_that_exceed_a_request_arrive_whole() {
+    requires!(Etcd37);
+    for source in [Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let old_node = Node::start(config(&dir, source));
+        let new_node = Node::start(config(&dir, binary()).flag("--max-request-bytes=20000"));
+        let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+        old.put("/large", &"x".repeat(1_200_000), 0);
+        for batch in 0..10 {
+            let key = |nth| format!("/many/{batch}/{nth}/{}", "k".repeat(300));
+            old.send(txn((0..120).map(|nth| Request::RequestPut(put(&key(nth), "v", 0)))));
+        }
+        let line = format!(
+            "import --from={} --endpoints={} --stop-writes --follow",
+            url(&old_node),
+            url(&new_node)
+        );
+        let mut import = Tool::spawn(dir.path(), &line);
+        import.wait_for("following");
+        old.send(delete("/many/", "/many/9"));
+        import.stop();
+        assert_eq!((new.state(), new.hash()), (old.state(), old.hash()));
+    }
+}
+
+#[test]
+fn without_a_fence_a_busy_source_is_not_called_equal() {
+    // A pause of the writer would look like its end.
+    let _alone = crate::concurrency::alone();
+    let dir = TestDir::new();
+    let (old_node, new_node) = (start(&dir), start(&dir));
+    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let line = format!("import --from={} --endpoints={}", url(&old_node), url(&new_node));
+    let mut import = Tool::spawn(dir.path(), &line);
+    while import.child.try_wait().unwrap().is_none() {
+        old.put("/busy", "1", 0);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let printed = import.ends(false);
+    assert!(
+        printed.contains("keeps changing") && !printed.contains("equal"),
+        "{printed}"
+    );
+    assert!(new.try_send(put("a", "1", 0)).unwrap_err().is(Error::Standby));
+    assert_has(&ok(&dir, &line), &["1 keys are equal", "still accepts writes"]);
+    assert_eq!(new.state(), old.state());
+}
+
+#[test]
+fn another_history_with_the_same_id_is_never_promoted() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let (mut old_node, new_node) = (Node::start(config(&dir, Binary::oracle())), start(&dir));
+    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let write = |count, value| (0..count).for_each(|_| _ = old.put("a", value, 0));
+    write(5, "first");
+    let line = format!(
+        "import --from={} --endpoints={} --stop-writes",
+        url(&old_node),
+        url(&new_node)
+    );
+    Tool::spawn(dir.path(), &format!("{line} --follow")).wait_for("following");
+    old_node.kill();
+    old_node.wipe();
+    old_node.restart();
+    write(2, "second");
+    assert_has(&fails(&dir, &line), &["behind the standby"]);
+    write(8, "second");
+    assert_has(&fails(&dir, &line), &["the clusters differ"]);
+    assert!(new.try_send(put("a", "1", 0)).unwrap_err().is(Error::Standby));
+    write(1, "not fenced");
+    let other = start(&dir);
+    let printed = fails(
+        &dir,
+        &format!("import --from={} --endpoints={}", url(&other), url(&new_node)),
+    );
+    assert_has(&printed, &["a standby of another source"]);
+    assert_has(
+        &fails(&dir, &format!("import --from={0} --endpoints={0}", url(&other))),
+        &["the same cluster"],
+    );
+}

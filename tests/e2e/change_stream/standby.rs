@@ -1,0 +1,207 @@
+//! A standby follows its source, and is promoted with or without it.
+
+use prost::Message;
+use quorate_client::StatusExt;
+use quorate_kit::{Cluster, Node, http, wait};
+use quorate_types::Error;
+use quorate_types::proto::etcdserverpb::LeaseTimeToLiveRequest;
+use quorate_types::proto::quorate::replicate::Step;
+use quorate_types::proto::quorate::{
+    Changes, ChangesPart, Checkpoint, Promote, Replicate, Row, StandbySource, Table, TableRecord,
+};
+
+use super::history::{Db, Generator, put};
+use super::{TIMEOUT, Tool, assert_has, fails, ok, start, url};
+use crate::support::{TestDir, binary};
+
+fn lag_secs(node: &Node) -> Option<f64> {
+    let page = http::get(node.address(), "/metrics").unwrap().text();
+    page.lines()
+        .find_map(|line| line.strip_prefix("quorate_standby_lag_seconds ")?.parse().ok())
+}
+
+#[test]
+fn a_standby_survives_leader_changes_and_is_promoted_without_its_source() {
+    let dir = TestDir::new();
+    let mut source = start(&dir);
+    let mut standby = Cluster::of(&binary())
+        .members(3)
+        .heartbeat_ms(50)
+        .election_ms(500)
+        .start();
+    let (old, mut history) = (Db::of(&source), Generator::new());
+    history.write(&old, 50);
+    let endpoints = format!("--endpoints={}", standby.endpoints());
+    assert_has(
+        &fails(&dir, &format!("standby promote {endpoints}")),
+        &["not a standby"],
+    );
+    let mut run = Tool::spawn(dir.path(), &format!("standby run --from={} {endpoints}", url(&source)));
+    run.wait_for("following");
+    let leader = standby.wait_leader();
+    let new = Db::of(&standby[(leader + 1) % 3]);
+    let first = old.revision() + 1;
+    let watched = std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| new.events(first, first + 20).unwrap());
+        while old.revision() < first + 20 {
+            history.write(&old, 1);
+        }
+        watcher.join().unwrap()
+    });
+    assert_eq!(watched, old.events(first, first + 20).unwrap());
+    standby[leader].kill();
+    history.write(&old, 50);
+    history.write_v2(&old, 30);
+    old.compact();
+    standby[leader].restart();
+    let short = old.grant(15);
+    let last = old.put("/short", "1", short);
+    let (state, v2_keys) = (old.state(), old.v2_keys());
+    wait::until("the standby to catch up", TIMEOUT, || {
+        (new.revision() >= last && new.send(LeaseTimeToLiveRequest { id: short, keys: false }).granted_ttl == 15)
+            .then_some(())
+    });
+    source.kill();
+    wait::until("the lag to grow", TIMEOUT, || {
+        lag_secs(&standby[leader]).filter(|lag| *lag > 3.0)
+    });
+    assert!(new.try_send(put("a", "1", 0)).unwrap_err().is(Error::Standby));
+    assert_eq!((new.state(), new.v2_keys()), (state, v2_keys));
+    assert_has(
+        &ok(&dir, &format!("standby status {endpoints}")),
+        &[&format!("revision {last}")],
+    );
+
+    assert_has(
+        &ok(&dir, &format!("standby promote {endpoints}")),
+        &[&format!("promoted at revision {last}")],
+    );
+    assert_has(
+        &ok(&dir, &format!("standby promote {endpoints}")),
+        &["promoted already"],
+    );
+    assert_has(&run.ends(true), &["has been promoted"]);
+    wait::until("the lease to expire", TIMEOUT, || {
+        new.keys(0).iter().all(|kv| kv.lease != short).then_some(())
+    });
+    new.put("a", "1", 0);
+    standby.wait_equal();
+    assert_eq!(lag_secs(&standby[leader]), None);
+}
+
+#[test]
+fn a_promotion_with_the_source_takes_over_from_the_running_command() {
+    let dir = TestDir::new();
+    let (source, standby) = (start(&dir), start(&dir));
+    let (old, new) = (Db::of(&source), Db::of(&standby));
+    let flags = format!("--from={} --endpoints={}", url(&source), url(&standby));
+    let mut run = Tool::spawn(dir.path(), &format!("standby run {flags}"));
+    run.wait_for("following");
+    Generator::new().write(&old, 30);
+    assert_has(
+        &ok(&dir, &format!("standby promote --stop-writes {flags}")),
+        &["hashes of the history are equal"],
+    );
+    assert_eq!(new.state(), old.state());
+    assert!(old.try_send(put("a", "1", 0)).unwrap_err().is(Error::Corrupt));
+    wait::until("the other command to end", TIMEOUT, || run.child.try_wait().unwrap());
+    assert_has(&ok(&dir, &format!("standby run {flags}")), &["has been promoted"]);
+}
+
+#[test]
+fn malformed_and_repeated_steps_change_nothing() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let db = Db::of(&node);
+    let send = |writer, step| {
+        db.try_send(Replicate {
+            writer,
+            step: Some(step),
+        })
+    };
+    let part = |sequence, data: &[u8], more| {
+        let data = data.to_vec().into();
+        Step::Part(ChangesPart {
+            sequence,
+            data,
+            more,
+            ..Default::default()
+        })
+    };
+    let encoded = |revisions: &[i64], checkpoint| {
+        let row = |revision: &i64| Row {
+            revision: *revision,
+            key: "k".into(),
+            create_revision: 2,
+            version: 1,
+            ..Default::default()
+        };
+        Changes {
+            rows: revisions.iter().map(row).collect(),
+            checkpoint,
+        }
+        .encode_to_vec()
+    };
+    assert!(db.try_send(Replicate::default()).unwrap_err().is(Error::InvalidChanges));
+    assert!(
+        send(2, part(1, &encoded(&[2], None), false))
+            .unwrap_err()
+            .is(Error::NotStandby)
+    );
+    send(
+        2,
+        Step::Begin(StandbySource {
+            cluster_id: 1,
+            lineage: 0,
+            has_v3: true,
+            has_v2: true,
+        }),
+    )
+    .unwrap();
+    assert!(send(2, Step::Promote(Promote {})).is_err(), "it has no checkpoint yet");
+    let at = |revision, compacted| Checkpoint {
+        revision,
+        compacted,
+        ..Default::default()
+    };
+    let record = TableRecord {
+        name: "n/../a".into(),
+        value: None,
+    };
+    let v2_keys = Some(Table {
+        is_whole: false,
+        records: vec![record],
+    });
+    for malformed in [
+        vec![0xff],
+        encoded(&[1], None),
+        encoded(&[3, 2], None),
+        encoded(&[i64::MAX], None),
+        encoded(&[3], Some(at(2, 0))),
+        encoded(&[2], Some(at(2, 3))),
+        encoded(&[2], Some(Checkpoint { v2_keys, ..at(2, 0) })),
+    ] {
+        assert!(
+            send(2, part(1, &malformed, false))
+                .unwrap_err()
+                .is(Error::InvalidChanges)
+        );
+    }
+    let whole = encoded(&[2, 3], Some(at(3, 0)));
+    assert!(send(1, part(1, &whole, false)).unwrap_err().is(Error::StandbyTakenOver));
+    for _ in 0..2 {
+        assert_eq!(send(2, part(1, &whole[..5], true)).unwrap().revision, 1);
+    }
+    node.terminate();
+    node.restart();
+    for _ in 0..2 {
+        assert_eq!(send(2, part(2, &whole[5..], false)).unwrap().revision, 3);
+    }
+    send(2, Step::Promote(Promote {})).unwrap();
+    assert!(
+        send(2, part(3, &encoded(&[4], None), false))
+            .unwrap_err()
+            .is(Error::NotStandby)
+    );
+    assert_eq!(db.put("k", "1", 0), 4);
+}
