@@ -63,7 +63,7 @@ importOptions:
   caSecret: ""
   # Secret with tls.crt and tls.key, if the old cluster requires a client certificate.
   certificateSecret: ""
-  # Make the old cluster reject puts at the cutover, so that none is lost. `etcdctl alarm disarm` there undoes this.
+  # Make the old cluster reject writes at the cutover, so that none is lost. `etcdctl alarm disarm` there undoes this.
   stopWrites: false
 
 # Additional node flags, such as --quota-backend-bytes=8589934592.

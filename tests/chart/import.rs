@@ -64,7 +64,7 @@ fn a_new_release_takes_over_a_cluster_of_bitnamis_chart() {
     assert!(message.contains("20 keys are equal in both clusters"), "{message}");
     assert!(
         ctl.fails(&["--user=root:secret", "put", "a", "1"])
-            .contains("space exceeded")
+            .contains("corrupt cluster")
     );
 }
 

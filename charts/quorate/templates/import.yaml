@@ -73,6 +73,7 @@ spec:
             requests: { cpu: 50m, memory: 64Mi }
             limits: { memory: 256Mi }
           volumeMounts:
+            - { name: snapshot, mountPath: /tmp }
             - { name: client, mountPath: /etc/quorate/client, readOnly: true }
             {{- if $old.caSecret }}
             - { name: old-ca, mountPath: /etc/old-ca, readOnly: true }
@@ -81,6 +82,8 @@ spec:
             - { name: old-certificate, mountPath: /etc/old-certificate, readOnly: true }
             {{- end }}
       volumes:
+        # For the old cluster's snapshot.
+        - { name: snapshot, emptyDir: {} }
         {{- range $volume, $secret := dict "client" (include "quorate.secret" (list . "client")) "old-ca" $old.caSecret "old-certificate" $old.certificateSecret }}
         {{- if $secret }}
         - name: {{ $volume }}

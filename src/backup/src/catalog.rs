@@ -1,6 +1,7 @@
 //! What a backup contains, and which moments can be restored from it.
 
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader, Read};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,8 +16,8 @@ use crate::headers::{
     BASE_DATA, BASES, Base, BaseData, FORMAT, HEAD, Head, MANIFEST, Manifest, Moment, SEGMENTS, Segment, base_name,
     segment_name,
 };
-use crate::object::{self, CheckedReader};
-use crate::store::Store;
+use crate::object::{self, CheckedReader, WrongKey};
+use crate::store::{Store, StoreFailed};
 
 /// A base is downloaded in pieces of this size.
 const RANGE_BYTES: u64 = 8 << 20;
@@ -40,6 +41,10 @@ pub struct Catalog<'a> {
     pub(crate) base_data: BTreeMap<String, u64>,
     /// The descriptions of bases, or a head, that cannot be used.
     pub problems: Vec<String>,
+    /// The one of them that may hide the latest state.
+    pub(crate) latest_problem: Option<String>,
+    /// The bases whose data were found damaged by a download.
+    pub(crate) damaged_bases: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Catalog<'a> {
@@ -69,6 +74,8 @@ impl<'a> Catalog<'a> {
             segments: BTreeMap::new(),
             base_data: BTreeMap::new(),
             problems: Vec::new(),
+            latest_problem: None,
+            damaged_bases: RefCell::default(),
         };
         // In this order, each object is read before those that it names, so a running writer causes no false alarm.
         if let Some(object) = store.get(HEAD).await? {
@@ -77,26 +84,26 @@ impl<'a> Catalog<'a> {
                 Err(error) => catalog.problems.push(format!("{error:#}")),
             }
         }
+        let (head_problem, mut base_problem) = (catalog.problems.first().cloned(), None);
         for number in numbered(store, BASES).await?.into_keys() {
             let name = base_name(number);
             let Some(object) = store.get(&name).await? else {
                 continue;
             };
-            match catalog.header(&name, &object, |base: &Base| &base.id) {
-                Ok(base) => catalog.bases.push(base),
-                Err(error) => catalog.problems.push(format!("{error:#}")),
-            }
+            let base = catalog.header(&name, &object, |base: &Base| &base.id);
+            base_problem = base.as_ref().err().map(|error| format!("{error:#}"));
+            catalog.problems.extend(base_problem.clone());
+            catalog.bases.extend(base);
         }
         let base_data = store.list(BASE_DATA).await?.into_iter();
         catalog.base_data = base_data
             .map(|(name, bytes)| (format!("{BASE_DATA}/{name}"), bytes))
             .collect();
         catalog.segments = numbered(store, SEGMENTS).await?;
-        if catalog.head.is_none() && catalog.problems.is_empty() && catalog.last_segment() > 1 {
-            catalog
-                .problems
-                .push(format!("{HEAD} is missing, so the last segments may be missing too"));
-        }
+        let lacks_head = catalog.head.is_none() && head_problem.is_none() && catalog.last_segment() > 1;
+        let missing_head = lacks_head.then(|| format!("{HEAD} is missing, so the last segments may be missing too"));
+        catalog.problems.extend(missing_head.clone());
+        catalog.latest_problem = head_problem.or(missing_head).or(base_problem);
         Ok(catalog)
     }
 
@@ -157,6 +164,10 @@ impl<'a> Catalog<'a> {
         }
     }
 
+    pub(crate) fn is_usable(&self, base: &Base) -> bool {
+        self.check_size(base).is_ok() && !self.damaged_bases.borrow().contains(&base.data)
+    }
+
     /// The problems that show without a download.
     pub fn missing_objects(&self) -> Vec<String> {
         let first = self.bases.first().map_or(u64::MAX, |base| base.first_segment);
@@ -175,14 +186,10 @@ impl<'a> Catalog<'a> {
         self.ranges_without(&|_| false).await
     }
 
-    /// The ranges if the objects with certain names are damaged.
+    /// The ranges if the segments with certain names are damaged.
     pub(crate) async fn ranges_without(&self, is_damaged: &dyn Fn(&str) -> bool) -> anyhow::Result<Vec<Range>> {
         let (mut ranges, mut covered) = (Vec::<Range>::new(), 0);
-        for base in self
-            .bases
-            .iter()
-            .filter(|base| self.check_size(base).is_ok() && !is_damaged(&base.data))
-        {
+        for base in self.bases.iter().filter(|base| self.is_usable(base)) {
             if let Some(range) = ranges.last_mut().filter(|_| base.first_segment <= covered) {
                 range.to = range.to.later(base.moment);
                 continue;
@@ -197,6 +204,7 @@ impl<'a> Catalog<'a> {
                         break;
                     }
                     Ok((segment, _)) => covered = segment.chain.min(covered) - 1,
+                    Err(error) if error.is::<StoreFailed>() => return Err(error),
                     Err(_) => covered -= 1,
                 }
             }
@@ -205,7 +213,7 @@ impl<'a> Catalog<'a> {
         Ok(ranges)
     }
 
-    /// Adds the last moment that can be restored without certain objects to an error.
+    /// Adds the last moment that can be restored without certain segments to an error.
     pub(crate) async fn with_last_good(
         &self,
         error: anyhow::Error,
@@ -241,11 +249,13 @@ impl<'a> Catalog<'a> {
         each: &mut dyn FnMut(Changes) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.check_size(base)?;
+        let has_store_failed = Cell::new(false);
         let download = Download {
             runtime,
             store: self.store,
             base,
             reporter,
+            has_failed: &has_store_failed,
             offset: 0,
             piece: Bytes::new(),
         };
@@ -268,8 +278,18 @@ impl<'a> Catalog<'a> {
         };
         let decoded = decode();
         // Damage explains all other errors.
-        checked.finish().with_context(|| base.data.clone())?;
-        refusal.map_or_else(|| decoded.with_context(|| base.data.clone()), Err)
+        let read = checked
+            .finish()
+            .and_then(|()| if refusal.is_some() { Ok(()) } else { decoded });
+        match read.with_context(|| base.data.clone()) {
+            Ok(()) => refusal.map_or(Ok(()), Err),
+            Err(error) if has_store_failed.get() => bail!(StoreFailed(format!("{error:#}"))),
+            Err(error) if error.is::<WrongKey>() => Err(error),
+            Err(error) => {
+                self.damaged_bases.borrow_mut().insert(base.data.clone());
+                Err(error)
+            }
+        }
     }
 }
 
@@ -286,6 +306,7 @@ struct Download<'a> {
     store: &'a Store,
     base: &'a Base,
     reporter: &'a dyn Reporter,
+    has_failed: &'a Cell<bool>,
     offset: u64,
     piece: Bytes,
 }
@@ -297,6 +318,7 @@ impl Read for Download<'_> {
             let piece = self
                 .runtime
                 .block_on(self.store.get_range(&self.base.data, self.offset..end));
+            self.has_failed.set(self.has_failed.get() || piece.is_err());
             (self.piece, self.offset) = (piece.map_err(io::Error::other)?, end);
             self.reporter.progress("bytes of the base", end, self.base.bytes);
         }

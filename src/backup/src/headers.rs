@@ -9,6 +9,7 @@ pub const FORMAT: u32 = 1;
 
 pub const MANIFEST: &str = "manifest";
 pub const HEAD: &str = "head";
+pub const DIVERGED: &str = "diverged";
 pub const SEGMENTS: &str = "segments";
 pub const BASES: &str = "bases";
 pub const BASE_DATA: &str = "base-data";

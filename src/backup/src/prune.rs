@@ -21,17 +21,17 @@ pub struct Obsolete {
 pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete> {
     ensure!(
         catalog.problems.is_empty(),
-        "nothing was deleted, because {}",
+        "nothing was deleted, because {}. Delete a damaged description of a base yourself; `backup run` replaces the head",
         catalog.problems.join("; ")
     );
     let older = catalog
         .bases
         .iter()
         .rposition(|base| base.moment.time_ms <= keep_from_ms);
-    let (obsolete, kept) = catalog.bases.split_at(older.unwrap_or(0));
-    let (Some(oldest), Some(newest)) = (kept.first(), kept.last()) else {
+    let (Some(older), Some(newest)) = (older, catalog.bases.last()) else {
         return Ok(Obsolete::default());
     };
+    let ((obsolete, kept), oldest) = (catalog.bases.split_at(older), &catalog.bases[older]);
     catalog.check_size(oldest).context("nothing was deleted")?;
     // A writer may be working on a later base.
     let unfinished_from = format!("{BASE_DATA}/{:012}", newest.first_segment);

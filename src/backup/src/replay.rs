@@ -19,14 +19,17 @@ use tokio::runtime::Runtime;
 use self::superseded::Superseded;
 use crate::catalog::Catalog;
 use crate::encryption::Identities;
-use crate::headers::{Base, Moment, SEGMENTS, format_time, segment_name};
+use crate::headers::{Base, Moment, format_time, segment_name};
 use crate::object::{self, WrongKey};
+use crate::store::StoreFailed;
 use crate::verify::PARALLEL_DOWNLOADS;
 
 /// A member sends a checkpoint at least once a second. After a longer pause, the backup was not running.
 const CHECKPOINT_PAUSE_MAX_MS: i64 = 2000;
 /// For a lease that was granted and revoked between two checkpoints.
-const UNKNOWN_TTL_SECS: i64 = 60;
+const BRIEF_TTL_SECS: i64 = 60;
+/// For a lease that was granted after the last checkpoint of the backup.
+const UNKNOWN_TTL_SECS: i64 = 3600;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
@@ -34,6 +37,41 @@ pub enum Target {
     /// Unix time in milliseconds.
     Time(i64),
     Revision(i64),
+}
+
+impl Target {
+    fn follows(self, base: &Base) -> bool {
+        match self {
+            Self::Latest => true,
+            Self::Time(time_ms) => base.moment.time_ms <= time_ms,
+            Self::Revision(revision) => base.moment.revision <= revision,
+        }
+    }
+
+    /// A chosen moment may be the "last good moment" of an error, which counts on older bases. The latest state has no
+    /// such fallback, so that damage never goes unnoticed.
+    fn usable_base<'a>(self, catalog: &'a Catalog<'_>) -> Option<&'a Base> {
+        let mut bases = catalog.bases.iter().filter(|_| !matches!(self, Self::Latest));
+        bases.rfind(|base| self.follows(base) && catalog.is_usable(base))
+    }
+}
+
+/// Repeats an attempt that has found its base damaged, if there is an older one.
+pub fn with_older_bases<T>(
+    catalog: &Catalog<'_>,
+    target: Target,
+    reporter: &dyn Reporter,
+    mut attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    loop {
+        let (base, done) = (target.usable_base(catalog), attempt());
+        match (base, target.usable_base(catalog)) {
+            (Some(base), Some(older)) if done.is_err() && base != older => {
+                reporter.note(&format!("warning: {} is damaged; using an older base", base.data));
+            }
+            _ => return done,
+        }
+    }
 }
 
 pub struct Replay<'a> {
@@ -47,7 +85,7 @@ pub struct Replay<'a> {
     /// The last checkpoint, with the revision of the last row.
     pub moment: Moment,
     /// The leases of the next checkpoint, for rows after the last one.
-    later_leases: Vec<Lease>,
+    later_leases: Option<Vec<Lease>>,
     pub warnings: Vec<String>,
 }
 
@@ -59,14 +97,11 @@ impl<'a> Replay<'a> {
         reporter: &'a dyn Reporter,
         target: Target,
     ) -> anyhow::Result<Self> {
-        if let (Target::Latest, Some(problem)) = (target, catalog.problems.first()) {
+        if let (Target::Latest, Some(problem)) = (target, &catalog.latest_problem) {
             return Err(runtime.block_on(catalog.with_last_good(anyhow!("{problem}"), &|_| false)));
         }
-        let base = catalog.bases.iter().rfind(|base| match target {
-            Target::Latest => true,
-            Target::Time(time_ms) => base.moment.time_ms <= time_ms,
-            Target::Revision(revision) => base.moment.revision <= revision,
-        });
+        let newest = catalog.bases.iter().rfind(|base| target.follows(base));
+        let base = target.usable_base(catalog).or(newest);
         let Some(base) = base else {
             return Err(runtime.block_on(out_of_range(catalog, target)));
         };
@@ -78,7 +113,7 @@ impl<'a> Replay<'a> {
             base,
             changes: tempfile::tempfile().with_context(temporary_space)?,
             moment: base.moment,
-            later_leases: Vec::new(),
+            later_leases: None,
             warnings: Vec::new(),
         };
         replay.download(target)?;
@@ -123,6 +158,7 @@ impl<'a> Replay<'a> {
             };
             match read() {
                 Ok(()) => {}
+                Err(error) if error.is::<StoreFailed>() => return Err(error),
                 Err(_) if cursor.has_reached_target() => break,
                 Err(error) if error.is::<WrongKey>() => {
                     return Err(runtime.block_on(catalog.with_last_good(error, &|_| false)));
@@ -154,9 +190,19 @@ impl<'a> Replay<'a> {
             (Target::Time(_), Some(_)) => {}
             _ if !cursor.has_reached_target() => return Err(runtime.block_on(out_of_range(catalog, target))),
             (Target::Time(_), None) => {}
-            (Target::Revision(revision), _) => self.moment.revision = revision,
+            (Target::Revision(revision), next) => {
+                let is_soon = |next: &Checkpoint| next.time_ms <= cursor.moment.time_ms + CHECKPOINT_PAUSE_MAX_MS;
+                if revision > cursor.moment.revision && !next.as_ref().is_some_and(is_soon) {
+                    self.warnings.push(format!(
+                        "the v3 keys are those of revision {revision}, but leases, users and v2 data are those of {}, \
+                         because the backup was behind",
+                        cursor.moment
+                    ));
+                }
+                self.moment.revision = revision;
+            }
         }
-        self.later_leases = cursor.next.and_then(|next| next.leases).unwrap_or_default().leases;
+        self.later_leases = cursor.next.map(|next| next.leases.unwrap_or_default().leases);
         Ok(())
     }
 
@@ -177,16 +223,22 @@ impl<'a> Replay<'a> {
             })?;
         }
         let (mut tables, mut unknown_leases) = (Tables::default(), BTreeMap::new());
+        let unknown_ttl_secs = self.later_leases.as_ref().map_or(UNKNOWN_TTL_SECS, |_| BRIEF_TTL_SECS);
+        let mut revision = 0;
         let mut apply = |changes: Changes| {
             for row in changes.rows {
-                unknown_leases.extend((row.lease != 0).then_some((row.lease, UNKNOWN_TTL_SECS)));
+                revision = row.revision;
+                unknown_leases.extend((row.lease != 0).then_some((row.lease, unknown_ttl_secs)));
                 if !superseded.contains(&row) {
-                    each(row).map_err(ReaderFailed)?;
+                    each(row)?;
                 }
             }
             if let Some(checkpoint) = changes.checkpoint {
                 tables.apply(&checkpoint);
-                unknown_leases.clear();
+                // The writer may repeat a checkpoint after later rows.
+                if checkpoint.revision >= revision {
+                    unknown_leases.clear();
+                }
             }
             Ok(())
         };
@@ -199,7 +251,7 @@ impl<'a> Replay<'a> {
         );
         let read = read.and_then(|()| self.each_change(&mut apply));
         read.map_err(|error| self.explain(error))?;
-        for lease in self.later_leases.iter().filter(|lease| !lease.is_revoked) {
+        for lease in self.later_leases.iter().flatten().filter(|lease| !lease.is_revoked) {
             unknown_leases
                 .entry(lease.id)
                 .and_modify(|ttl_secs| *ttl_secs = lease.ttl_secs);
@@ -224,15 +276,10 @@ impl<'a> Replay<'a> {
     }
 
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        let is_intact = error.is::<WrongKey>() || error.is::<ReaderFailed>();
-        // A restore of a later moment would choose this base again.
-        let first = segment_name(self.base.first_segment);
-        let is_later = |name: &str| match name.starts_with(SEGMENTS) {
-            true => *name >= *first,
-            false => *name >= *self.base.data,
-        };
-        self.runtime
-            .block_on(self.catalog.with_last_good(error, &|name| !is_intact && is_later(name)))
+        match error.is::<StoreFailed>() {
+            true => error,
+            false => self.runtime.block_on(self.catalog.with_last_good(error, &|_| false)),
+        }
     }
 
     fn each_change(&self, each: &mut dyn FnMut(Changes) -> anyhow::Result<()>) -> anyhow::Result<()> {
@@ -250,11 +297,6 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 }
-
-/// An error of the caller, such as a full disk. The backup is intact.
-#[derive(Debug, thiserror::Error)]
-#[error("{0:#}")]
-struct ReaderFailed(anyhow::Error);
 
 /// Finds the target among the changes.
 struct Cursor {

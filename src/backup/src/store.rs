@@ -184,7 +184,12 @@ impl Store {
     }
 }
 
+/// A request to the store has failed. The object may be intact.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct StoreFailed(pub String);
+
 /// The texts of `object_store` include those of their causes, which `anyhow` would print again.
 pub(crate) fn flatten(error: object_store::Error) -> anyhow::Error {
-    anyhow::anyhow!("{error}")
+    StoreFailed(error.to_string()).into()
 }

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt;
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use quorate_client::{Client, Status};
+use quorate_stream::pages;
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
@@ -17,8 +18,6 @@ use crate::replay::{Replay, temporary_space};
 /// etcd's defaults allow 128 operations and 1.5 MiB.
 const TXN_OPS_MAX: usize = 128;
 const TXN_BYTES_MAX: usize = 1 << 20;
-/// Values may have 1.5 MiB each.
-const PAGE_KEYS: i64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -92,30 +91,14 @@ impl Past {
                 mod_revision,
             });
         };
-        let (mut from, mut first, mut limit) = (Some(self.range.0.clone()), ResponseHeader::default(), PAGE_KEYS);
-        while let Some(key) = from {
-            let request = RangeRequest {
-                key,
-                range_end: self.range.1.clone(),
-                limit,
-                revision: first.revision,
-                ..Default::default()
-            };
-            let page = client.send(request).await.map_err(text).context("read the cluster")?;
-            if first.revision == 0 {
-                first = page.header.unwrap_or_default();
-            }
-            let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-            limit = if bytes < 2 * TXN_BYTES_MAX {
-                limit * 2
-            } else {
-                (limit / 2).max(1)
-            };
-            from = page
-                .kvs
-                .last()
-                .filter(|_| page.more)
-                .map(|kv| [&kv.key[..], b"\0"].concat().into());
+        let (mut next, mut cluster_id) = (Some(pages::first(self.range.0.clone(), self.range.1.clone(), 0)), 0);
+        while let Some(request) = next {
+            let page = client
+                .send(request.clone())
+                .await
+                .map_err(text)
+                .context("read the cluster")?;
+            (next, cluster_id) = (pages::next(request, &page), page.header.unwrap_or_default().cluster_id);
             for kv in page.kvs {
                 while let Some((key, _)) = past.next_if(|(key, _)| **key < kv.key) {
                     differs(key, Action::Create, 0);
@@ -145,7 +128,7 @@ impl Past {
                 difference.action = Action::Skip;
             }
         }
-        Ok((differences, first.cluster_id))
+        Ok((differences, cluster_id))
     }
 
     /// Writes in several transactions. Stops before it overwrites what a client has written since the comparison.

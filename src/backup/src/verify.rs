@@ -12,6 +12,7 @@ use crate::catalog::Catalog;
 use crate::encryption::Identities;
 use crate::headers::{Segment, segment_name};
 use crate::object::{self, WrongKey};
+use crate::store::StoreFailed;
 
 /// Segments that are downloaded at a time.
 pub(crate) const PARALLEL_DOWNLOADS: usize = 4;
@@ -26,15 +27,19 @@ pub fn verify(
 ) -> anyhow::Result<()> {
     let (mut problems, mut damaged) = (catalog.problems.clone(), BTreeSet::new());
     let mut report = |name: String, error: anyhow::Error| {
+        if error.is::<StoreFailed>() {
+            return Err(error);
+        }
         problems.push(format!("{error:#}"));
         damaged.extend((!error.is::<WrongKey>()).then_some(name));
+        Ok(())
     };
     for base in &catalog.bases {
         let mut order = Order::default();
         let read = catalog.read_base(runtime, base, identities, reporter, &mut |changes| {
             order.check(&changes)
         });
-        read.unwrap_or_else(|error| report(base.data.clone(), error));
+        read.or_else(|error| report(base.data.clone(), error))?;
     }
     let (first, last) = (
         catalog.bases.first().map_or(u64::MAX, |base| base.first_segment),
@@ -61,7 +66,7 @@ pub fn verify(
             };
             decode().with_context(|| segment_name(number))
         };
-        check().unwrap_or_else(|error| report(segment_name(number), error));
+        check().or_else(|error| report(segment_name(number), error))?;
         reporter.progress("segments", number - first + 1, last - first + 1);
     }
     // The segments of a chain are of no use before it has a base.

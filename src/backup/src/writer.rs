@@ -112,6 +112,7 @@ struct Writer<'a> {
 struct Stored {
     /// The chain and the last moment of the last segment.
     end: (u64, Moment),
+    last_segment: u64,
     base: Option<Base>,
     /// Of the segments since that base.
     segment_bytes: u64,
@@ -127,9 +128,17 @@ pub async fn run(
     reporter: &dyn Reporter,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<Moment> {
-    let _lock = claim::claim(source, store, options, reporter).await?;
-    let catalog = Catalog::read(store).await?;
-    let buffer = Buffer::resume(&catalog, reporter).await?;
+    let mut stop = std::pin::pin!(stop);
+    let start = async {
+        let lock = claim::claim(source, store, options, reporter).await?;
+        let catalog = Catalog::read(store).await?;
+        let (buffer, ranges) = (Buffer::resume(&catalog, reporter).await?, catalog.ranges().await?);
+        anyhow::Ok((lock, catalog, buffer, ranges))
+    };
+    let (_lock, catalog, buffer, ranges) = tokio::select! {
+        started = start => started?,
+        () = &mut stop => bail!("stopped before the backup had begun"),
+    };
     let base = catalog
         .bases
         .last()
@@ -145,7 +154,8 @@ pub async fn run(
         end: (buffer.chain, buffer.moment),
         segment_bytes: since_base.map(|(_, bytes)| bytes).sum(),
         base,
-        restorable: catalog.ranges().await?.last().map(|range| range.to),
+        last_segment: buffer.number - 1,
+        restorable: ranges.last().map(|range| range.to),
     };
     let writer = Writer {
         source,

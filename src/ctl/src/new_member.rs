@@ -7,7 +7,7 @@ use quorate_datadir::restore::{self, Input, Restored, Settings};
 
 use crate::Output;
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct NewMember {
     /// Name of this member
     #[arg(long, default_value = "default")]

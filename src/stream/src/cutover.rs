@@ -11,11 +11,14 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use quorate_client::StatusExt;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::{ReplicationStatus, ReplicationStatusRequest, Standby};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::destination::Destination;
 use crate::replicator::Replicator;
+use crate::verify::{Comparison, Hash};
 use crate::{Error, fence, verify};
 
 /// The longest hash that clients wait for.
@@ -29,6 +32,8 @@ const CATCH_UPS_MAX: usize = 10;
 const QUIET_TIME: Duration = Duration::from_millis(600);
 /// How long a cutover without a fence waits for that.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long clients wait behind the fence before the cutover gives up.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What was found equal.
 #[derive(Debug, Default)]
@@ -37,10 +42,14 @@ pub struct Summary {
     /// `None` for the v2 keys of a Quorate source, which are not listed.
     pub keys: Option<u64>,
     pub leases: usize,
+    /// Leases that keys name although the source does not have them.
+    pub missing_leases: usize,
     /// Of the source.
     pub users: usize,
     /// The last revision whose hash was compared.
     pub hashed_revision: Option<i64>,
+    /// The keys of that revision were compared instead, because the source hashes rows that are not part of its history.
+    pub has_compared_keys: bool,
     /// From the fence to the promotion.
     pub pause: Option<Duration>,
     is_hash_slow: bool,
@@ -111,9 +120,8 @@ async fn prepare(replicator: &Replicator<'_>) -> Result<Summary, Error> {
             .wait_for(|progress| is_complete(&progress.status) && has_it(&progress.status))
             .await;
         let begun = Instant::now();
-        if verify::history(replicator.destination.client().await?, hash).await? {
+        if compare_history(replicator, hash, &mut summary).await? {
             summary.is_hash_slow |= begun.elapsed() > QUICK_HASH / 2;
-            summary.hashed_revision = Some(hash.revision);
             break;
         }
     }
@@ -137,6 +145,25 @@ fn is_complete(status: &ReplicationStatus) -> bool {
     status.standby.is_some_and(|standby| standby.is_complete)
 }
 
+/// Returns false if the hashes cannot be compared.
+async fn compare_history(replicator: &Replicator<'_>, hash: Hash, summary: &mut Summary) -> Result<bool, Error> {
+    let (source, destination) = (replicator.source.client()?, replicator.destination.client().await?);
+    match verify::history(source, destination, hash).await? {
+        Comparison::Spoiled => Ok(false),
+        Comparison::Different(own) => Err(Error::Other(anyhow!(
+            "the clusters differ at revision {}: the source's hash is {}, the destination's {own}. The destination is still \
+             read-only. Start it with empty data directories, and import again",
+            hash.revision,
+            hash.value,
+        ))),
+        equal => {
+            summary.hashed_revision = Some(hash.revision);
+            summary.has_compared_keys = equal == Comparison::EqualKeys;
+            Ok(true)
+        }
+    }
+}
+
 async fn compare_users(replicator: &Replicator<'_>) -> Result<usize, Error> {
     for _ in 0..COMPARISONS_MAX {
         let are_copied = replicator
@@ -156,22 +183,27 @@ async fn compare_users(replicator: &Replicator<'_>) -> Result<usize, Error> {
 }
 
 async fn finish_behind_fence(replicator: &Replicator<'_>, summary: &mut Summary) -> Result<(), Error> {
+    // The first hash may take any time.
+    let limit = summary.hashed_revision.map_or(Duration::MAX, |_| FENCE_TIMEOUT);
     let finish = async {
         fence::raise(replicator.source.client()?).await.map_err(Error::Source)?;
         replicator.reporter.note(fence::ANNOUNCEMENT);
-        match finish(replicator, summary).await? {
-            true => Ok(()),
-            false => Err(Error::Other(anyhow!(
-                "the old cluster has changed in spite of its alarm"
-            ))),
-        }
+        let failure = match timeout(limit, finish(replicator, summary)).await {
+            Ok(Ok(true)) => return Ok(()),
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok(false)) => anyhow!("the old cluster has changed in spite of its alarm"),
+            Err(_) => anyhow!("the last changes were not copied within {} s", limit.as_secs()),
+        };
+        Err(failure.into())
     };
     let Err(error) = finish.await else { return Ok(()) };
-    // Another command may have promoted the standby meanwhile.
+    // Another command may be cutting over, or may have promoted the standby. It relies on the fence.
+    let is_taken_over = matches!(&error, Error::Destination(status)
+        if status.is(ApiError::StandbyTakenOver) || status.is(ApiError::NotStandby));
     let status = replicator.destination.send_once(ReplicationStatusRequest {}).await;
     let is_promoted = status.is_ok_and(|status| status.standby.is_some_and(|standby| standby.is_promoted));
     Err(Error::Other(
-        match !is_promoted && fence::lift(replicator.source.client()?).await.is_ok() {
+        match !is_taken_over && !is_promoted && fence::lift(replicator.source.client()?).await.is_ok() {
             true => anyhow!("{error}. The old cluster accepts writes again"),
             false => anyhow!("{error}. The old cluster may still refuse writes: see `etcdctl alarm list` there"),
         },
@@ -215,16 +247,15 @@ async fn finish(replicator: &Replicator<'_>, summary: &mut Summary) -> Result<bo
     let (source, destination) = (replicator.source.client()?, replicator.destination.client().await?);
     if summary.hashed_revision.is_none() || !summary.is_hash_slow {
         let hash = verify::hash(source, 0).await.map_err(Error::Source)?;
-        if hash.revision != status.revision || !verify::history(destination, hash).await? {
+        if hash.revision != status.revision || !compare_history(replicator, hash, summary).await? {
             return Ok(false);
         }
-        summary.hashed_revision = Some(hash.revision);
     }
     let (leases, keys, (newest, _)) = tokio::try_join!(
         verify::leases(source, destination),
         verify::keys(destination),
         replicator.source.position()
     )?;
-    (summary.leases, summary.keys) = (leases.unwrap_or(0), Some(keys));
+    ((summary.leases, summary.missing_leases), summary.keys) = (leases.unwrap_or_default(), Some(keys));
     Ok(leases.is_some() && newest == status.revision)
 }

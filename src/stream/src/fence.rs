@@ -17,6 +17,11 @@ pub async fn lift(client: &Client) -> Result<(), Status> {
     client.send(request(AlarmAction::Deactivate)).await.map(drop)
 }
 
+pub(crate) async fn is_raised(client: &Client) -> Result<bool, Status> {
+    let alarms = client.send(AlarmRequest::default()).await?.alarms;
+    Ok(alarms.iter().any(|alarm| alarm.member_id == MEMBER_ID))
+}
+
 /// The member that a real CORRUPT alarm names.
 pub(crate) async fn corrupt_member(client: &Client) -> Result<Option<u64>, Status> {
     let alarms = client.send(AlarmRequest::default()).await?.alarms;

@@ -7,7 +7,7 @@
 //!   etcd v2 ── listings ─────────────────┘                └─► the package `quorate-backup`
 //! ```
 //!
-//! * [`source`] — reads the stream of a cluster; [`tables`] — merges checkpoints;
+//! * [`source`] — reads the stream of a cluster; [`tables`] — merges checkpoints; [`pages`] — reads many keys;
 //! * [`plan`] — decides whether an exact import is possible;
 //! * [`replicator`] — keeps a standby current; [`destination`] — writes to it; `newer_base` — repairs it after a gap;
 //! * [`cutover`] — stops the source with the [`fence`], compares both clusters (`verify`), and promotes the standby.
@@ -19,6 +19,7 @@ pub mod destination;
 mod error;
 pub mod fence;
 mod newer_base;
+pub mod pages;
 pub mod plan;
 pub mod replicator;
 pub mod source;

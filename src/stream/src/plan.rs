@@ -1,22 +1,32 @@
 //! Decides whether an import can be exact, and whether an earlier one has already done the work.
 
+use std::time::Duration;
+
 use anyhow::anyhow;
 use quorate_client::Code;
 use quorate_types::MemberId;
-use quorate_types::proto::quorate::{ReplicationStatus, ReplicationStatusRequest, Standby, StandbySource};
+use quorate_types::proto::quorate::{Promotion, ReplicationStatus, ReplicationStatusRequest, StandbySource};
+use tokio::time::{Instant, sleep};
 
 use crate::destination::Destination;
 use crate::source::Source;
+use crate::verify::Comparison;
 use crate::{Error, fence, is_denied, verify};
 
 pub const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
+
+/// How long a new cluster may take until all of its members have reported their feature level.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub enum Plan {
     /// The destination is empty, or a standby of this source.
     Exact(StandbySource),
-    /// An earlier import has ended, and the source has not changed since.
-    Done(Standby),
+    /// An earlier import has ended at this revision, and the source has not changed since.
+    Done(i64),
+    /// An earlier import has ended, and the source has changed since.
+    Outdated,
     /// The reason why only the current values can be copied.
     Inexact(&'static str),
 }
@@ -24,12 +34,17 @@ pub enum Plan {
 /// The destination's status, or the reason why it cannot become a standby.
 pub async fn inspect(destination: &Destination) -> Result<Result<ReplicationStatus, &'static str>, Error> {
     const TOO_OLD: &str = "not all members of the new cluster run Quorate 0.3 or later";
-    match destination.send_once(ReplicationStatusRequest {}).await {
-        Ok(status) if status.can_replicate => Ok(Ok(status)),
-        Ok(_) => Ok(Err(TOO_OLD)),
-        Err(status) if status.code() == Code::Unimplemented => Ok(Err(TOO_OLD)),
-        Err(status) if is_denied(&status) => Ok(Err("--user is not root in the new cluster")),
-        Err(status) => Err(Error::Destination(status)),
+    let deadline = Instant::now() + MEMBERS_TIMEOUT;
+    loop {
+        match destination.send_once(ReplicationStatusRequest {}).await {
+            Ok(status) if status.can_replicate => return Ok(Ok(status)),
+            Ok(status) if status.has_older_member => return Ok(Err(TOO_OLD)),
+            Ok(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Ok(_) => return Err(anyhow!("a member of the new cluster is not running: start or remove it").into()),
+            Err(status) if status.code() == Code::Unimplemented => return Ok(Err(TOO_OLD)),
+            Err(status) if is_denied(&status) => return Ok(Err("--user is not root in the new cluster")),
+            Err(status) => return Err(Error::Destination(status)),
+        }
     }
 }
 
@@ -50,54 +65,67 @@ pub async fn decide(
             anyhow!("the old cluster has a CORRUPT alarm for member {id}: repair or remove that member first").into(),
         );
     }
-    if let Some(standby) = status.standby {
-        let scope = standby.source.unwrap_or_default();
-        let is_same = identity == (scope.cluster_id, scope.lineage) && scope.has_v3 != only_v2;
-        let is_in_the_way = if only_v2 { scope.has_v2 } else { scope.has_v3 };
-        match (standby.is_promoted, is_same) {
-            (false, true) => return Ok(Plan::Exact(scope)),
-            (false, false) if is_in_the_way => {
-                return Err(Error::Other(anyhow!(
-                    "the new cluster is a standby of another source: finish that import, run `quoratectl standby \
-                     promote`, or start the cluster with empty data directories"
-                )));
-            }
-            (false, false) => return Ok(Plan::Inexact("the new cluster is a standby for the other API")),
-            (true, true) if is_unchanged(source, destination, &standby, only_v2).await? => {
-                return Ok(Plan::Done(standby));
-            }
-            (true, _) => {}
+    let is_source = |scope: StandbySource| identity == (scope.cluster_id, scope.lineage);
+    let has_api = |scope: StandbySource| if only_v2 { scope.has_v2 } else { scope.has_v3 };
+    let standby = status.standby.unwrap_or_default();
+    let unfinished = standby.source.filter(|_| !standby.is_promoted);
+    match unfinished {
+        Some(scope) if is_source(scope) && scope.has_v3 != only_v2 => return Ok(Plan::Exact(scope)),
+        Some(scope) if has_api(scope) => {
+            return Err(Error::Other(anyhow!(
+                "the new cluster is a standby of another source: finish that import, run `quoratectl standby promote`, \
+                 or start the cluster with empty data directories"
+            )));
         }
+        _ => {}
     }
-    Ok(
-        match if only_v2 {
-            status.is_v2_empty
-        } else {
-            status.is_v3_empty
-        } {
-            false => Plan::Inexact("the new cluster has data or a history of its own"),
-            true => Plan::Exact(StandbySource {
-                cluster_id: source.cluster_id,
-                lineage: source.lineage,
-                has_v3: !only_v2,
-                has_v2: only_v2 || source.is_quorate() && status.is_v2_empty,
-            }),
-        },
-    )
+    let last = Promotion {
+        source: standby.source,
+        revision: standby.revision,
+        v2_index: standby.v2_index,
+    };
+    let mut promotions = [last].into_iter().chain(standby.earlier);
+    let finished =
+        promotions.find(|promotion| promotion.source.is_some_and(|scope| is_source(scope) && has_api(scope)));
+    let is_empty = if only_v2 {
+        status.is_v2_empty
+    } else {
+        status.is_v3_empty
+    };
+    Ok(match finished {
+        Some(promotion) if is_unchanged(source, destination, promotion, only_v2).await? => {
+            Plan::Done(promotion.revision)
+        }
+        Some(_) if !is_empty => Plan::Outdated,
+        _ if unfinished.is_some() => Plan::Inexact("the new cluster is a standby for the other API"),
+        _ if !is_empty => Plan::Inexact("the new cluster has data or a history of its own"),
+        _ => Plan::Exact(StandbySource {
+            cluster_id: source.cluster_id,
+            lineage: source.lineage,
+            has_v3: !only_v2,
+            has_v2: only_v2 || source.is_quorate() && status.is_v2_empty,
+        }),
+    })
 }
 
 async fn is_unchanged(
     source: &Source,
     destination: &Destination,
-    standby: &Standby,
+    promotion: Promotion,
     only_v2: bool,
 ) -> Result<bool, Error> {
     let (revision, v2_index) = source.position().await?;
-    if only_v2 || revision != standby.revision {
-        return Ok(only_v2 && v2_index == standby.v2_index);
+    if only_v2 || revision != promotion.revision {
+        return Ok(only_v2 && v2_index == promotion.v2_index);
+    }
+    let client = source.client()?;
+    // Behind the fence, only the expiry of v2 keys moves the index.
+    let has_v2_changed = promotion.source.is_some_and(|scope| scope.has_v2) && v2_index != promotion.v2_index;
+    if has_v2_changed && !fence::is_raised(client).await.map_err(Error::Source)? {
+        return Ok(false);
     }
     // All etcd clusters that were founded with the same flags have the same id.
-    let theirs = verify::hash(source.client()?, 0).await.map_err(Error::Source)?;
-    let own = verify::hash_like(destination.client().await?, theirs).await?;
-    Ok(own.is_none_or(|own| own == theirs))
+    let hash = verify::hash(client, 0).await.map_err(Error::Source)?;
+    let comparison = verify::history(client, destination.client().await?, hash).await?;
+    Ok(!matches!(comparison, Comparison::Different(_)))
 }

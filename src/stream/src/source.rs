@@ -146,17 +146,19 @@ impl Source {
         }
     }
 
-    /// Sends the stream to `out`, until it fails. Dropping the future ends it.
+    /// Sends the stream to `out`, until it fails. Dropping the future or the receiver ends it.
     pub async fn read(&self, request: Request, out: &mpsc::Sender<Changes>) -> Error {
         let read = async {
             match &self.kind {
-                Kind::Quorate => quorate::read(self.client()?, self.lineage, request, out).await,
+                Kind::Quorate => quorate::read(self, request, out).await,
                 Kind::Etcd => etcd::read(self, request, out).await,
                 Kind::V2(api) => v2::read(&**api, out).await,
             }
         };
-        let Err::<Infallible, _>(error) = read.await;
-        error
+        tokio::select! {
+            Err::<Infallible, _>(error) = read => error,
+            () = out.closed() => reader_ended(),
+        }
     }
 }
 
@@ -188,6 +190,9 @@ fn probe(revision: i64) -> RangeRequest {
 }
 
 async fn send(out: &mpsc::Sender<Changes>, changes: Changes) -> Result<(), Error> {
-    let sent = out.send(changes).await;
-    sent.map_err(|_| anyhow::anyhow!("the reader of the change stream has ended").into())
+    out.send(changes).await.map_err(|_| reader_ended())
+}
+
+fn reader_ended() -> Error {
+    anyhow::anyhow!("the reader of the change stream has ended").into()
 }

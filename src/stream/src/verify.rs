@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use quorate_client::{Client, Status, StatusExt};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{HashKvRequest, RangeRequest};
 use quorate_types::proto::quorate::V2Node;
 
-use crate::Error;
 use crate::source::v2::V2Api;
 use crate::source::{leases, users};
+use crate::{Error, pages};
 
 /// A hash reads the whole database.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -38,7 +37,7 @@ pub async fn hash(client: &Client, revision: i64) -> Result<Hash, Status> {
 }
 
 /// The destination's hash of the same history. `None` if it has compacted at another revision.
-pub async fn hash_like(destination: &Client, source: Hash) -> Result<Option<Hash>, Error> {
+async fn hash_like(destination: &Client, source: Hash) -> Result<Option<Hash>, Error> {
     // For a compacted revision, a member returns the hash from before that compaction.
     let revision = if source.revision == source.compacted {
         0
@@ -52,46 +51,65 @@ pub async fn hash_like(destination: &Client, source: Hash) -> Result<Option<Hash
     }
 }
 
-/// Returns false if the hashes cannot be compared.
-pub async fn history(destination: &Client, source: Hash) -> Result<bool, Error> {
-    let Some(own) = hash_like(destination, source).await? else {
-        return Ok(false);
-    };
-    // Without a key, etcd also hashes the rows that it has yet to remove, and its versions keep different tombstones.
-    let is_empty = async || Ok::<_, Error>(count(destination, source.revision).await.map_err(Error::Destination)? == 0);
-    if own.value == source.value || source.compacted > 1 && is_empty().await? {
-        return Ok(true);
-    }
-    Err(Error::Other(anyhow!(
-        "the clusters differ at revision {}: the source's hash is {}, the destination's {}. The destination is still \
-         read-only. Start it with empty data directories, and import again",
-        source.revision,
-        source.value,
-        own.value
-    )))
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Comparison {
+    EqualHashes,
+    /// The hashes differ, but all keys have equal values, revisions, versions and leases.
+    EqualKeys,
+    /// With the destination's hash.
+    Different(u32),
+    /// One of the clusters has compacted meanwhile.
+    Spoiled,
 }
 
-async fn count(client: &Client, revision: i64) -> Result<i64, Status> {
-    let request = RangeRequest {
-        key: b"\0"[..].into(),
-        range_end: b"\0"[..].into(),
-        revision,
-        count_only: true,
-        ..Default::default()
+pub async fn history(source: &Client, destination: &Client, hash: Hash) -> Result<Comparison, Error> {
+    let Some(own) = hash_like(destination, hash).await? else {
+        return Ok(Comparison::Spoiled);
     };
-    Ok(client.send(request).await?.count)
+    if own.value == hash.value {
+        return Ok(Comparison::EqualHashes);
+    }
+    if hash.compacted == 1 {
+        return Ok(Comparison::Different(own.value));
+    }
+    // After a compaction, etcd may hash rows that no client can read: the marker of `--bump-revision`, rows that it has
+    // yet to remove, and tombstones, which its versions treat differently.
+    let mut next = Some(pages::first(b"\0"[..].into(), b"\0"[..].into(), hash.revision));
+    while let Some(request) = next {
+        let (theirs, copy) = match tokio::join!(source.send(request.clone()), destination.send(request.clone())) {
+            (Err(status), _) | (_, Err(status)) if status.is(ApiError::Compacted) => return Ok(Comparison::Spoiled),
+            (theirs, copy) => (theirs.map_err(Error::Source)?, copy.map_err(Error::Destination)?),
+        };
+        if (&theirs.kvs, theirs.more) != (&copy.kvs, copy.more) {
+            return Ok(Comparison::Different(own.value));
+        }
+        next = pages::next(request, &theirs);
+    }
+    Ok(Comparison::EqualKeys)
 }
 
 /// The number of v3 keys.
 pub async fn keys(destination: &Client) -> Result<u64, Error> {
-    Ok(count(destination, 0).await.map_err(Error::Destination)?.unsigned_abs())
+    let request = RangeRequest {
+        key: b"\0"[..].into(),
+        range_end: b"\0"[..].into(),
+        count_only: true,
+        ..Default::default()
+    };
+    Ok(destination
+        .send(request)
+        .await
+        .map_err(Error::Destination)?
+        .count
+        .unsigned_abs())
 }
 
-/// The number of leases; `None` if they differ.
-pub async fn leases(source: &Client, destination: &Client) -> Result<Option<usize>, Error> {
+/// The number of the source's leases, and of those that only the destination has; `None` if it lacks one. Some versions
+/// of etcd leave keys with a lease that has ended, and the destination creates it for them.
+pub async fn leases(source: &Client, destination: &Client) -> Result<Option<(usize, usize)>, Error> {
     let theirs = leases::list(source).await.map_err(Error::Source)?;
     let own = leases::list(destination).await.map_err(Error::Destination)?;
-    Ok((theirs == own).then_some(own.len()))
+    Ok(theirs.is_subset(&own).then(|| (theirs.len(), own.len() - theirs.len())))
 }
 
 /// The number of the source's users; `None` if users or roles differ. `are_copied`: the destination should have them.

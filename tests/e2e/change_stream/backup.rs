@@ -143,6 +143,13 @@ fn a_gap_is_reported_and_a_new_base_is_taken() {
         Some(http::get(metrics, "/metrics").unwrap().text()).filter(|page| page.contains(&revision))
     });
     assert_has(&page, &["quorate_backup_gaps_total 1\n"]);
+    let words = include_str!("../../../deploy/backup-alerts.yaml").split(|c: char| !c.is_ascii_lowercase() && c != '_');
+    assert_has(
+        &page,
+        &words
+            .filter(|word| word.starts_with("quorate_backup_"))
+            .collect::<Vec<_>>(),
+    );
     assert_has(&run.stop(), &[&format!("has a gap after revision {}", before.revision)]);
     assert_has(&ok(&dir, "backup verify"), &["after a gap, restorable"]);
     let printed = fails(&dir, &format!("backup restore --revision={}", before.revision + 2));
@@ -189,6 +196,11 @@ fn an_undo_puts_one_prefix_back() {
         &[difference, "would put 3 keys back"],
     );
     assert_eq!(db.state(), before);
+    let other = start(&dir);
+    let elsewhere = line.replace(&url(&node), &url(&other));
+    assert_has(&fails(&dir, &elsewhere), &["the backup is of cluster", "--force"]);
+    assert_eq!(Db::of(&other).revision(), 1);
+    assert_has(&ok(&dir, &format!("{elsewhere} --force")), &["put 2 keys back"]);
     assert_has(&ok(&dir, &line), &[difference, "their leases have ended"]);
     assert_has(&ok(&dir, &line), &["put 0 keys back"]);
     let keys: Vec<_> = db.keys(0).into_iter().map(|kv| (kv.key, kv.value, kv.lease)).collect();

@@ -1,5 +1,6 @@
 //! Each fault of a backup gives an error that names the last good moment, and leaves nothing half-written.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -76,13 +77,16 @@ fn a_missing_truncated_or_changed_object_is_named() {
                 None => fs::remove_file(object).unwrap(),
                 Some(damaged) => fs::write(object, damaged).unwrap(),
             }
-            assert_has(&fails(&dir, "backup verify"), &[name, "The last good moment is"]);
+            let verified = fails(&dir, "backup verify");
+            assert_has(&verified, &[name]);
             let printed = fails(&dir, "backup restore --data-dir=restored");
             assert_has(&printed, &[name]);
             assert!(!dir.path().join("restored").exists());
-            let node = restore(&dir, &format!("--time={} --bump-revision=0", last_good(&printed)));
-            let copy = Db::of(&node);
-            assert_eq!(copy.keys(0), db.keys(copy.revision()));
+            for time in BTreeSet::from([last_good(&verified), last_good(&printed)]) {
+                let node = restore(&dir, &format!("--time={time} --bump-revision=0"));
+                let copy = Db::of(&node);
+                assert_eq!(copy.keys(0), db.keys(copy.revision()));
+            }
         }
         fs::write(object, intact).unwrap();
     }
@@ -176,4 +180,38 @@ fn a_full_disk_is_reported_and_the_backup_continues_when_there_is_room() {
             .all(|file| !file.to_str().unwrap().contains('#'))
     );
     assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+}
+
+#[test]
+fn a_cluster_that_went_back_in_time_never_continues_the_backup() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let (db, data_dir, copy) = (Db::of(&node), node.config.data_dir(), dir.path().join("copy"));
+    let write = |count, value| (0..count).for_each(|_| _ = db.put("a", value, 0));
+    write(2, "common");
+    node.kill();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&data_dir, &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
+    node.restart();
+    write(10, "lost");
+    let line = format!("{RUN} --endpoints={}", url(&node));
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    run.stop();
+    let backed_up = db.state();
+    node.kill();
+    fs::remove_dir_all(&data_dir).unwrap();
+    fs::rename(copy, data_dir).unwrap();
+    node.restart();
+    for _ in 0..2 {
+        assert_has(&fails(&dir, &line), &["has lost writes", "use a new location"]);
+        write(30, "another history");
+    }
+    assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), backed_up);
 }

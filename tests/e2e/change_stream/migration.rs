@@ -1,5 +1,6 @@
 //! Exact imports.
 
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_client::StatusExt;
@@ -11,7 +12,7 @@ use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatusRequest};
 
 use super::history::{Db, Generator, delete, put, txn};
-use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
+use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::support::{TestDir, binary};
 
 #[test]
@@ -303,4 +304,58 @@ fn another_history_with_the_same_id_is_never_promoted() {
         &fails(&dir, &format!("import --from={0} --endpoints={0}", url(&other))),
         &["the same cluster"],
     );
+}
+
+#[test]
+fn an_etcd_that_was_restored_with_a_bump_is_imported() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let (first, mut history) = (start(&dir), Generator::new());
+    history.write(&Db::of(&first), 150);
+    ok(&dir, &format!("snapshot save first.db --endpoints={}", url(&first)));
+    let restored = config(&dir, Binary::oracle());
+    let mut etcdutl = Command::new(restored.binary.path.with_file_name("etcdutl"));
+    etcdutl.args(["snapshot", "restore", "--bump-revision=1000", "--mark-compacted"]);
+    let output = etcdutl
+        .arg(dir.path().join("first.db"))
+        .args(member_flags(&restored).split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let (old_node, new_node) = (Node::start(restored), start(&dir));
+    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    old.put("/after-the-bump", "1", 0);
+    let line = format!("import --from={} --endpoints={}", url(&old_node), url(&new_node));
+    ok(&dir, &line);
+    assert_eq!(new.state(), old.state());
+    assert_has(&ok(&dir, &line), &["nothing was copied"]);
+
+    // The source was not fenced, so it can change after the cutover.
+    old.put("/too-late", "1", 0);
+    let before = new.state();
+    assert_has(
+        &fails(&dir, &format!("{line} --stop-writes")),
+        &["has changed since the cutover"],
+    );
+    assert_eq!(new.state(), before);
+    old.put("/still-not-fenced", "1", 0);
+    assert_has(&ok(&dir, &format!("{line} --replace")), &["data of an earlier import"]);
+    assert_eq!(new.keys(0).len(), old.keys(0).len());
+}
+
+#[test]
+fn both_imports_of_one_etcd_can_be_repeated() {
+    requires!(Etcd34);
+    let dir = TestDir::new();
+    let (old_node, new_node) = (Node::start(config(&dir, Binary::etcd34())), start(&dir));
+    let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+    history.write(&old, 20);
+    history.write_v2(&old, 20);
+    let lines =
+        ["", "--v2"].map(|api| format!("import --from={} --endpoints={} {api}", url(&old_node), url(&new_node)));
+    lines.iter().for_each(|line| _ = ok(&dir, line));
+    lines
+        .iter()
+        .for_each(|line| assert_has(&ok(&dir, line), &["nothing was copied"]));
+    assert_eq!((new.state(), new.v2_keys()), (old.state(), old.v2_keys()));
 }

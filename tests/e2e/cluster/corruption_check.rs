@@ -111,7 +111,14 @@ fn with_a_wrong_value(cluster: &mut Cluster, member: usize) {
     cluster[member].terminate();
     let file = cluster[member].config.data_dir().join("member/store.redb");
     assert!(corrupt_value(&file, revision).unwrap());
-    cluster[member].restart();
+    // Not its health, because a check may raise the alarm at once.
+    cluster[member].relaunch();
+    wait::until("the member to serve", WAIT_TIMEOUT, || {
+        cluster[member]
+            .log()
+            .contains("ready to serve client requests")
+            .then_some(())
+    });
 }
 
 /// Waits until the alarm names the member and the member refuses reads. Then lets it take a copy, and checks that.

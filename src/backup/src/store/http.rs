@@ -15,6 +15,8 @@ use quorate_client::{ClientTls, ClientTlsOptions};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each MiB of a request extends its timeout by this.
 const TIMEOUT_PER_MIB: Duration = Duration::from_secs(10);
+/// Outside of a cloud, a request for the machine's credentials gets no response at all.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 /// Only a segment with one huge revision comes near it.
 const RESPONSE_BYTES_MAX: usize = 2 << 30;
 
@@ -58,6 +60,8 @@ impl HttpService for Service {
                 "the endpoint has no TLS: set AWS_ALLOW_HTTP=true, or AZURE_ALLOW_HTTP=true".to_owned(),
             ));
         }
+        let host = head.uri.host().unwrap_or_default();
+        let is_metadata = host.starts_with("169.254.") || host == "metadata.google.internal";
         // Unchanged, because the signature covers it.
         head.uri = head.uri.path_and_query().cloned().unwrap_or(location.target).into();
         let body = body.collect().await?.to_bytes();
@@ -70,7 +74,10 @@ impl HttpService for Service {
         } else {
             body.len() >> 20
         };
-        let timeout = TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX >> 8);
+        let timeout = match is_metadata {
+            true => METADATA_TIMEOUT,
+            false => TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX >> 8),
+        };
         match self
             .client
             .send(&location.server, http::Request::from_parts(head, body), timeout)

@@ -1,10 +1,10 @@
-//! Takes bases, and prunes the backup after each.
+//! Takes bases, and prunes the backup in between.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use object_store::MultipartUpload;
 use quorate_stream::now_ms;
 use quorate_stream::source::Start;
@@ -32,6 +32,11 @@ impl Writer<'_> {
     pub(super) async fn take_bases(&self) -> Infallible {
         let mut delay = RETRY_DELAY_MIN;
         loop {
+            // Also before the first base and after a failed one, because the store may be full.
+            if let Err(error) = self.prune().await {
+                self.back_off(error.context("prune the backup"), &mut delay.clone())
+                    .await;
+            }
             self.wait_until(|| self.is_base_due()).await;
             match self.take_base().await {
                 Ok(base) => {
@@ -39,10 +44,6 @@ impl Writer<'_> {
                         .note(&format!("stored a base of {} bytes at {}", base.bytes, base.moment));
                     self.update(|stored| (stored.base, stored.segment_bytes) = (Some(base), 0));
                     delay = RETRY_DELAY_MIN;
-                    if let Err(error) = self.prune().await {
-                        self.back_off(error.context("prune the backup"), &mut delay.clone())
-                            .await;
-                    }
                 }
                 Err(error) => {
                     self.back_off(error.context("take a base"), &mut delay.clone()).await;
@@ -63,28 +64,37 @@ impl Writer<'_> {
         };
         let age = Duration::from_millis(now_ms().saturating_sub(base.moment.time_ms).max(0).unsigned_abs());
         let is_outgrown = stored.segment_bytes > base.bytes.max(EARLY_BASE_BYTES_MIN) && age > EARLY_BASE_AGE_MIN;
-        buffer.number > base.first_segment
-            && stored.segment_bytes > 0
-            && (age >= self.options.base_interval || is_outgrown)
+        stored.segment_bytes > 0 && (age >= self.options.base_interval || is_outgrown)
     }
 
     async fn take_base(&self) -> anyhow::Result<Base> {
         let (chain, first_segment) = (self.buffer.borrow().chain, self.buffer.borrow().number);
+        // Then the base's first segment exists, and no other base has its number.
+        self.buffer.borrow_mut().close();
+        self.changed.send_replace(());
         let header = BaseData {
             id: self.id.clone(),
             name: format!("{BASE_DATA}/{first_segment:012}-{:08x}", rand::random::<u32>()),
         };
         let mut upload = self.store.begin_upload(&header.name).await?;
         let (sender, receiver) = mpsc::channel(4);
-        let uploaded = tokio::select! {
-            error = self.source.read(Start::Base.into(), &sender) => Err(anyhow!(error)),
-            uploaded = self.upload_base(&header, receiver, &mut *upload) => uploaded,
+        let read = async {
+            let sender = sender;
+            self.source.read(Start::Base.into(), &sender).await
+        };
+        // The stream ends when the receiver is dropped. Its own error matters only before that.
+        let uploaded = match tokio::join!(read, self.upload_base(&header, receiver, &mut *upload)) {
+            (error, Ok(None)) => Err(anyhow!(error)),
+            (_, Ok(Some(uploaded))) => Ok(uploaded),
+            (_, Err(error)) => Err(error),
         };
         if uploaded.is_err() {
             // If this fails too, the parts stay invisible.
             let _ = upload.abort().await;
         }
         let (moment, bytes) = uploaded?;
+        self.wait_until(|| self.stored.borrow().last_segment >= first_segment)
+            .await;
         let base = Base {
             id: header.id,
             chain,
@@ -100,12 +110,13 @@ impl Writer<'_> {
         Ok(base)
     }
 
+    /// `None` if the stream ends early.
     async fn upload_base(
         &self,
         header: &BaseData,
         mut receiver: mpsc::Receiver<Changes>,
         upload: &mut dyn MultipartUpload,
-    ) -> anyhow::Result<(Moment, u64)> {
+    ) -> anyhow::Result<Option<(Moment, u64)>> {
         let mut encoder = Encoder::new(header, &self.options.recipients)?;
         let (mut pending, mut frame, mut bytes) = (Vec::new(), Vec::new(), 0);
         let newest = self.buffer.borrow().revision;
@@ -122,7 +133,9 @@ impl Writer<'_> {
             anyhow::Ok(())
         };
         let moment = loop {
-            let changes = receiver.recv().await.context("the change stream has ended")?;
+            let Some(changes) = receiver.recv().await else {
+                return Ok(None);
+            };
             frame.clear();
             object::append_frame(&mut frame, &changes);
             pending.extend(encoder.write(&frame)?);
@@ -134,10 +147,11 @@ impl Writer<'_> {
             self.reporter
                 .progress("revisions of the base", done.unsigned_abs(), newest.unsigned_abs());
         };
+        drop(receiver);
         pending.extend(encoder.finish()?);
         put_parts(&mut pending, 1).await?;
         upload.complete().await.map_err(flatten)?;
-        Ok((moment, bytes))
+        Ok(Some((moment, bytes)))
     }
 
     async fn prune(&self) -> anyhow::Result<()> {

@@ -6,14 +6,14 @@
 use std::fs::File;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use quorate_stream::Reporter;
 use quorate_stream::source::Source;
 use tokio::time::{Instant, sleep};
 
 use super::Options;
 use crate::catalog::Catalog;
-use crate::headers::{BASES, FORMAT, HEAD, Head, MANIFEST, Manifest, SEGMENTS};
+use crate::headers::{BASES, DIVERGED, FORMAT, HEAD, Head, MANIFEST, Manifest, SEGMENTS};
 use crate::object;
 use crate::store::Store;
 
@@ -55,6 +55,7 @@ pub async fn claim(
         own.cluster_id,
         own.lineage
     );
+    ensure!(store.get(DIVERGED).await?.is_none(), diverged(store));
     match (manifest.is_encrypted, own.is_encrypted) {
         (true, false) => bail!("the backup in {location} is encrypted: give --recipient"),
         (false, true) => bail!("the backup in {location} is not encrypted: use another location for --recipient"),
@@ -64,6 +65,13 @@ pub async fn claim(
         wait_for_other_writer(store, reporter).await?;
     }
     Ok(lock)
+}
+
+pub fn diverged(store: &Store) -> anyhow::Error {
+    anyhow!(
+        "the cluster has lost writes that the backup in {} has, so it has another history: use a new location",
+        store.location
+    )
 }
 
 async fn wait_for_other_writer(store: &Store, reporter: &dyn Reporter) -> anyhow::Result<()> {

@@ -4,16 +4,19 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{anyhow, ensure};
 use bytes::Bytes;
+use quorate_client::StatusExt;
 use quorate_stream::source::Start;
 use quorate_stream::{Error, Reporter};
+use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::{Changes, Checkpoint};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::{RETRY_DELAY_MIN, Writer};
+use super::{RETRY_DELAY_MIN, Writer, claim};
 use crate::catalog::Catalog;
-use crate::headers::{HEAD, Head, Moment, Segment, segment_name};
+use crate::headers::{DIVERGED, HEAD, Head, Moment, Segment, segment_name};
 use crate::object::{self, Encoder};
+use crate::store::StoreFailed;
 
 /// A buffer of this size is uploaded at once, before compression.
 const SEGMENT_BYTES: usize = 8 << 20;
@@ -39,25 +42,16 @@ impl Buffer {
     /// Continues the last chain if its last segment is intact.
     pub async fn resume(catalog: &Catalog<'_>, reporter: &dyn Reporter) -> anyhow::Result<Self> {
         let last = catalog.last_segment();
-        // A base may name a segment that a killed writer has not uploaded.
-        let number = catalog.bases.last().map_or(0, |base| base.first_segment).max(last + 1);
+        // A base may name a segment that has been lost.
+        let number = catalog.bases.last().map_or(0, |base| base.first_segment).max(last) + 1;
         let new_chain = Self {
             number,
             chain: number,
             ..Self::default()
         };
-        if let Some(base) = catalog.bases.last().filter(|base| base.chain == number) {
-            return Ok(Self {
-                revision: base.moment.revision,
-                moment: base.moment,
-                ..new_chain
-            });
-        }
         if last == 0 {
             return Ok(new_chain);
         }
-        // Its own request, so that a store that is away is not taken for a damaged one.
-        catalog.store.get(&segment_name(last)).await?;
         match catalog.segment(last).await {
             Ok((segment, _)) if number == last + 1 => Ok(Self {
                 chain: segment.chain,
@@ -67,6 +61,7 @@ impl Buffer {
                 ..new_chain
             }),
             Ok(_) => Ok(new_chain),
+            Err(error) if error.is::<StoreFailed>() => Err(error),
             Err(error) => {
                 reporter.note(&format!("error: {error:#}. Beginning a new chain with a new base"));
                 Ok(new_chain)
@@ -86,6 +81,13 @@ impl Buffer {
         if let Some(checkpoint) = &changes.checkpoint {
             (self.revision, self.moment) = (checkpoint.revision, Moment::of(checkpoint));
         }
+    }
+
+    /// Makes this segment due, even if the cluster has not changed.
+    pub fn close(&mut self) {
+        self.has_heartbeat |= self.frames.is_empty();
+        self.flush_heartbeat();
+        self.is_urgent = true;
     }
 
     /// Records until when the last state has lasted, so that a restore can tell idle time from an outage.
@@ -131,9 +133,13 @@ impl Writer<'_> {
             } else {
                 Start::Now
             };
-            let (sender, mut receiver) = mpsc::channel(4);
-            let collect = async {
+            let (sender, mut receiver) = mpsc::channel::<Changes>(4);
+            let collect = async move {
                 while let Some(changes) = receiver.recv().await {
+                    let is_older = |checkpoint: &Checkpoint| checkpoint.applied_index < before.applied_index;
+                    if changes.checkpoint.as_ref().is_some_and(is_older) {
+                        return true;
+                    }
                     self.wait_until(|| self.buffer.borrow().frames.len() < SEGMENT_BYTES)
                         .await;
                     let mut buffer = self.buffer.borrow_mut();
@@ -141,12 +147,16 @@ impl Writer<'_> {
                     buffer.push(&changes);
                     self.changed.send_replace(());
                 }
+                false
             };
             let read = async {
                 let sender = sender;
                 self.source.read(start.into(), &sender).await
             };
-            let (error, ()) = tokio::join!(read, collect);
+            let (error, is_behind) = tokio::join!(read, collect);
+            if is_behind || matches!(&error, Error::Source(status) if status.is(ApiError::FutureRevision)) {
+                return self.mark_diverged().await;
+            }
             if self.buffer.borrow().moment != before {
                 delay = RETRY_DELAY_MIN;
             }
@@ -161,6 +171,13 @@ impl Writer<'_> {
         }
     }
 
+    /// Once the cluster has passed the backup's revision again, nothing else would show that it has another history.
+    async fn mark_diverged(&self) -> anyhow::Error {
+        self.retry(DIVERGED, async || self.store.put(DIVERGED, Bytes::new()).await)
+            .await;
+        claim::diverged(self.store)
+    }
+
     async fn begin_chain(&self) {
         self.metrics.gaps.fetch_add(1, Ordering::Relaxed);
         let revision = self.buffer.borrow().revision;
@@ -168,13 +185,8 @@ impl Writer<'_> {
             "warning: the backup has a gap after revision {revision}, because the cluster has compacted the next ones. \
              Taking a new base"
         ));
-        // A segment belongs to one chain. The old chain also needs one that has this number, if a base names it.
-        {
-            let mut buffer = self.buffer.borrow_mut();
-            buffer.has_heartbeat |= buffer.frames.is_empty();
-            buffer.flush_heartbeat();
-            buffer.is_urgent = true;
-        }
+        // A segment belongs to one chain.
+        self.buffer.borrow_mut().close();
         self.changed.send_replace(());
         self.wait_until(|| self.buffer.borrow().frames.is_empty()).await;
         let mut buffer = self.buffer.borrow_mut();
@@ -227,6 +239,7 @@ impl Writer<'_> {
                 .await;
             self.update(|stored| {
                 stored.end = (segment.chain, segment.moment);
+                stored.last_segment = last_segment;
                 stored.segment_bytes += bytes;
             });
             if is_last {

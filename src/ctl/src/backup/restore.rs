@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow};
 use quorate_backup::catalog::Catalog;
 use quorate_backup::encryption::Identities;
-use quorate_backup::replay::Replay;
+use quorate_backup::replay::{Replay, with_older_bases};
 use quorate_datadir::restore::{self, Input, StreamInput, StreamPosition};
 use quorate_types::proto::quorate::{Checkpoint, Row};
 use tokio::runtime::Runtime;
@@ -46,20 +46,26 @@ impl Arguments {
     pub fn run(self, runtime: &Runtime, output: &mut Output) -> Result<()> {
         let (store, identities) = (self.location.open()?, Identities::read(&self.keys.identity)?);
         let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
-        let open = || Replay::open(runtime, &catalog, &identities, &console, self.moment.target());
-        let stream = LazyReplay {
-            open: &open,
-            replay: OnceCell::new(),
-            has_failed: Cell::new(false),
-        };
-        let input = Input::Stream {
-            stream: &stream,
-            bump_revision: self.bump_revision,
-        };
-        let restored = restore::restore(&self.member.settings(input, self.data_dir, self.wal_dir));
-        let restored = restored.map_err(|error| match stream.replay.get().filter(|_| !stream.has_failed.get()) {
-            Some(replay) => anyhow!("{error:#}. The last good moment is {}", replay.moment),
-            None => error,
+        let target = self.moment.target();
+        let open = || Replay::open(runtime, &catalog, &identities, &console, target);
+        let (stream, restored) = with_older_bases(&catalog, target, &console, || {
+            let stream = LazyReplay {
+                open: &open,
+                replay: OnceCell::new(),
+                has_failed: Cell::new(false),
+            };
+            let input = Input::Stream {
+                stream: &stream,
+                bump_revision: self.bump_revision,
+            };
+            let (data_dir, wal_dir) = (self.data_dir.clone(), self.wal_dir.clone());
+            let restored = restore::restore(&self.member.clone().settings(input, data_dir, wal_dir));
+            let restored =
+                restored.map_err(|error| match stream.replay.get().filter(|_| !stream.has_failed.get()) {
+                    Some(replay) => anyhow!("{error:#}. The last good moment is {}", replay.moment),
+                    None => error,
+                })?;
+            Ok((stream, restored))
         })?;
         let replay = stream.replay()?;
         replay.warnings.iter().for_each(|warning| output.warn(warning));

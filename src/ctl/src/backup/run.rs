@@ -32,7 +32,7 @@ pub struct Arguments {
     /// How often a new base is taken. A restore reads one base and all changes since
     #[arg(long, default_value = "6h", value_name = "TIME", value_parser = time_flags::positive_duration)]
     base_interval: Duration,
-    /// After each base, prune what is needed only for older moments. By default nothing is deleted
+    /// At the start and after each base, prune what is needed only for older moments. By default nothing is deleted
     #[arg(long, value_name = "TIME", value_parser = time_flags::duration)]
     retention: Option<Duration>,
     /// Encrypt for this public key of age. May be repeated

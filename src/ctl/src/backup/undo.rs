@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use quorate_backup::catalog::Catalog;
 use quorate_backup::encryption::Identities;
-use quorate_backup::replay::Replay;
+use quorate_backup::replay::{Replay, with_older_bases};
 use quorate_backup::undo::{Action, Past};
 use tokio::runtime::Runtime;
 
@@ -34,6 +34,9 @@ pub struct Arguments {
     /// Only show the difference
     #[arg(long)]
     dry_run: bool,
+    /// Write even if the backup is of another cluster, or has only an earlier state than --time
+    #[arg(long)]
+    force: bool,
 }
 
 impl Arguments {
@@ -41,17 +44,29 @@ impl Arguments {
         let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
         let (store, identities) = (self.location.open()?, Identities::read(&self.keys.identity)?);
         let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
-        let replay = Replay::open(runtime, &catalog, &identities, &console, self.moment.target())?;
-        replay.warnings.iter().for_each(|warning| output.warn(warning));
-        let (start, end) = range_of(self.prefix.as_bytes());
-        let past = Past::read(&replay, (start.into(), end.into()))?;
+        let target = self.moment.target();
+        let (replay, past) = with_older_bases(&catalog, target, &console, || {
+            let replay = Replay::open(runtime, &catalog, &identities, &console, target)?;
+            let (start, end) = range_of(self.prefix.as_bytes());
+            let past = Past::read(&replay, (start.into(), end.into()))?;
+            Ok((replay, past))
+        })?;
         let (differences, cluster_id) = runtime.block_on(past.compare(&client))?;
+        // The v3 keys of a revision are always exact.
+        let mut doubts = self.moment.time.map_or(Vec::new(), |_| replay.warnings.clone());
         if format!("{cluster_id:x}") != catalog.cluster_id() {
-            output.warn(format_args!(
-                "the backup is of cluster {}, and --endpoints lead to {cluster_id:x}",
-                catalog.cluster_id()
+            let backed_up = catalog.cluster_id();
+            doubts.push(format!(
+                "the backup is of cluster {backed_up}, and --endpoints lead to {cluster_id:x}"
             ));
         }
+        if !(doubts.is_empty() || self.dry_run || self.force) {
+            bail!(
+                "{}. Nothing was written: check with --dry-run, and add --force",
+                doubts.join("; ")
+            );
+        }
+        doubts.iter().for_each(|doubt| output.warn(doubt));
         if !self.dry_run {
             runtime.block_on(past.write(&client, &differences))?;
         }

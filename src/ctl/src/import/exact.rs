@@ -26,6 +26,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The probe for v2 data must not hold up a finished import.
 const V2_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+const OUTDATED: &str = "the old cluster has changed since the cutover, and the new one accepts writes of its own. Import into \
+    an empty cluster, or overwrite the keys of this one with `import --replace`";
+
 /// Two clusters, of which one is a standby of the other or can become one.
 pub struct Pair {
     pub source: Source,
@@ -79,12 +82,21 @@ impl Pair {
     pub async fn finish(&self, follow: bool, stop_writes: bool, output: &mut Output) -> Result<()> {
         let scope = match self.plan {
             Plan::Exact(scope) => scope,
-            _ => {
+            Plan::Outdated | Plan::Inexact(_) => bail!(OUTDATED),
+            Plan::Done(revision) => {
                 if stop_writes {
-                    fence::raise(self.source.client()?)
+                    let client = self.source.client()?;
+                    fence::raise(client)
                         .await
                         .map_err(text)
                         .context("stop writes to the old cluster")?;
+                    if self.source.position().await?.0 != revision {
+                        fence::lift(client)
+                            .await
+                            .map_err(text)
+                            .context("disarm the alarm of the old cluster")?;
+                        bail!(OUTDATED);
+                    }
                 }
                 output.line("the new cluster has all data of the old one already, so nothing was copied");
                 return Ok(());
@@ -110,7 +122,10 @@ impl Pair {
         };
         let summary = tokio::select! {
             summary = cutover::run(&replicator, start, stop_writes) => summary?,
-            () = second_signal => bail!("interrupted during the cutover: run this command again to finish it"),
+            () = second_signal => bail!(
+                "interrupted during the cutover: run this command again to finish it. If the old cluster refuses writes, \
+                 `etcdctl alarm disarm` there allows them again"
+            ),
         };
         report(&summary, scope, output);
         Ok(())
@@ -152,6 +167,8 @@ pub(super) async fn import(
         Err(reason) => return Ok(Some(reason)),
     };
     match (live.dry_run, &pair.plan) {
+        (_, Plan::Outdated) if live.replace => return Ok(Some("the new cluster has data of an earlier import")),
+        (_, Plan::Outdated) => bail!(OUTDATED),
         (false, _) => pair.finish(live.follow, live.stop_writes, output).await?,
         (true, Plan::Exact(_)) => {
             preview(&pair.source, live.v2, output).await?;
@@ -213,9 +230,13 @@ fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {
         output.line(format_args!("{keys} keys are equal in both clusters"));
     }
     if let Some(hashed) = summary.hashed_revision {
-        output.line(format_args!(
-            "the hashes of the history are equal up to revision {hashed}"
-        ));
+        output.line(match summary.has_compared_keys {
+            false => format!("the hashes of the history are equal up to revision {hashed}"),
+            true => format!(
+                "all keys are equal at revision {hashed}, with their revisions and leases. The hashes differ, as they do \
+                 after `etcdutl snapshot restore --bump-revision`, so the older versions were not compared"
+            ),
+        });
         if hashed < standby.revision {
             output.line(format_args!(
                 "the {} later revisions were copied without a gap",
@@ -231,6 +252,12 @@ fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {
                 ));
             }
         }
+    }
+    if summary.missing_leases > 0 {
+        output.warn(format_args!(
+            "keys name {} leases that the old cluster does not have. The new one has created them, so those keys will expire",
+            summary.missing_leases
+        ));
     }
     if scope.has_v2 && standby.v2_index > 0 {
         output.line(format_args!("copied the v2 keys up to index {}", standby.v2_index));

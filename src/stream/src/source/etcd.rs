@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::polling::Poller;
 use self::spool::Spool;
-use super::{Request, Source, Start, header, send};
+use super::{Request, Source, Start, header, probe, send};
 use crate::Error;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,8 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
         Start::After(revision) => revision,
         Start::Base | Start::Now => current,
     };
+    // etcd 3.5 accepts a watch from the compacted revision, but has removed the deletions of that revision.
+    client.send(probe(after.min(current))).await.map_err(Error::of_source)?;
     let spool = Spool::new()?;
     let mut forwarder = Forwarder {
         spool: &spool,

@@ -3,31 +3,28 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use quorate_client::{Client, Status};
+use quorate_client::Status;
 use quorate_types::proto::quorate::{Changes, FollowRequest};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Request, Start, leases, send};
+use super::{Request, Source, Start, leases, send};
 use crate::Error;
 use crate::tables::{self, Records};
 
 /// A member sends a checkpoint every second. The first one waits for a sync of its disk.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub async fn read(
-    client: &Client,
-    lineage: u64,
-    request: Request,
-    out: &mpsc::Sender<Changes>,
-) -> Result<Infallible, Error> {
+pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>) -> Result<Infallible, Error> {
+    let client = source.client()?;
     let follow = FollowRequest {
         after_revision: match request.start {
             Start::After(revision) => revision,
             Start::Base | Start::Now => 0,
         },
         with_base: request.start == Start::Base,
-        lineage,
+        lineage: source.lineage,
+        cluster_id: source.cluster_id,
     };
     let mut responses = client.stream(follow).await.map_err(Error::of_source)?;
     let (mut users, mut v2_users) = (Records::default(), Records::default());

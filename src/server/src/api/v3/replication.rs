@@ -49,6 +49,7 @@ fn status_of(member: &Member) -> ReplicationStatus {
         standby: store.standby(),
         request_bytes_max: member.limits.request_bytes as u64,
         can_replicate: member.node.can_reach_level(STANDBYS_KNOWN),
+        has_older_member: member.node.has_member_below(STANDBYS_KNOWN),
     }
 }
 
@@ -96,7 +97,7 @@ pub async fn follow(
         if member.node.is_quarantined() {
             return Err(Error::MemberQuarantined.into());
         }
-        if request.lineage != 0 && request.lineage != lineage(member) {
+        if ![(0, 0), (member.cluster.0, lineage(member))].contains(&(request.cluster_id, request.lineage)) {
             let text = "the cluster has another lineage now: it was restored, founded again or started by force";
             return Err(Status::new(Code::FailedPrecondition, text));
         }

@@ -17,8 +17,8 @@ use crate::tables::auth::Auth;
 use crate::tables::v2::replicate::Update;
 
 /// The TTL of a lease that a key names before a checkpoint has described it. It matters only if the standby is promoted
-/// in between.
-const UNKNOWN_TTL_SECS: i64 = 60;
+/// in between. It is long, because a key that expires early is lost.
+const UNKNOWN_TTL_SECS: i64 = 3600;
 
 /// Leaves room for the revisions of the future.
 const REVISION_MAX: i64 = i64::MAX / 2;
@@ -41,7 +41,7 @@ impl Step<'_> {
             Some(old) if writer < old.writer => return Err(ApiError::StandbyTakenOver),
             Some(old) if !old.is_promoted && old.source != Some(source) => return Err(ApiError::StandbyRefused),
             Some(old) if !old.is_promoted => old,
-            _ => {
+            old => {
                 let has_v3_data = self.revision > 1 || !self.tables.leases.is_empty();
                 if source.has_v3 && has_v3_data || source.has_v2 && !self.v2().is_empty() {
                     return Err(ApiError::StandbyRefused);
@@ -49,6 +49,11 @@ impl Step<'_> {
                 Standby {
                     source: Some(source),
                     had_auth: self.tables.auth.is_enabled(),
+                    earlier: old.map(|old| wire::Promotion {
+                        source: old.source,
+                        revision: old.revision,
+                        v2_index: old.v2_index,
+                    }),
                     ..Standby::default()
                 }
             }

@@ -48,7 +48,7 @@ impl<'a> Poller<'a> {
     /// The caller must send the rows up to its revision first.
     pub async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
         let time_ms = now_ms();
-        let rechecks_passwords = self.source.rechecks_passwords.take();
+        let rechecks_passwords = self.source.rechecks_passwords.get();
         // Lists of leases and users are not linearizable by themselves.
         let newest = header(self.client).await.map_err(Error::Source)?.revision;
         let version = users::version(self.client).await.map_err(Error::Source)?;
@@ -57,6 +57,9 @@ impl<'a> Poller<'a> {
             // Only a snapshot has the password hashes.
             users = snapshot::read(self.client, &self.source.reporter, None).await?.users;
             self.users_version = version.number;
+        }
+        if rechecks_passwords {
+            self.source.rechecks_passwords.set(false);
         }
         let leases = self.leases().await.map_err(Error::Source)?;
         self.find_compacted(newest).await.map_err(Error::Source)?;

@@ -1,0 +1,39 @@
+//! Reads a range of keys at one revision, in pages of a few MiB.
+
+use bytes::Bytes;
+use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
+
+/// Values may have 1.5 MiB each.
+const FIRST_KEYS: i64 = 32;
+const KEYS_MAX: i64 = 2048;
+const PAGE_BYTES: usize = 2 << 20;
+
+/// `revision` 0: the newest at the first page.
+pub fn first(key: Bytes, range_end: Bytes, revision: i64) -> RangeRequest {
+    RangeRequest {
+        key,
+        range_end,
+        revision,
+        limit: FIRST_KEYS,
+        ..Default::default()
+    }
+}
+
+pub fn next(request: RangeRequest, page: &RangeResponse) -> Option<RangeRequest> {
+    let last = page.kvs.last().filter(|_| page.more)?;
+    let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+    let limit = if bytes < PAGE_BYTES {
+        request.limit * 2
+    } else {
+        request.limit / 2
+    };
+    Some(RangeRequest {
+        key: [&last.key[..], b"\0"].concat().into(),
+        limit: limit.clamp(1, KEYS_MAX),
+        revision: match request.revision {
+            0 => page.header.unwrap_or_default().revision,
+            revision => revision,
+        },
+        ..request
+    })
+}
