@@ -51,7 +51,7 @@ impl Spool {
 
     /// Waits for rows. Dropping the future loses none.
     pub async fn pop(&self) -> Result<Vec<Row>, Error> {
-        while self.read == self.written {
+        while self.read.get() == self.written.get() {
             if let Some(error) = self.error.take() {
                 return Err(error);
             }
