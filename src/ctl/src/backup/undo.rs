@@ -21,6 +21,7 @@ use crate::{Output, source_flags};
 /// It creates, overwrites and deletes keys with ordinary writes, so watchers see the changes.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("when").args(["time", "revision"]).required(true))]
+#[command(override_usage = "quoratectl backup undo --prefix=PREFIX <--time|--revision> [LOCATION]")]
 pub struct Arguments {
     #[command(flatten)]
     location: Location,

@@ -26,8 +26,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The probe for v2 data must not hold up a finished import.
 const V2_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const OUTDATED: &str = "the old cluster has changed since the cutover, and the new one accepts writes of its own. Import into \
-    an empty cluster, or overwrite the keys of this one with `import --replace`";
+const OUTDATED: &str = "the old cluster has changed since the cutover, and the new one has keys there already. Import \
+    into an empty cluster, or overwrite the keys of this one with `import --replace`";
 
 /// Two clusters, of which one is a standby of the other or can become one.
 pub struct Pair {
