@@ -220,6 +220,7 @@ impl Naive {
                 }
                 Ok(Reply::Done)
             }
+            Replicate(_) => unreachable!("the generator makes no standby"),
             MemberAdd(add) => {
                 let voters = self.voters();
                 let started = voters.iter().filter(|voter| !voter.name.is_empty()).count();
