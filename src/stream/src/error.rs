@@ -13,7 +13,14 @@ pub enum Error {
     #[error("the destination: {}{}", .0.message(), advice(.0))]
     Destination(Status),
     #[error("{0:#}")]
-    Other(#[from] anyhow::Error),
+    Other(anyhow::Error),
+}
+
+// Not `#[from]`, because that makes it the cause too, and a report would print its text twice.
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Other(error)
+    }
 }
 
 impl Error {
