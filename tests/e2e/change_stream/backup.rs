@@ -143,7 +143,7 @@ fn a_gap_is_reported_and_a_new_base_is_taken() {
         Some(http::get(metrics, "/metrics").unwrap().text()).filter(|page| page.contains(&revision))
     });
     assert_has(&page, &["quorate_backup_gaps_total 1\n"]);
-    let words = include_str!("../../../deploy/backup-alerts.yaml").split(|c: char| !c.is_ascii_lowercase() && c != '_');
+    let words = include_str!("../../../deploy/backup.rules.yml").split(|c: char| !c.is_ascii_lowercase() && c != '_');
     assert_has(
         &page,
         &words
