@@ -1,11 +1,13 @@
 //! What a backup contains, and which moments can be restored from it.
 
-use std::cell::{Cell, RefCell};
+mod download;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufReader, Read};
+use std::io::BufRead;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use quorate_stream::Reporter;
 use quorate_types::proto::quorate::Changes;
 use serde::de::DeserializeOwned;
@@ -16,11 +18,8 @@ use crate::headers::{
     BASE_DATA, BASES, Base, BaseData, FORMAT, HEAD, Head, MANIFEST, Manifest, Moment, SEGMENTS, Segment, base_name,
     segment_name,
 };
-use crate::object::{self, CheckedReader, WrongKey};
+use crate::object::{self, WrongKey};
 use crate::store::{Store, StoreFailed};
-
-/// A base is downloaded in pieces of this size.
-const RANGE_BYTES: u64 = 8 << 20;
 
 /// Every moment in between can be restored.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -232,9 +231,9 @@ impl<'a> Catalog<'a> {
 
     pub(crate) fn frames<'b>(
         &self,
-        body: impl io::BufRead + 'b,
+        body: impl BufRead + 'b,
         identities: &Identities,
-    ) -> anyhow::Result<impl io::BufRead + 'b> {
+    ) -> anyhow::Result<impl BufRead + 'b> {
         object::frames(body, self.is_encrypted().then_some(identities))
     }
 
@@ -249,20 +248,8 @@ impl<'a> Catalog<'a> {
         each: &mut dyn FnMut(Changes) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.check_size(base)?;
-        let has_store_failed = Cell::new(false);
-        let download = Download {
-            runtime,
-            store: self.store,
-            base,
-            reporter,
-            has_failed: &has_store_failed,
-            offset: 0,
-            piece: Bytes::new(),
-        };
-        let mut checked = CheckedReader::new(download, base.bytes);
         let mut refusal = None;
-        let mut decode = || {
-            let mut content = BufReader::with_capacity(128 << 10, &mut checked);
+        let decode = |mut content: &mut dyn BufRead| {
             let header: BaseData = object::read_header(&mut content)?;
             ensure!(
                 header.id == base.id && header.name == base.data,
@@ -276,14 +263,12 @@ impl<'a> Catalog<'a> {
             }
             Ok(())
         };
-        let decoded = decode();
+        let (decoded, checked) = download::read(runtime, self.store, base, reporter, decode);
         // Damage explains all other errors.
-        let read = checked
-            .finish()
-            .and_then(|()| if refusal.is_some() { Ok(()) } else { decoded });
+        let read = checked.and_then(|()| if refusal.is_some() { Ok(()) } else { decoded });
         match read.with_context(|| base.data.clone()) {
             Ok(()) => refusal.map_or(Ok(()), Err),
-            Err(error) if has_store_failed.get() => bail!(StoreFailed(format!("{error:#}"))),
+            Err(error) if error.is::<StoreFailed>() => bail!(StoreFailed(format!("{error:#}"))),
             Err(error) if error.is::<WrongKey>() => Err(error),
             Err(error) => {
                 self.damaged_bases.borrow_mut().insert(base.data.clone());
@@ -299,31 +284,4 @@ async fn numbered(store: &Store, directory: &str) -> anyhow::Result<BTreeMap<u64
     Ok(listed
         .filter_map(|(name, bytes)| Some((name.parse().ok()?, bytes)))
         .collect())
-}
-
-struct Download<'a> {
-    runtime: &'a Runtime,
-    store: &'a Store,
-    base: &'a Base,
-    reporter: &'a dyn Reporter,
-    has_failed: &'a Cell<bool>,
-    offset: u64,
-    piece: Bytes,
-}
-
-impl Read for Download<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.piece.is_empty() && self.offset < self.base.bytes {
-            let end = self.base.bytes.min(self.offset + RANGE_BYTES);
-            let piece = self
-                .runtime
-                .block_on(self.store.get_range(&self.base.data, self.offset..end));
-            self.has_failed.set(self.has_failed.get() || piece.is_err());
-            (self.piece, self.offset) = (piece.map_err(io::Error::other)?, end);
-            self.reporter.progress("bytes of the base", end, self.base.bytes);
-        }
-        let length = buffer.len().min(self.piece.len());
-        self.piece.copy_to_slice(&mut buffer[..length]);
-        Ok(length)
-    }
 }

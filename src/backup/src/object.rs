@@ -101,35 +101,34 @@ pub fn frames<'a>(body: impl BufRead + 'a, identities: Option<&Identities>) -> a
     Ok(io::BufReader::new(zstd::Decoder::new(compressed)?))
 }
 
-/// Reads the content of an object piece by piece, and computes its checksum.
-pub struct CheckedReader<R> {
-    content: io::Take<R>,
-    checksum: digest::Context,
+/// Checks an object piece by piece.
+pub struct Checksum {
+    content_left: u64,
+    computed: digest::Context,
+    stored: Vec<u8>,
 }
 
-impl<R: Read> CheckedReader<R> {
-    pub fn new(object: R, bytes: u64) -> Self {
+impl Checksum {
+    pub fn new(object_bytes: u64) -> Self {
         Self {
-            content: object.take(bytes.saturating_sub(CHECKSUM_BYTES as u64)),
-            checksum: digest::Context::new(&SHA256),
+            content_left: object_bytes.saturating_sub(CHECKSUM_BYTES as u64),
+            computed: digest::Context::new(&SHA256),
+            stored: Vec::new(),
         }
     }
 
-    /// Reads the rest, and compares the checksum.
-    pub fn finish(mut self) -> anyhow::Result<()> {
-        io::copy(&mut self, &mut io::sink())?;
-        let mut stored = Vec::new();
-        self.content.into_inner().read_to_end(&mut stored)?;
-        ensure!(checksum_line(self.checksum) == stored, DAMAGED);
-        Ok(())
+    /// Returns the part of the piece that is content.
+    pub fn update(&mut self, mut piece: Bytes) -> Bytes {
+        let content = piece.split_to(self.content_left.min(piece.len() as u64) as usize);
+        self.content_left -= content.len() as u64;
+        self.computed.update(&content);
+        self.stored.extend(piece);
+        content
     }
-}
 
-impl<R: Read> Read for CheckedReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.content.read(buffer)?;
-        self.checksum.update(&buffer[..read]);
-        Ok(read)
+    pub fn verify(self) -> anyhow::Result<()> {
+        ensure!(checksum_line(self.computed) == self.stored, DAMAGED);
+        Ok(())
     }
 }
 
@@ -240,16 +239,20 @@ mod tests {
         assert_eq!(read_frame(&mut read).unwrap(), None);
         let other = Identities(vec![Box::new(age::pq::Identity::generate())]);
         assert!(frames(body, Some(&other)).err().unwrap().is::<WrongKey>());
-        CheckedReader::new(&object[..], object.len() as u64).finish().unwrap();
+        let verify_in_pieces = |object: &[u8]| {
+            let mut checksum = Checksum::new(object.len() as u64);
+            for piece in object.chunks(50) {
+                checksum.update(Bytes::copy_from_slice(piece));
+            }
+            checksum.verify()
+        };
+        verify_in_pieces(&object).unwrap();
         for at in 0..object.len() {
             let mut changed = object.clone();
             changed[at] ^= 1;
             for damaged in [&changed[..], &object[..at]] {
                 assert!(open::<u32>(damaged).is_err(), "{at}");
-                assert!(
-                    CheckedReader::new(damaged, damaged.len() as u64).finish().is_err(),
-                    "{at}"
-                );
+                assert!(verify_in_pieces(damaged).is_err(), "{at}");
             }
         }
     }
