@@ -254,6 +254,8 @@ struct Parts<'a> {
     sink: FeedSink<'a>,
     changes: Changes,
     bytes: usize,
+    /// The last part has ended within a revision.
+    is_split: bool,
     is_refused: bool,
 }
 
@@ -263,24 +265,26 @@ impl<'a> Parts<'a> {
             sink,
             changes: Changes::default(),
             bytes: 0,
+            is_split: false,
             is_refused: false,
         }
     }
 
     fn send(&mut self, more: bool) {
         let changes = Some(std::mem::take(&mut self.changes));
-        self.bytes = 0;
+        (self.bytes, self.is_split) = (0, more);
         self.is_refused = self.is_refused || (self.sink)(FollowResponse { changes, more }).is_break();
     }
 
     fn push_row(&mut self, row: Row) -> ControlFlow<()> {
-        if self.bytes >= FEED_PART_BYTES {
-            self.send(
-                self.changes
-                    .rows
-                    .last()
-                    .is_some_and(|last| last.revision == row.revision),
-            );
+        let continues = self
+            .changes
+            .rows
+            .last()
+            .is_some_and(|last| last.revision == row.revision);
+        // The reader joins parts until one ends with a revision, so a revision that was split must end its last part.
+        if self.bytes >= FEED_PART_BYTES || self.is_split && !continues {
+            self.send(continues);
         }
         self.bytes += OVERHEAD_BYTES + row.key.len() + row.value.len();
         self.changes.rows.push(row);
@@ -320,5 +324,33 @@ impl<'a> Parts<'a> {
             _ => &mut checkpoint.v2_keys,
         };
         table.get_or_insert_default().records.push(TableRecord { name, value });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_never_joins_more_than_a_part_and_a_revision() {
+        let (mut joined, mut most) = (0, 0);
+        let mut sink = |response: FollowResponse| {
+            joined += response.changes.unwrap().rows.len();
+            most = joined.max(most);
+            if !response.more {
+                joined = 0;
+            }
+            ControlFlow::Continue(())
+        };
+        let mut parts = Parts::new(&mut sink);
+        // A part is full after two rows, and each revision but the first has two.
+        for number in 1..100 {
+            let _ = parts.push_row(Row {
+                revision: number / 2,
+                value: vec![0; FEED_PART_BYTES / 2].into(),
+                ..Row::default()
+            });
+        }
+        assert_eq!(most, 3);
     }
 }
