@@ -11,6 +11,7 @@
 //!       wal.lock         held by the running process
 //!     store.redb         the backend
 //!   member.removed/      the data of a member that the cluster removed
+//!   staged/, previous/   a restore that waits for the next start, and the data that one has replaced
 //! ```
 //!
 //! The inspection comes first and writes nothing, so a directory of another owner or program is refused unchanged.
@@ -23,6 +24,7 @@ mod identity;
 mod lock;
 mod permissions;
 mod removed_member;
+mod superseded;
 
 use quorate_types::ClusterId;
 use std::fs::File;
@@ -36,6 +38,7 @@ pub use error::Error;
 pub use founding_promise::{Promise, PromisedFounders};
 pub use identity::{History, InitialMembers, Record};
 pub(crate) use removed_member::MARK as REMOVED;
+pub use superseded::{Staging, Superseded};
 
 /// The lock file in the log's directory. Its name differs from the data directory's lock, because `--wal-dir` may name
 /// the data directory itself.
@@ -232,7 +235,7 @@ impl DataDir {
             matches!(
                 name,
                 "lock" | "member" | "fixtures" | removed_member::REMOVED_DIR | removed_member::NEXT_DIR
-            )
+            ) || matches!(name, superseded::STAGED | superseded::PREVIOUS)
         })?;
         permissions::warn_of_parent(root);
         let lock = lock::take(&root.join("lock"), "data directory")?;

@@ -23,6 +23,6 @@ pub mod owner;
 pub mod restore;
 mod scratch;
 
-pub use dir::{Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record};
+pub use dir::{Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record, Staging, Superseded};
 pub use inspect::{Contents, inspect};
 pub use open::OpenError;

@@ -134,6 +134,7 @@ pub enum Start {
 pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error> {
     let (root, wal_dir) = (config.data_dir.as_path(), config.wal_dir.as_deref());
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
+    config.superseded.set_aside(root)?;
     if is_auto {
         DataDir::set_removed_aside(root, wal_dir)?;
     }

@@ -145,10 +145,16 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// `--initial-cluster-size`: how many members found the cluster, if DNS lists them
     pub initial_cluster_size: Option<usize>,
-    /// `--force-new-cluster`
+    /// `--force-new-cluster`, or `--force-new-cluster-member` with this member's name
     pub force_new_cluster: bool,
     /// `--expect-cluster-id`: the only cluster that this member may be in
     pub expected_cluster: Option<ClusterId>,
+    /// `--restored-cluster-id` and `--superseded-lineages`
+    pub superseded: quorate_datadir::Superseded,
+    /// `--require-auth`
+    pub require_auth: bool,
+    /// `--root-password-file`
+    pub root_password_file: Option<PathBuf>,
 
     /// `--cert-file`, `--key-file` and related flags
     pub client_tls: TlsFiles,

@@ -15,7 +15,7 @@
 //! * [`start_consensus`] — opens the files and starts consensus; [`pending_open`] — handles a stop while the files are
 //!   being opened;
 //! * [`bootstrap_client`] — the requests of a member before it has data;
-//! * [`publish`] — publishes this member to the cluster;
+//! * [`publish`] — publishes this member to the cluster; [`require_auth`] — enables authentication;
 //! * [`watch_hub`] — starts the watch hub, drives its timers and logs its errors;
 //! * [`ports`] — binds and serves the ports; [`connection_limits`], [`descriptors`] — how many connections fit;
 //! * [`stop_wait`] — waits until the others can do without this member;
@@ -35,6 +35,7 @@ mod ports;
 mod publish;
 mod reclaim_memory;
 mod reexec;
+mod require_auth;
 mod serve;
 mod shutdown;
 mod start_consensus;

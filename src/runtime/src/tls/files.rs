@@ -101,6 +101,12 @@ fn invalid_pem(path: &Path) -> impl Fn(pem::Error) -> FileError {
     }
 }
 
+/// The SHA-256 of a file's content, in hexadecimal.
+pub fn digest(content: &[u8]) -> String {
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, content);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// All certificates of a file, in file order.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     certificates_in(path, &read(path)?)

@@ -78,6 +78,14 @@ pub struct Generation {
     clients: Option<Arc<Verifier>>,
     /// The validity period of our own certificate.
     validity: Validity,
+    pub digests: FileDigests,
+}
+
+/// Identifies the public files that a listener uses, so that a CA rotation can tell when they have arrived.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileDigests {
+    pub certificate: Option<String>,
+    pub trusted_ca: Option<String>,
 }
 
 impl HasValidity for Generation {
@@ -180,6 +188,12 @@ impl ServerTls {
 }
 
 fn build(options: &ServerTlsOptions) -> Result<Generation, Error> {
+    // First, so that a file that changes meanwhile is never reported before it is used.
+    let digest = |path: &PathBuf| std::fs::read(path).ok().map(|content| files::digest(&content));
+    let digests = FileDigests {
+        certificate: digest(&options.cert_file),
+        trusted_ca: options.trusted_ca_file.as_ref().and_then(digest),
+    };
     let provider = Arc::new(suites::provider(&options.cipher_suites)?);
     let versions = suites::versions(options.min_version, options.max_version);
     let own = credentials::load(&options.cert_file, &options.key_file, &provider)?;
@@ -202,6 +216,7 @@ fn build(options: &ServerTlsOptions) -> Result<Generation, Error> {
         plain: Arc::new(plain),
         clients,
         validity: own.validity,
+        digests,
     })
 }
 

@@ -170,6 +170,8 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Clustering, Full, "initial-cluster-token", Kind::Text, "etcd-cluster", Same, "Text that distinguishes clusters with equal peer URLs."),
     flag(Clustering, Full, "initial-cluster-size", Kind::Uint, "0", Same, "With --initial-cluster-state=auto and --discovery-srv: how many members found the cluster. Quorate only."),
     flag(Clustering, Full, "expect-cluster-id", Kind::Text, "", Same, "Hexadecimal id of the only cluster that this member may be in. It then founds none. Set it before a cluster grows whose members start with --initial-cluster-state=auto. Quorate only."),
+    flag(Clustering, Full, "restored-cluster-id", Kind::Text, "", Same, "Hexadecimal id of a cluster that a restore has created. The member moves the data of any other cluster to previous/ in its data directory. Must equal --expect-cluster-id. Quorate only."),
+    flag(Clustering, Full, "superseded-lineages", Kind::List, "", Same, "Comma-separated hexadecimal lineages that a forced start has ended; 0 for data without one. The member moves such data to previous/ in its data directory. Needs --expect-cluster-id. Quorate only."),
     flag(Clustering, Full, "stop-wait", Kind::Duration, "0s", Same, "How long a member goes on serving after SIGTERM if the others would lose their quorum without it. A second signal ends the wait. Quorate only."),
     flag(Clustering, Full, "strict-reconfig-check", Kind::Bool, "true", Same, "Refuse membership changes that would lose the quorum."),
     flag(Clustering, Idle("pre-vote is always on"), "pre-vote", Kind::Bool, "true", Same, "Ask the other members before an election, so that a member that was cut off does not disturb the cluster."),
@@ -224,6 +226,8 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Security, Full, "host-whitelist", Kind::Text, "*", Same, "Comma-separated host names that are accepted in plaintext HTTP requests. *: any."),
 
     flag(Auth, Full, "auth-token", Kind::Text, "simple", Same, "Type of the tokens that users get when they log in: simple, or jwt with its options, as in jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m. Empty: none, so that only certificates name a user."),
+    flag(Auth, Full, "require-auth", Kind::Bool, "false", Same, "If authentication is disabled at the start, create the user root and enable it before serving clients. Quorate only."),
+    flag(Auth, Full, "root-password-file", Kind::Text, "", Same, "File with the password that --require-auth gives to root. Without it, root needs a client certificate. Quorate only."),
     flag(Auth, Full, "bcrypt-cost", Kind::Uint, "10", Same, "Cost of password hashes, 4 to 31. Each step doubles the time of a login."),
     flag(Auth, Full, "auth-token-ttl", Kind::Uint, "300", Same, "How long a simple token is valid after its last use, in seconds."),
 
@@ -255,6 +259,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Upkeep, Idle("a downgrade ends when it is cancelled"), "downgrade-check-time", Kind::Duration, "5s", Same, "Time between two checks for a running downgrade."),
     flag(Upkeep, Full, "bootstrap-defrag-threshold-megabytes", Kind::Uint, "0", Same, "Defragment at start if that frees at least this many megabytes. 0: never."),
 
+    flag(Unsafe, Full, "force-new-cluster-member", Kind::Text, "", Same, "Like --force-new-cluster, but only for the member with this name, so that all members can share their settings. Quorate only."),
     flag(Unsafe, Full, "force-new-cluster", Kind::Bool, "false", Same, "Make this member the only one of its cluster, if the majority of the others is lost for good. Refused while a quorum responds."),
     flag(Unsafe, Idle("no write is acknowledged before it is on disk"), "unsafe-no-fsync", Kind::Bool, "false", Same, "Do not sync writes to disk."),
 

@@ -10,7 +10,10 @@ use quorate_runtime::logging::{Level, Record};
 use quorate_runtime::tls::TlsVersion;
 use quorate_types::go::GoDuration;
 
-use self::cluster::{check_auto, check_discovery, cluster_state, discovery, expected_cluster, initial_cluster};
+use self::cluster::{
+    check_auto, check_discovery, cluster_state, discovery, expected_cluster, initial_cluster, is_forced_by_name,
+    superseded,
+};
 use self::logging::log_options;
 use super::settings::{Mode, Settings};
 use super::{
@@ -65,8 +68,11 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         initial_cluster_size: usize::try_from(settings.uint("initial-cluster-size"))
             .ok()
             .filter(|size| *size > 0),
-        force_new_cluster: settings.bool("force-new-cluster"),
+        force_new_cluster: settings.bool("force-new-cluster") || is_forced_by_name(settings),
         expected_cluster: expected_cluster(settings)?,
+        superseded: superseded(settings)?,
+        require_auth: settings.bool("require-auth"),
+        root_password_file: root_password_file(settings)?,
         client_tls: client_tls(settings),
         peer_tls: peer_tls(settings),
         require_tls: settings.bool("require-tls"),
@@ -346,4 +352,15 @@ fn only(text: &str) -> Option<Vec<String>> {
         .map(str::to_owned)
         .collect();
     (!listed.is_empty() && !listed.iter().any(|item| item == "*")).then_some(listed)
+}
+
+fn root_password_file(settings: &Settings) -> Result<Option<PathBuf>, Exit> {
+    let file = Some(settings.text("root-password-file")).filter(|file| !file.is_empty());
+    match (&file, settings.bool("require-auth")) {
+        (Some(_), false) => Err(Exit::refused("--root-password-file needs --require-auth")),
+        (None, true) if !settings.bool("client-cert-auth") => Err(Exit::refused(
+            "--require-auth needs --root-password-file or --client-cert-auth, because root could not log in otherwise",
+        )),
+        _ => Ok(file.map(PathBuf::from)),
+    }
 }

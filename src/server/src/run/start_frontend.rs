@@ -66,6 +66,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         .filter_map(|(listener, tls)| Some((listener, tls.clone()?)))
         .collect();
     tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
+    state.set_listeners(certificates.clone());
     registry.add_source(Arc::new(metrics::tls::Certificates(certificates)));
     let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
     let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());

@@ -6,7 +6,7 @@ use super::pending_open::Opening;
 use super::start_consensus::Starting;
 use super::start_frontend::Frontend;
 use super::stop_signals::StopReason;
-use super::{force_new_cluster, ports, publish, reexec};
+use super::{force_new_cluster, ports, publish, reexec, require_auth};
 use crate::bootstrap::startup_status::StartupStatus;
 use crate::bootstrap::{self, Sources, auto};
 use crate::config::{Config, INITIAL_CORRUPT_CHECK};
@@ -60,6 +60,9 @@ pub(super) async fn open(
         joined = join(&member, config, frontend, was_here) => joined?,
         never = admit_operators(&member, frontend), if was_here => match never {},
     };
+    if joined.is_continue() {
+        require_auth::enable(&member, config).await?;
+    }
     Ok(joined.map_continue(|()| member))
 }
 

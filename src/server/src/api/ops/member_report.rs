@@ -1,11 +1,13 @@
 //! `/quorate/member`: the status report of this member. Controllers decide by it, and operators read it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::{Method, StatusCode};
 use quorate_edge::http::response::{only_methods, plain_error, typed};
+use quorate_runtime::tls::{FileDigests, ServerTls};
 use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 
@@ -60,6 +62,32 @@ pub struct Serving {
     pub revision: i64,
     pub alarms: Vec<&'static str>,
     pub version: &'static str,
+    /// By listener.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tls: BTreeMap<&'static str, TlsFiles>,
+}
+
+/// The SHA-256 of the files that a listener has loaded.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TlsFiles {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_ca: Option<String>,
+}
+
+impl TlsFiles {
+    pub fn of(listener: &ServerTls) -> Self {
+        let FileDigests {
+            certificate,
+            trusted_ca,
+        } = listener.current().digests.clone();
+        Self {
+            certificate,
+            trusted_ca,
+        }
+    }
 }
 
 impl Report {

@@ -1,7 +1,7 @@
 //! The node's state for its HTTP endpoints. It exists from the start of the process, because probes and scrapers send
 //! requests long before the member is ready.
 
-use super::member_report::{Report, Serving};
+use super::member_report::{Report, Serving, TlsFiles};
 use super::node_state_trait::{Alarm, Check, FoundingFuture, NodeState, Probe, ProbeFuture};
 use crate::bootstrap::auto::peer_status::{Hex, MemberRow, PeerStatus};
 use crate::bootstrap::peers::Membership;
@@ -10,6 +10,7 @@ use crate::member::Member;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGaugeVec};
 use quorate_runtime::metrics::Registry;
+use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
 use quorate_types::{ClusterId, Error, MemberId, version};
@@ -26,6 +27,7 @@ pub struct State {
     /// The member from the moment when its consensus runs, which is before it serves.
     started: OnceLock<Arc<Member>>,
     member_source: OnceLock<MemberSource>,
+    listeners: OnceLock<Vec<(&'static str, Arc<ServerTls>)>>,
     /// The member's status for its peers while it has no data.
     peer_status: Mutex<Option<PeerStatus>>,
     /// The member's status until it serves.
@@ -54,6 +56,7 @@ impl State {
             member: SetOnce::new(),
             started: OnceLock::new(),
             member_source: OnceLock::new(),
+            listeners: OnceLock::new(),
             peer_status: Mutex::default(),
             startup_status: Mutex::default(),
             health_ok: registry.counter(
@@ -72,6 +75,11 @@ impl State {
                 &["type", "name", "status"],
             )?,
         })
+    }
+
+    /// The listeners whose TLS files [`NodeState::report`] names.
+    pub fn set_listeners(&self, listeners: Vec<(&'static str, Arc<ServerTls>)>) {
+        let _ = self.listeners.set(listeners);
     }
 
     /// From now on [`NodeState::membership`] returns the members.
@@ -235,7 +243,9 @@ impl NodeState for State {
         let mut alarms: Vec<_> = self.alarms().into_iter().map(Alarm::name).collect();
         alarms.sort_unstable();
         alarms.dedup();
+        let listeners = self.listeners.get().into_iter().flatten();
         let serving = Serving {
+            tls: listeners.map(|(name, tls)| (*name, TlsFiles::of(tls))).collect(),
             leader: raft.leader.map(|leader| MemberId(leader).to_string()),
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),

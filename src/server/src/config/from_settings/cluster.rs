@@ -1,6 +1,8 @@
 //! Builds the bootstrap settings from the `--initial-cluster…` and `--discovery…` flags.
 
+use quorate_datadir::Superseded;
 use quorate_types::ClusterId;
+use quorate_types::Lineage;
 
 use super::{DEFAULT_NAME, duration, given_list, path};
 use crate::config::flags::{TABLE, find};
@@ -116,17 +118,56 @@ pub(super) fn cluster_state(settings: &Settings) -> Result<ClusterState, Exit> {
 }
 
 pub(super) fn expected_cluster(settings: &Settings) -> Result<Option<ClusterId>, Exit> {
-    let text = settings.text("expect-cluster-id");
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match u64::from_str_radix(&text, 16) {
-        Ok(id) if is_hex && id > 0 => Ok(Some(ClusterId(id))),
-        _ => Err(Exit::refused(format_args!(
-            "--expect-cluster-id={text:?} is no cluster id: give the hexadecimal number that members log as cluster-id"
+    cluster_id(settings, "expect-cluster-id")
+}
+
+fn cluster_id(settings: &Settings, flag: &'static str) -> Result<Option<ClusterId>, Exit> {
+    let text = settings.text(flag);
+    match hexadecimal(&text) {
+        None if !text.is_empty() => Err(Exit::refused(format_args!(
+            "--{flag}={text:?} is no cluster id: give the hexadecimal number that members log as cluster-id"
         ))),
+        id => Ok(id.map(ClusterId)),
     }
+}
+
+fn hexadecimal(text: &str) -> Option<u64> {
+    let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    u64::from_str_radix(text, 16).ok().filter(|id| is_hex && *id > 0)
+}
+
+pub(super) fn is_forced_by_name(settings: &Settings) -> bool {
+    let member = settings.text("force-new-cluster-member");
+    !member.is_empty() && member == settings.text("name")
+}
+
+pub(super) fn superseded(settings: &Settings) -> Result<Superseded, Exit> {
+    let lineage = |text: &String| {
+        hexadecimal(text).or((text == "0").then_some(0)).map(Lineage).ok_or_else(|| {
+            Exit::refused(format_args!(
+                "--superseded-lineages has {text:?}: give the hexadecimal numbers that /quorate/member shows as lineage"
+            ))
+        })
+    };
+    let lineages = settings.list("superseded-lineages");
+    let superseded = Superseded {
+        by_cluster: cluster_id(settings, "restored-cluster-id")?,
+        lineages: lineages
+            .iter()
+            .filter(|text| !text.is_empty())
+            .map(lineage)
+            .collect::<Result<_, _>>()?,
+    };
+    // Without the expected id, members that have moved their data aside could found an empty cluster.
+    let expected = expected_cluster(settings)?;
+    let is_bound = expected.is_some() && superseded.by_cluster.is_none_or(|restored| Some(restored) == expected);
+    if superseded != Superseded::default() && (!is_bound || !settings.text("wal-dir").is_empty()) {
+        return Err(Exit::refused(
+            "--restored-cluster-id and --superseded-lineages need --expect-cluster-id with the id of the new cluster, \
+             and do not work with --wal-dir",
+        ));
+    }
+    Ok(superseded)
 }
 
 /// With `--initial-cluster-state=auto`, founders must be a fixed list, and members must reach each other before they

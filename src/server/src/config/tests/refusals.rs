@@ -100,6 +100,19 @@ fn validation_errors_have_etcds_texts() {
             "--initial-cluster-state=auto needs peer URLs with http or https, and --listen-peer-urls has unix://a",
         ),
         (
+            vec!["--expect-cluster-id=7", "--restored-cluster-id=8"],
+            "--restored-cluster-id and --superseded-lineages need --expect-cluster-id with the id of the new cluster, \
+             and do not work with --wal-dir",
+        ),
+        (
+            vec!["--root-password-file=p"],
+            "--root-password-file needs --require-auth",
+        ),
+        (
+            vec!["--require-auth"],
+            "--require-auth needs --root-password-file or --client-cert-auth, because root could not log in otherwise",
+        ),
+        (
             vec!["--expect-cluster-id=+7"],
             r#"--expect-cluster-id="+7" is no cluster id: give the hexadecimal number that members log as cluster-id"#,
         ),
@@ -390,7 +403,7 @@ fn the_table_is_consistent() {
         let hidden = flag.support == Support::Dropped && flag.name != "v2-deprecation";
         assert_eq!(flag.help.is_empty(), hidden, "{}", flag.name);
     }
-    assert_eq!(TABLE.len(), 140);
+    assert_eq!(TABLE.len(), 145);
 }
 
 #[test]

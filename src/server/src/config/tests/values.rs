@@ -27,6 +27,9 @@ fn defaults_are_etcds() {
         initial_cluster_size: None,
         force_new_cluster: false,
         expected_cluster: None,
+        superseded: Default::default(),
+        require_auth: false,
+        root_password_file: None,
         client_tls: TlsFiles::default(),
         peer_tls: TlsFiles::default(),
         tls_min_version: TlsVersion::Tls12,
@@ -113,6 +116,7 @@ fn every_supported_flag_takes_effect() {
             c.expected_cluster == Some(ClusterId(0xcdf8_1819_4e3a_8c32))
         }),
         ("--force-new-cluster", |c| c.force_new_cluster),
+        ("--force-new-cluster-member=default", |c| c.force_new_cluster),
         ("--stop-wait=100s", |c| c.stop_wait == Duration::from_secs(100)),
         ("--auto-disarm-nospace", |c| c.auto_disarm_nospace),
         ("--corrupt-check-time=4h", |c| {
@@ -337,6 +341,17 @@ fn every_supported_flag_takes_effect() {
         (Some("c".into()), Some("k".into()))
     );
     assert!(client_tls.is_empty());
+    let superseding = [
+        "--expect-cluster-id=a",
+        "--restored-cluster-id=a",
+        "--superseded-lineages=0,b",
+    ];
+    let superseded = config(&superseding).superseded;
+    assert_eq!(superseded.by_cluster, Some(ClusterId(10)));
+    assert_eq!(superseded.lineages, [0, 11].map(quorate_types::Lineage));
+    let logins = ["--require-auth", "--root-password-file=p"];
+    assert!(config(&logins).require_auth && config(&logins).root_password_file == Some("p".into()));
+    assert!(!config(&["--force-new-cluster-member=other"]).force_new_cluster);
     // Every supported flag of the table must be tested here.
     for flag in TABLE.iter().filter(|flag| flag.support == Support::Full) {
         let tested = cases
@@ -350,6 +365,8 @@ fn every_supported_flag_takes_effect() {
             .chain(sized)
             .chain(proxied)
             .chain(keys)
+            .chain(superseding)
+            .chain(logins)
             .chain(fallback);
         assert!(
             tested

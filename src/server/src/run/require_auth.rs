@@ -1,0 +1,93 @@
+//! `--require-auth`: enables authentication before the member serves, so that a new cluster is never open to all.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use quorate_store::command::{AUTH_KNOWN, Command};
+use quorate_types::proto::quorate::auth_write::Change;
+use quorate_types::proto::quorate::{AuthEnable, AuthRoleAdd, AuthUserAdd, AuthUserDelete, AuthUserRole, AuthWrite};
+use quorate_types::{Error, Status};
+use tracing::{debug, info, warn};
+
+use crate::access::{self, Secret};
+use crate::config::Config;
+use crate::member::Member;
+
+const ROOT: &str = "root";
+/// Members that start together can undo each other's steps, so each waits a random part of this before it retries.
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+/// Fewer failures than this are such races.
+const QUIET_ATTEMPTS: u32 = 5;
+
+pub(super) async fn enable(member: &Arc<Member>, config: &Config) -> anyhow::Result<()> {
+    let is_enabled = || member.store.auth_revision().is_some();
+    if !config.require_auth || is_enabled() {
+        return Ok(());
+    }
+    let hash = match &config.root_password_file {
+        Some(file) => {
+            let hashed = member.users.hash(None, ROOT, read_password(file)?).await;
+            Some(hashed.map_err(|error| anyhow::anyhow!("--root-password-file: {}", error.text()))?)
+        }
+        None => None,
+    };
+    let mut attempts = 0;
+    while !is_enabled() {
+        attempts += 1;
+        match attempt(member, hash.clone()).await {
+            Ok(()) => break,
+            Err(error) if attempts <= QUIET_ATTEMPTS => debug!(error = %error.message, "--require-auth: retrying"),
+            Err(error) => warn!(error = %error.message, "--require-auth: could not enable authentication; retrying"),
+        }
+        tokio::time::sleep(RETRY_DELAY_MAX.mul_f64(rand::random())).await;
+    }
+    info!("--require-auth: authentication is enabled");
+    Ok(())
+}
+
+fn read_password(file: &Path) -> anyhow::Result<Secret> {
+    let text = std::fs::read_to_string(file);
+    let mut text = text.with_context(|| format!("read --root-password-file {}", file.display()))?;
+    text.truncate(text.trim_end_matches(['\r', '\n']).len());
+    ensure!(!text.is_empty(), "--root-password-file {} is empty", file.display());
+    Ok(Secret::from(text))
+}
+
+async fn attempt(member: &Arc<Member>, hash: Option<Bytes>) -> Result<(), Status> {
+    if !member.reach_level(AUTH_KNOWN).await? {
+        return Err(Error::NotCapable.into());
+    }
+    let name = || ROOT.to_owned();
+    let changes = [
+        // Restored data may have a root with another password, or without one.
+        hash.is_some()
+            .then(|| Change::UserDelete(AuthUserDelete { name: name() })),
+        Some(Change::UserAdd(AuthUserAdd {
+            name: name(),
+            no_password: hash.is_none(),
+            password: hash.unwrap_or_default(),
+        })),
+        Some(Change::RoleAdd(AuthRoleAdd { name: name() })),
+        Some(Change::UserGrant(AuthUserRole {
+            name: name(),
+            role: name(),
+        })),
+        Some(Change::Enable(AuthEnable {
+            token_key: access::new_key(),
+        })),
+    ];
+    for change in changes.into_iter().filter(Option::is_some) {
+        match member
+            .propose_own(&Command::AuthWrite(AuthWrite { change }))
+            .await?
+            .result
+        {
+            Ok(_) | Err(Error::UserNotFound | Error::UserExists | Error::RoleExists) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
