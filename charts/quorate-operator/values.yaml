@@ -5,8 +5,8 @@ replicaCount: 2
 # Secrets everywhere. With a list, the controller gets Roles in those namespaces only. They must already exist.
 watchNamespaces: []
 
-# Install the QuorateCluster CRD. It is kept on uninstall, because Kubernetes would otherwise delete
-# all such clusters. Set this to false if you install the CRD separately.
+# Install the CRDs. They are kept on uninstall, because Kubernetes would otherwise delete all their objects, and with them
+# the clusters. Set this to false if you install the CRDs separately.
 crds:
   enabled: true
 

@@ -1,4 +1,10 @@
-# Initial number of members. Change it later with `kubectl scale`; `helm upgrade` keeps that count.
+# For a parent chart's `condition`. This chart does not read it.
+enabled: true
+
+# Of the parent chart's global values, this chart reads imageRegistry, imagePullSecrets and defaultStorageClass or storageClass.
+global: {}
+
+# Number of members. An upgrade applies it if it has changed, and otherwise keeps the number that `kubectl scale` has set.
 replicaCount: 3
 
 # Number of members that bootstrap the cluster. Empty: the initial replicaCount.
@@ -6,8 +12,28 @@ replicaCount: 3
 # With Argo CD, which renders charts without cluster access, set it to the initial replicaCount.
 founders:
 
-# Name of the StatefulSet, and prefix of all other names. Empty: the release name.
+# Name of the StatefulSet, and prefix of all other names. Empty: the release name, and for a subchart RELEASE-CHART or
+# RELEASE-ALIAS.
 fullnameOverride: ""
+
+# empty: the members found an empty cluster. restore: they serve nothing until a QuorateRestore has filled it.
+bootstrap: empty
+
+clients:
+  # Choose it at installation. Members always use mutual TLS with each other.
+  # mutualTLS: TLS with client certificates. password: TLS with passwords. plaintext: no encryption.
+  mode: mutualTLS
+  # Enables users and roles before the first client is served. A QuorateUser needs this. rootPassword implies it.
+  requireAuth: false
+  # The Secret with the password that root gets when authentication is enabled.
+  rootPassword:
+    secret: ""
+    key: password
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
 
 image:
   repository: quorate
@@ -24,8 +50,8 @@ clusterDomain: cluster.local
 ipv6: false
 
 # How pods are replaced after a change. Empty: keep the StatefulSet's strategy, initially RollingUpdate.
-# OnDelete: the Quorate controller replaces them, or you delete them one by one. The controller sets this itself.
-# RollingUpdate: Kubernetes replaces them. Set this after you remove the controller.
+# RollingUpdate: Kubernetes replaces them, and Helm can wait for that.
+# OnDelete: the Quorate controller replaces them, the leader last, or you delete them one by one.
 updateStrategy: ""
 
 tls:
@@ -44,11 +70,17 @@ tls:
     client: ""
   # Common name of the peer certificate. The peer port accepts no other.
   peerCommonName: quorate-peer
+  # More names and addresses for the server certificate, such as those of a load balancer.
+  extraHosts: []
+  # With source=certManager: your issuer (name, kind, group), instead of a CA for this cluster alone. It must fill ca.crt.
+  issuerRef: {}
 
-# Neither can be changed after installation.
 storage:
+  # The controller enlarges the volumes if their storage class allows it.
   size: 8Gi
-  # Empty: the default storage class.
+  # With Argo CD, set it to the size at installation before you raise size.
+  initialSize: ""
+  # Fixed at installation. Empty: the default storage class.
   className: ""
 
 # Copies all v3 keys from a running etcd at installation, before the client Service is created. For example
@@ -68,6 +100,10 @@ importOptions:
 
 # Additional node flags, such as --quota-backend-bytes=8589934592.
 extraArgs: []
+# Additions to the members' pods.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 resources:
   requests:
@@ -94,11 +130,13 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# Also for the pods of Jobs and backups.
 podAnnotations: {}
 podLabels: {}
 
-# On OpenShift, which assigns the IDs itself, set each of these to null.
 podSecurityContext:
+  # Leaves out the IDs below, because the platform assigns them, as OpenShift does.
+  platformIds: false
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
@@ -106,6 +144,8 @@ podSecurityContext:
 # Allows ingress only from members, the controller and the clients below. Needs a network plugin that enforces policies.
 networkPolicy:
   enabled: false
+  # The namespace of the controller. Empty: a pod with its label in any namespace.
+  controllerNamespace: ""
   # NetworkPolicy peers. The default is all pods in the namespace.
   clients:
     - podSelector: {}

@@ -101,6 +101,7 @@ metadata:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: kv
@@ -119,6 +120,7 @@ metadata:
   annotations:
     quorate.io/founders: "3"
     quorate.io/client-secret: "kv-client"
+    quorate.io/volume-bytes: "8589934592"
 spec:
   replicas: 3
   serviceName: kv
@@ -131,12 +133,12 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: kv
+        app.kubernetes.io/name: quorate
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
       terminationGracePeriodSeconds: 120
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         fsGroup: 65532
@@ -201,12 +203,20 @@ spec:
             - --peer-client-cert-auth
             - --peer-cert-allowed-cn=quorate-peer
             - --stop-wait=100s
+            - --auto-disarm-nospace
+            - --peer-skip-client-san-verification
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          # Only members without data read these.
+            # So that `kubectl exec` needs no flags.
+            - name: QUORATECTL_DEFAULT_ENDPOINTS
+              value: https://$(POD_NAME).kv.default.svc.cluster.local:2379
+            - { name: QUORATECTL_DEFAULT_CACERT, value: /etc/quorate/client/ca.crt }
+            - { name: QUORATECTL_DEFAULT_CERT, value: /etc/quorate/client/tls.crt }
+            - { name: QUORATECTL_DEFAULT_KEY, value: /etc/quorate/client/tls.key }
+          # They tell a member which cluster it belongs to.
           envFrom:
             - configMapRef: { name: kv-founders }
             # Its variables count more. The controller makes it before the cluster outgrows its founders. From then on, a
@@ -223,9 +233,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Without the linearizable read, because a lost quorum is not the fault of this member.
+          # With a linearizable read, so that a member that is cut off from its quorum gets no clients.
           readinessProbe:
-            httpGet: { path: "/readyz?exclude=linearizable_read", port: metrics, scheme: HTTPS }
+            httpGet: { path: /readyz, port: metrics, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 5
           resources:
@@ -238,6 +248,7 @@ spec:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: server, mountPath: /etc/quorate/server, readOnly: true }
             - { name: peer, mountPath: /etc/quorate/peer, readOnly: true }
+            - { name: client, mountPath: /etc/quorate/client, readOnly: true }
       volumes:
         - name: server
           secret:
@@ -246,6 +257,10 @@ spec:
         - name: peer
           secret:
             secretName: "kv-peer"
+            defaultMode: 288 # 0440, which some readers of YAML take for a decimal number.
+        - name: client
+          secret:
+            secretName: "kv-client"
             defaultMode: 288 # 0440, which some readers of YAML take for a decimal number.
   volumeClaimTemplates:
     - apiVersion: v1
@@ -277,12 +292,13 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 4
+      # A sidecar of a service mesh may never end, and would block the next run.
+      activeDeadlineSeconds: 900
       template:
         metadata:
-          # Not those of the members, or the services would send them clients.
           labels:
-            app.kubernetes.io/name: quorate-certificates
             app.kubernetes.io/instance: kv
+            app.kubernetes.io/name: quorate-certificates
         spec:
           restartPolicy: Never
           serviceAccountName: kv-renew
@@ -309,6 +325,7 @@ spec:
               args:
                 - pki
                 - secrets
+                # An image of release 0.2 keeps files there.
                 - --dir=/tmp/pki
                 - --secrets=kv
                 - --kubernetes=kv.default
@@ -377,7 +394,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: kv-certificates
+  name: kv-certificates-588c463b
   namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
@@ -386,12 +403,13 @@ spec:
   # Where Helm does not delete the Job, it would be in the way of the next one.
   ttlSecondsAfterFinished: 3600
   backoffLimit: 4
+  # A sidecar of a service mesh may never end, and would block the next run.
+  activeDeadlineSeconds: 900
   template:
     metadata:
-      # Not those of the members, or the services would send them clients.
       labels:
-        app.kubernetes.io/name: quorate-certificates
         app.kubernetes.io/instance: kv
+        app.kubernetes.io/name: quorate-certificates
     spec:
       restartPolicy: Never
       serviceAccountName: kv-certificates
@@ -418,6 +436,7 @@ spec:
           args:
             - pki
             - secrets
+            # An image of release 0.2 keeps files there.
             - --dir=/tmp/pki
             - --secrets=kv
             - --kubernetes=kv.default

@@ -16,7 +16,6 @@ spec:
     limits: { memory: 4Gi }
   placement:
     spread: Zone
-    priorityClassName: system-cluster-critical
     nodeSelector: { dedicated: quorate }
     tolerations:
       - { key: dedicated, operator: Equal, value: quorate, effect: NoSchedule }

@@ -11,7 +11,7 @@ use quorate_kit::{Binary, Config, Node, ports, wait};
 use serde_json::Value;
 
 use crate::helm::{self, Object};
-use crate::{certificate_job, docs, import, manifests, operator, upgrade};
+use crate::{certificate_job, docs, import, manifests, operator, subchart, upgrade};
 
 /// One test, because the server takes some seconds to start.
 #[test]
@@ -24,6 +24,7 @@ fn a_real_server_accepts_charts_and_samples() {
     operator::clusters_survive_an_uninstallation(&server);
     docs::the_example_in_the_notes_is_valid(&server);
     upgrade::old_volumes_count_among_the_founders(&server);
+    subchart::an_existing_release_keeps_its_names(&server);
     manifests::samples_are_valid(&server);
 }
 
@@ -165,11 +166,12 @@ impl Server {
 
     /// Installs or upgrades a release in the namespace `prod`. Jobs are left out, because nothing would run them.
     pub fn helm(&self, action: &str, release: &str, chart: &Path, values: &[&str]) -> Result<(), String> {
+        let (action, flag) = action.split_once(' ').unwrap_or((action, "--reset-values"));
         let mut helm = self.release(action, release);
         match action {
             "install" => helm.arg("--create-namespace"),
             // Otherwise an upgrade without values keeps those of the last one.
-            _ => helm.arg("--reset-values"),
+            _ => helm.arg(flag),
         };
         helm::set(helm.arg(chart), values);
         finish(&mut helm)
@@ -180,6 +182,10 @@ impl Server {
         helm.env("KUBECONFIG", self.kubeconfig())
             .args(["get", "notes", release, "--namespace=prod"]);
         String::from_utf8(helm.output().unwrap().stdout).unwrap()
+    }
+
+    pub fn rollback(&self, release: &str, revision: &str) {
+        finish(self.release("rollback", release).arg(revision)).unwrap();
     }
 
     pub fn uninstall(&self, release: &str) {

@@ -52,6 +52,11 @@ pub fn secrets_are_created_kept_and_renewed(server: &Server) {
         "kv-peer has not changed\nSecret certificates/kv-client was made",
     );
 
+    server
+        .request("DELETE", &format!("/api/v1/{NAMESPACE}/secrets/kv-ca"), None)
+        .unwrap();
+    job.expect("b", 1, "the Secret kv-ca is missing");
+
     let ca = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
     Job { ca, ..job }.expect("b", 1, "ask the Kubernetes API at https://127.0.0.1:");
 }

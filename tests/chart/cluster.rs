@@ -166,6 +166,9 @@ fn wrong_values_are_refused_with_their_names() {
             "extraArgs can't have --initial-cluster",
         ),
         (r#"extraArgs=["data"]"#, "extraArgs"),
+        (r#"extraArgs=["--force-new-cluster"]"#, "QuorateRecovery"),
+        (r#"clients.mode="password""#, "clients.rootPassword.secret"),
+        (r#"tls.issuerRef.name="mine""#, "tls.source=certManager"),
     ] {
         let Some(message) = QUORATE.refusal(&[value]) else {
             return;

@@ -83,7 +83,7 @@ fn without_import_there_is_no_job() {
     );
 }
 
-/// Helm creates the service for clients as a hook, and the next upgrade takes it into the release.
+/// Helm creates the service for clients as a hook, and the next upgrade takes it into the release. A rollback keeps it.
 pub fn an_upgrade_takes_the_service_over(server: &Server) {
     let values = [r#"importFrom="http://old:2379""#];
     server.helm("install", "kv", &QUORATE.path(), &values).unwrap();
@@ -97,6 +97,9 @@ pub fn an_upgrade_takes_the_service_over(server: &Server) {
     let hook = only(&all, "Service/kv-client");
     server.request("POST", service, Some(&hook.0)).unwrap();
     server.helm("upgrade", "kv", &QUORATE.path(), &values).unwrap();
+    server.helm("upgrade", "kv", &QUORATE.path(), &[]).unwrap();
+    server.rollback("kv", "1");
+    server.get(&named);
     server.uninstall("kv");
-    assert!(server.request("GET", &named, None).is_err(), "it is left behind");
+    server.request("DELETE", &named, None).unwrap();
 }

@@ -24,6 +24,7 @@ mod manifests;
 mod monitoring;
 mod operator;
 mod schema;
+mod subchart;
 mod third_party_crds;
 mod upgrade;
 mod version;

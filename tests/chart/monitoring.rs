@@ -1,7 +1,12 @@
-//! Alerts and dashboard use only metrics that the programs have.
+//! Alerts and dashboard use only metrics that the programs have, alerts fire when they should, and the runbook has them
+//! all.
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
+
+use quorate_kit::tools::{program, require};
+use serde_json::json;
 
 use crate::helm::{Chart, OPERATOR, Object, QUORATE, ROOT, only};
 
@@ -58,4 +63,108 @@ fn metrics_of_alerts_and_dashboard_exist() {
         .filter(|name| !sources.contains(&format!("\"{name}\"")))
         .collect();
     assert_eq!(unknown, Vec::<&str>::new());
+}
+
+/// The alerts of both charts, and those for `quoratectl backup run`.
+fn all_alerts() -> Option<Vec<Object>> {
+    let plain = crate::helm::objects(include_str!("../../deploy/backup.rules.yml")).remove(0);
+    let groups = plain.at("/groups").as_array().unwrap().iter();
+    let plain = groups
+        .flat_map(|group| group["rules"].as_array().unwrap().clone())
+        .map(Object);
+    Some([alerts(QUORATE)?, alerts(OPERATOR)?, plain.collect()].concat())
+}
+
+/// Each line of `alerts.tsv` names an alert, says how many instances of it fire after 20 minutes, and gives the series.
+#[test]
+fn alerts_fire_when_they_should() {
+    let (Some(rules), Some(promtool)) = (all_alerts(), require(program("promtool"))) else {
+        return;
+    };
+    let cases = include_str!("alerts.tsv")
+        .lines()
+        .map(|line| line.split('\t').collect::<Vec<_>>());
+    let cases: Vec<_> = cases.collect();
+    for rule in &rules {
+        let counts = cases
+            .iter()
+            .filter(|case| case[0] == rule.text("/alert"))
+            .map(|case| case[1] == "0");
+        assert_eq!(
+            counts.collect::<BTreeSet<_>>().len(),
+            2,
+            "{} needs a case that fires and a quiet one",
+            rule.text("/alert")
+        );
+    }
+    let test = |case: &Vec<&str>| {
+        let series = case[2..].iter().map(|series| {
+            let (series, values) = series.split_once(" = ").unwrap();
+            json!({ "series": series.replace("POD", r#"namespace="prod",pod="kv-0""#), "values": values })
+        });
+        let expression = format!(
+            r#"count(ALERTS{{alertname="{}",alertstate="firing"}}) or vector(0)"#,
+            case[0]
+        );
+        let expected = json!([{ "labels": "{}", "value": case[1].parse::<u32>().unwrap() }]);
+        json!({
+            "interval": "1m",
+            "input_series": series.collect::<Vec<_>>(),
+            "promql_expr_test": [{ "expr": expression, "eval_time": "20m", "exp_samples": expected }],
+        })
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let rules: Vec<_> = rules.into_iter().map(|rule| rule.0).collect();
+    let tests = json!({ "rule_files": ["rules.json"], "tests": cases.iter().map(test).collect::<Vec<_>>() });
+    for (file, content) in [
+        ("rules.json", json!({ "groups": [{ "name": "all", "rules": rules }] })),
+        ("tests.json", tests),
+    ] {
+        std::fs::write(dir.path().join(file), content.to_string()).unwrap();
+    }
+    let done = Command::new(promtool)
+        .args(["test", "rules", "tests.json"])
+        .current_dir(&dir)
+        .output()
+        .unwrap();
+    assert!(
+        done.status.success(),
+        "{}",
+        String::from_utf8_lossy(&[done.stdout, done.stderr].concat())
+    );
+}
+
+#[test]
+fn the_runbook_has_each_alert_and_each_reason() {
+    let Some(rules) = all_alerts() else { return };
+    let read = |page: &str| std::fs::read_to_string(Path::new(ROOT).join("docs").join(page)).unwrap();
+    let (runbook, normal) = (read("runbook.md"), read("controller.md"));
+    for alert in rules.iter().map(|rule| rule.text("/alert")) {
+        assert!(runbook.contains(&format!("`{alert}`")), "{alert}");
+    }
+    // In these files, each text of one capitalised word is a condition, a reason, or a word of Kubernetes.
+    let files = [
+        "plan/conditions",
+        "plan/problems",
+        "reconcile/error",
+        "reconcile/load",
+        "reconcile/round",
+        "reconcile/rotation",
+    ];
+    let tasks = [
+        "tasks",
+        "tasks/backup",
+        "tasks/progress",
+        "tasks/recovery",
+        "tasks/restore",
+        "tasks/user",
+    ];
+    let mut missing = BTreeSet::new();
+    for file in files.iter().chain(&tasks) {
+        let source = std::fs::read_to_string(format!("{ROOT}/src/controller/src/{file}.rs")).unwrap();
+        let is_word = |text: &&str| text.starts_with(char::is_uppercase) && text.chars().all(char::is_alphabetic);
+        let words = source.split('"').filter(is_word).map(|word| format!("`{word}`"));
+        missing.extend(words.filter(|word| !runbook.contains(word) && !normal.contains(word)));
+    }
+    assert_eq!(missing, BTreeSet::new());
 }

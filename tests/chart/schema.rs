@@ -31,6 +31,10 @@ pub const EVERYTHING: &[&str] = &[
     r#"extraArgs=["--quota-backend-bytes=8589934592"]"#,
     r#"storage.className="fast""#,
     r#"updateStrategy="OnDelete""#,
+    r#"bootstrap="restore""#,
+    r#"clients={"mode":"password","rootPassword":{"secret":"root"}}"#,
+    r#"service={"type":"NodePort","annotations":{"a":"b"}}"#,
+    r#"networkPolicy.controllerNamespace="system""#,
 ];
 
 const SECRETS: &str = r#"tls.secrets={"server":"a","peer":"b","client":"c"}"#;

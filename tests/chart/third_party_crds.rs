@@ -37,6 +37,7 @@ struct CaIssuer {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Certificate {
     secret_name: String,
+    secret_template: SecretTemplate,
     issuer_ref: IssuerRef,
     common_name: String,
     /// In Go's notation, whose longest unit is the hour.
@@ -50,6 +51,12 @@ pub struct Certificate {
     ip_addresses: Vec<std::net::IpAddr>,
     #[serde(default)]
     usages: Vec<Usage>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SecretTemplate {
+    labels: std::collections::BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]

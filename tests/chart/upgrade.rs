@@ -145,10 +145,8 @@ fn gives_restarts_back_to_kubernetes(server: &Server) {
 
 fn refuses_to_change_what_is_fixed(server: &Server) {
     for (value, text) in [
-        (
-            r#"storage.size="9Gi""#,
-            "storage.size is fixed at the installation: leave it at 8Gi",
-        ),
+        (r#"storage.size="7Gi""#, "volumes can't shrink: set storage.size to 8Gi"),
+        ("replicaCount=1", "would leave no quorum"),
         (r#"storage.className="fast""#, "storage.className is fixed"),
         ("founders=5", "3 members have founded this cluster"),
     ] {
@@ -159,6 +157,20 @@ fn refuses_to_change_what_is_fixed(server: &Server) {
     server
         .helm("upgrade", "kv", &QUORATE.path(), &[r#"storage.size="8192Mi""#])
         .unwrap();
+    server
+        .helm(
+            "upgrade",
+            "other",
+            &QUORATE.path(),
+            &[r#"storage.size="9Gi""#, "replicaCount=5"],
+        )
+        .unwrap();
+    let grown = server.get(&members("other"));
+    assert_eq!(
+        grown.text("/metadata/annotations/quorate.io~1volume-bytes"),
+        (9u64 << 30).to_string()
+    );
+    assert_eq!(grown.at("/spec/replicas"), 5);
 }
 
 pub fn earlier_releases_can_be_upgraded(server: &Server) {
@@ -166,6 +178,12 @@ pub fn earlier_releases_can_be_upgraded(server: &Server) {
         for (kind, values) in INSTALLATIONS.iter().enumerate() {
             let release = format!("old-{place}-{kind}");
             server.helm("install", &release, chart, values).unwrap();
+            if kind == 0 {
+                // The values of the old chart lack those that were added since.
+                server
+                    .helm("upgrade --reuse-values", &release, &QUORATE.path(), &[])
+                    .unwrap();
+            }
             let upgraded = server.helm("upgrade", &release, &QUORATE.path(), values);
             upgraded.unwrap_or_else(|error| panic!("{} with {values:?}: {error}", chart.display()));
             server.uninstall(&release);

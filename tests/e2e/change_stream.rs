@@ -3,7 +3,7 @@
 //! - [`migration`]: exact imports; [`inexact`]: the others; [`apiserver`]: one under a running kube-apiserver;
 //! - [`standby`]: an import that keeps running; [`v2`]: imports and snapshots of v2 data;
 //! - [`backup`]: restores of generated histories; [`backup_faults`]: damaged backups, other writers, full disks;
-//!   [`s3`]: a real object store.
+//!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them.
 //!
 //! [`history`] generates the writes and compares the states.
 
@@ -14,6 +14,7 @@ mod history;
 mod inexact;
 mod migration;
 mod s3;
+mod staging;
 mod standby;
 mod v2;
 

@@ -8,15 +8,15 @@ clusters:
   - apiGroups: ["quorate.io"]
     resources: [quorateclusters/status]
     verbs: [patch]
-  # the members, also those of the chart
+  # the members, also those of the chart; deleted only to correct volumes that were never bound
   - apiGroups: ["apps"]
     resources: [statefulsets]
-    verbs: [create, get, list, patch, watch]
+    verbs: [create, delete, get, list, patch, watch]
   # rollouts restart members one at a time
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete, list, watch]
-  # volumes of removed members, and lost volumes that are replaced
+  # volumes of removed members, lost volumes that are replaced, and volumes that grow
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [delete, list, patch]
@@ -48,6 +48,62 @@ clusters:
   - apiGroups: ["cert-manager.io"]
     resources: [issuers]
     verbs: [create, get, patch]
+  # the declared backups
+  - apiGroups: ["quorate.io"]
+    resources: [quoratebackups]
+    verbs: [get, list, watch]
+  # their progress
+  - apiGroups: ["quorate.io"]
+    resources: [quoratebackups/status]
+    verbs: [patch]
+  # the declared restores
+  - apiGroups: ["quorate.io"]
+    resources: [quoraterestores]
+    verbs: [list, watch]
+  # their progress
+  - apiGroups: ["quorate.io"]
+    resources: [quoraterestores/status]
+    verbs: [patch]
+  # the declared recoveries
+  - apiGroups: ["quorate.io"]
+    resources: [quoraterecoveries]
+    verbs: [list, watch]
+  # their progress
+  - apiGroups: ["quorate.io"]
+    resources: [quoraterecoveries/status]
+    verbs: [patch]
+  # the declared users, which get a finalizer
+  - apiGroups: ["quorate.io"]
+    resources: [quorateusers]
+    verbs: [get, list, patch, watch]
+  # their progress
+  - apiGroups: ["quorate.io"]
+    resources: [quorateusers/status]
+    verbs: [patch]
+  # continuous backups
+  - apiGroups: ["apps"]
+    resources: [deployments]
+    verbs: [create, get, patch]
+  # single backups and restores
+  - apiGroups: ["batch"]
+    resources: [jobs]
+    verbs: [create, get, patch]
+  # scheduled backups and trial restores
+  - apiGroups: ["batch"]
+    resources: [cronjobs]
+    verbs: [create, delete, get, patch]
+  # for clusters with networkPolicy.enabled
+  - apiGroups: ["networking.k8s.io"]
+    resources: [networkpolicies]
+    verbs: [create, delete, get, patch]
+  # for clusters with monitoring
+  - apiGroups: ["monitoring.coreos.com"]
+    resources: [podmonitors]
+    verbs: [create, delete, get, patch]
+  # for clusters with monitoring
+  - apiGroups: ["monitoring.coreos.com"]
+    resources: [prometheusrules]
+    verbs: [create, delete, get, patch]
 # Only in a ClusterRole. With --namespace, the controller does without them.
 kubernetes:
   # whether a node, and the volume on it, is lost for good

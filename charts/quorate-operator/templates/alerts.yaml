@@ -46,4 +46,16 @@ spec:
           labels: { severity: warning }
           annotations:
             summary: 'A certificate of {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} expires within a week.'
+        - alert: QuorateBackupFailing
+          expr: max by (namespace, name) (quorate_controller_backup_failing{ {{- $pods -}} }) == 1
+          for: 5m
+          labels: { severity: warning }
+          annotations:
+            summary: 'The QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} or its trial restore fails. Its conditions say why.'
+        - alert: QuorateBackupBehind
+          expr: time() - max by (namespace, name) (quorate_controller_backup_last_restorable_timestamp_seconds{ {{- $pods -}} }) > 300
+          for: 5m
+          labels: { severity: critical }
+          annotations:
+            summary: 'The QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} lacks more than five minutes of writes.'
 {{- end }}

@@ -17,7 +17,7 @@ metadata:
     {{- end }}
 rules:
   - apiGroups: [quorate.io]
-    resources: [quorateclusters, quorateclusters/scale]
+    resources: [quorateclusters, quorateclusters/scale, quoratebackups, quoraterestores, quoraterecoveries, quorateusers]
     verbs: {{- toYaml $verbs | nindent 6 }}
 {{- end }}
 {{- end }}

@@ -7,27 +7,15 @@ without a restart.
 {{- with index . 0 -}}
 {{- $name := include "quorate.name" . -}}
 backoffLimit: 4
+# A sidecar of a service mesh may never end, and would block the next run.
+activeDeadlineSeconds: 900
 template:
-  metadata:
-    # Not those of the members, or the services would send them clients.
-    labels:
-      app.kubernetes.io/name: quorate-certificates
-      app.kubernetes.io/instance: {{ $name }}
+  metadata: {{- include "quorate.podMetadata" (list . "quorate-certificates") | nindent 4 }}
   spec:
     restartPolicy: Never
     serviceAccountName: {{ $account }}
     automountServiceAccountToken: true
-    enableServiceLinks: false
-    securityContext: {{- include "quorate.podSecurity" . | nindent 6 }}
-    {{- with .Values.imagePullSecrets }}
-    imagePullSecrets: {{- toYaml . | nindent 6 }}
-    {{- end }}
-    {{- with .Values.nodeSelector }}
-    nodeSelector: {{- toYaml . | nindent 6 }}
-    {{- end }}
-    {{- with .Values.tolerations }}
-    tolerations: {{- toYaml . | nindent 6 }}
-    {{- end }}
+    {{- include "quorate.podBasics" . | nindent 4 }}
     containers:
       - name: certificates
         image: {{ include "quorate.image" . | quote }}
@@ -37,12 +25,16 @@ template:
         args:
           - pki
           - secrets
+          # An image of release 0.2 keeps files there.
           - --dir=/tmp/pki
           - --secrets={{ $name }}
           - --kubernetes={{ $name }}.{{ .Release.Namespace }}
           - --cluster-domain={{ .Values.clusterDomain }}
           - --lifetime={{ .Values.tls.lifetime }}
           - --change-names
+          {{- range .Values.tls.extraHosts }}
+          - {{ printf "--host=%s" . | quote }}
+          {{- end }}
           - --endpoints={{ include "quorate.endpoints" . }}
           - --label=app.kubernetes.io/name=quorate
           - --label=app.kubernetes.io/instance={{ $name }}
@@ -93,7 +85,16 @@ subjects:
 {{- end }}
 {{- if eq (index . 1) "server" }}
 - localhost
+{{- range $top.Values.tls.extraHosts }}
+{{- if not (include "quorate.isAddress" .) }}
+- {{ . | quote }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "quorate.isAddress" -}}
+{{- if regexMatch "^[0-9.]+$|:" . }}true{{ end -}}
 {{- end -}}
 
 {{/* cert-manager takes hours. */}}

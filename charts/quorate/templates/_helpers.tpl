@@ -1,8 +1,30 @@
 {{/* The name of the StatefulSet and of its headless service. Pod names and host names derive from it. */}}
 {{- define "quorate.name" -}}
-{{- $name := .Values.fullnameOverride | default .Release.Name -}}
+{{- if not (hasKey .Values "_name") -}}
+{{- /* Kept, because finding it may take requests to Kubernetes. */ -}}
+{{- $_ := set .Values "_name" (.Values.fullnameOverride | default (include "quorate.defaultName" .)) -}}
+{{- end -}}
+{{- $name := .Values._name -}}
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,43}[a-z0-9])?$" $name) -}}
 {{- fail (printf "the members' host names can't begin with %q: choose a release name, or a fullnameOverride, of up to 45 lowercase letters, digits and '-' that begins with a letter" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/*
+A subchart adds its own name or alias, because the parent's objects may have the release's name. A subchart that was
+installed under the bare release name keeps it, also if only its volumes are left.
+*/}}
+{{- define "quorate.defaultName" -}}
+{{- $name := .Release.Name -}}
+{{- if contains "/charts/" .Template.BasePath -}}
+{{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name)) | default dict -}}
+{{- $own := printf "%s-%s" $name (lower .Chart.Name | replace "_" "-") -}}
+{{- $isOurs := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $old) "quorate" -}}
+{{- $isOfSibling := ne (dig "metadata" "annotations" "quorate.io/chart" .Chart.Name $old) .Chart.Name -}}
+{{- if or (not $isOurs) $isOfSibling (lookup "apps/v1" "StatefulSet" .Release.Namespace $own) -}}
+{{- $name = $own -}}
+{{- end -}}
 {{- end -}}
 {{- $name -}}
 {{- end -}}
@@ -19,9 +41,69 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
 {{- define "quorate.image" -}}
-{{- with .Values.image -}}
-{{- if .digest }}{{ .repository }}@{{ .digest }}{{ else }}{{ .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ end -}}
+{{- $repository := .Values.image.repository -}}
+{{- with dig "imageRegistry" "" (.Values.global | default dict) -}}
+{{- $repository = printf "%s/%s" (trimSuffix "/" .) (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $repository "") -}}
 {{- end -}}
+{{- with .Values.image -}}
+{{- if .digest }}{{ $repository }}@{{ .digest }}{{ else }}{{ $repository }}:{{ .tag | default $.Chart.AppVersion }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The fields that all pods of the chart share. */}}
+{{- define "quorate.podBasics" -}}
+enableServiceLinks: false
+securityContext: {{- include "quorate.podSecurity" . | nindent 2 }}
+{{- $secrets := .Values.imagePullSecrets -}}
+{{- range dig "imagePullSecrets" list (.Values.global | default dict) | default list -}}
+{{- $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) -}}
+{{- end -}}
+{{- with $secrets }}
+imagePullSecrets: {{- uniq . | toYaml | nindent 2 }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* The metadata of a pod: (list $ NAME_LABEL). Only members have the label `quorate`, which the Services select. */}}
+{{- define "quorate.podMetadata" -}}
+{{- $top := index . 0 -}}
+{{- $own := dict "app.kubernetes.io/name" (index . 1) "app.kubernetes.io/instance" (include "quorate.name" $top) -}}
+labels: {{- merge $own $top.Values.podLabels | toYaml | nindent 2 }}
+{{- with $top.Values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{- define "quorate.scheme" -}}
+{{ eq .Values.clients.mode "plaintext" | ternary "http" "https" }}
+{{- end -}}
+
+{{/* The name says whether the port has TLS, because the SRV records follow from it. */}}
+{{- define "quorate.clientPort" -}}
+{{ eq .Values.clients.mode "plaintext" | ternary "etcd-client" "etcd-client-ssl" }}
+{{- end -}}
+
+{{/* The variables with which quoratectl logs in as root: (list $ PREFIX) */}}
+{{- define "quorate.rootLogin" -}}
+{{- $clients := (index . 0).Values.clients -}}
+{{- $prefix := index . 1 -}}
+{{- if and $clients.rootPassword.secret (ne $clients.mode "mutualTLS") }}
+- { name: {{ $prefix }}USER, value: root }
+- name: {{ $prefix }}PASSWORD
+  valueFrom:
+    secretKeyRef: { name: {{ $clients.rootPassword.secret | quote }}, key: {{ $clients.rootPassword.key | quote }} }
+{{- end }}
+{{- end -}}
+
+{{/* The flags of quoratectl that name files of the client Secret, as JSON. */}}
+{{- define "quorate.clientFiles" -}}
+{{- $all := list (list "cacert" "ca.crt") (list "cert" "tls.crt") (list "key" "tls.key") -}}
+{{- slice $all 0 (get (dict "mutualTLS" 3 "password" 1 "plaintext" 0) .Values.clients.mode) | toJson -}}
 {{- end -}}
 
 {{- define "quorate.domain" -}}
@@ -44,7 +126,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $members := int (include "quorate.replicas" .) | default (int (include "quorate.founders" .)) -}}
 {{- $endpoints := list -}}
 {{- range until $members -}}
-{{- $endpoints = append $endpoints (printf "https://%s-%d.%s:2379" (include "quorate.name" $) . (include "quorate.domain" $)) -}}
+{{- $endpoints = append $endpoints (printf "%s://%s-%d.%s:2379" (include "quorate.scheme" $) (include "quorate.name" $) . (include "quorate.domain" $)) -}}
 {{- end -}}
 {{- join "," $endpoints -}}
 {{- end -}}
@@ -61,8 +143,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{- define "quorate.podSecurity" -}}
 runAsNonRoot: true
-{{- range $key, $id := .Values.podSecurityContext }}
-{{- if not (kindIs "invalid" $id) }}
+{{- range $key, $id := omit .Values.podSecurityContext "platformIds" }}
+{{- if not (or (kindIs "invalid" $id) $.Values.podSecurityContext.platformIds) }}
 {{ $key }}: {{ int64 $id }}
 {{- end }}
 {{- end }}

@@ -5,13 +5,24 @@ rendered without a cluster, as Argo CD does.
 
 {{/* The StatefulSet, as JSON. */}}
 {{- define "quorate.live" -}}
-{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) | default dict | toJson -}}
+{{- if not (hasKey .Values "_live") -}}
+{{- $_ := set .Values "_live" (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) | default dict | toJson) -}}
+{{- end -}}
+{{- .Values._live -}}
 {{- end -}}
 
-{{/* What `kubectl scale` has set, or else replicaCount. */}}
+{{/* replicaCount if it has changed since the last upgrade, or else what `kubectl scale` has set. */}}
 {{- define "quorate.replicas" -}}
 {{- $live := include "quorate.live" . | fromJson -}}
-{{- dig "spec" "replicas" .Values.replicaCount $live | int -}}
+{{- $wanted := int .Values.replicaCount -}}
+{{- $now := dig "spec" "replicas" $wanted $live | int -}}
+{{- if eq (dig "metadata" "annotations" "quorate.io/replica-count" $wanted $live | int) $wanted -}}
+{{- $now -}}
+{{- else if and (gt $wanted 0) (le $wanted (div $now 2)) (not (dig "metadata" "annotations" "quorate.io/status" "" $live)) -}}
+{{- fail (printf "replicaCount=%d would leave no quorum of the %d members, because no controller removes them: install quorate-operator, or remove the members and run `kubectl scale` first" $wanted $now) -}}
+{{- else -}}
+{{- $wanted -}}
+{{- end -}}
 {{- end -}}
 
 {{/* The founders that the values asked for at the installation. */}}
@@ -50,10 +61,7 @@ can't found a second cluster beside it.
 {{- end -}}
 {{- end -}}
 
-{{/*
-The value, or else what the StatefulSet has. Without a cluster to look at, the field is left out, so that a sync of Argo CD
-keeps what the controller has set.
-*/}}
+{{/* The value, or else what the StatefulSet has. Without a cluster to look at, Kubernetes' default applies. */}}
 {{- define "quorate.updateStrategy" -}}
 {{- $live := dig "spec" "updateStrategy" dict (include "quorate.live" . | fromJson) -}}
 {{- $isOffline := empty (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
@@ -68,6 +76,16 @@ rollingUpdate: null
 {{- end -}}
 {{- end -}}
 
+{{/* Release 0.2 of the controller sets OnDelete. A newer one undoes that, also if this upgrade sets it again. */}}
+{{- define "quorate.inheritsOnDelete" -}}
+{{- $live := include "quorate.live" . | fromJson -}}
+{{- if and (not .Values.updateStrategy) (eq (dig "spec" "updateStrategy" "type" "" $live) "OnDelete") -}}
+{{- range dig "metadata" "managedFields" list $live -}}
+{{- if and (hasPrefix "quorate" .manager) (hasKey (dig "f:spec" dict .fieldsV1) "f:updateStrategy") }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A quantity such as 8Gi in bytes, because Kubernetes may write it in another way. */}}
 {{- define "quorate.bytes" -}}
 {{- $number := regexFind "^[0-9.]+" . | float64 -}}
@@ -79,24 +97,40 @@ rollingUpdate: null
 {{- printf "%.0f" $number -}}
 {{- end -}}
 
-{{/* Says what to do where Kubernetes would only refuse the change. */}}
-{{- define "quorate.checkStorage" -}}
-{{- $live := include "quorate.live" . | fromJson -}}
-{{- range dig "spec" "volumeClaimTemplates" list $live -}}
-{{- $size := .spec.resources.requests.storage -}}
-{{- $class := .spec.storageClassName | default "" -}}
-{{- if ne (include "quorate.bytes" $.Values.storage.size) (include "quorate.bytes" $size) -}}
-{{- fail (printf "storage.size is fixed at the installation: leave it at %s. To enlarge the volumes, edit the size in each PersistentVolumeClaim" $size) -}}
-{{- end -}}
-{{- if ne $.Values.storage.className $class -}}
+{{/* The claim template's specification. Kubernetes refuses to change it, so the controller enlarges the claims themselves. */}}
+{{- define "quorate.claim" -}}
+{{- $global := .Values.global | default dict -}}
+{{- $size := .Values.storage.initialSize | default .Values.storage.size -}}
+{{- $class := .Values.storage.className | default $global.defaultStorageClass | default $global.storageClass | default "" -}}
+{{- range dig "spec" "volumeClaimTemplates" list (include "quorate.live" . | fromJson) -}}
+{{- $size = .spec.resources.requests.storage -}}
+{{- $class = .spec.storageClassName | default "" -}}
+{{- if and $.Values.storage.className (ne $.Values.storage.className $class) -}}
 {{- fail (printf "storage.className is fixed at the installation: leave it at %q" $class) -}}
 {{- end -}}
 {{- end -}}
+{{- if lt (include "quorate.bytes" .Values.storage.size | int64) (include "quorate.bytes" $size | int64) -}}
+{{- fail (printf "volumes can't shrink: set storage.size to %s or more" $size) -}}
+{{- end -}}
+accessModes: [ReadWriteOnce]
+{{- with $class }}
+storageClassName: {{ . | quote }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ $size | quote }}
+{{- end -}}
+
+{{/* A Service that a hook has created is in no earlier manifest, so a rollback would delete it. */}}
+{{- define "quorate.keepsService" -}}
+{{- $live := lookup "v1" "Service" .Release.Namespace (printf "%s-client" (include "quorate.name" .)) | default dict -}}
+{{- $notes := dig "metadata" "annotations" dict $live -}}
+{{- if or .Values.importFrom (hasKey $notes "helm.sh/hook") (hasKey $notes "helm.sh/resource-policy") }}true{{ end -}}
 {{- end -}}
 
 {{/*
-A majority of the members. It is a number, because a percentage would follow a shrinking cluster. Once the controller has
-set the number, it stays: while members are added or removed, the controller keeps it higher.
+A majority of the members. It is a number, because a percentage would follow a shrinking cluster. While the controller owns the
+number, it stays, because Helm could not change it.
 */}}
 {{- define "quorate.minAvailable" -}}
 {{- $members := int (include "quorate.replicas" .) -}}

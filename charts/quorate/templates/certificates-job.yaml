@@ -45,7 +45,8 @@ metadata:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $account }}
+  {{- /* A Job can't change, so without Helm another specification needs another name. */}}
+  name: {{ trunc 54 $account | trimSuffix "-" }}-{{ include "quorate.certificatesJob" (list . $account) | sha256sum | trunc 8 }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
   annotations: {{- $hook | nindent 4 }}

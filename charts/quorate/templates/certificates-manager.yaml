@@ -1,6 +1,7 @@
 {{- if eq .Values.tls.source "certManager" }}
 {{- $name := include "quorate.name" . }}
 {{- $labels := include "quorate.labels" . }}
+{{- if not .Values.tls.issuerRef }}
 # A CA for this cluster alone: its certificates open every key.
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -21,6 +22,8 @@ spec:
   isCA: true
   commonName: {{ $name }}-ca
   secretName: {{ $name }}-ca
+  secretTemplate:
+    labels: {{- include "quorate.selector" . | nindent 6 }}
   duration: 87600h
   # A CA with another key would not vouch for the certificates in use.
   privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Never }
@@ -36,6 +39,7 @@ spec:
   ca:
     secretName: {{ $name }}-ca
 ---
+{{- end }}
 # For applications. cert-manager adds ca.crt, tls.crt and tls.key, and keeps this entry.
 apiVersion: v1
 kind: Secret
@@ -57,9 +61,11 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   secretName: {{ $name }}-{{ $role }}
+  secretTemplate:
+    labels: {{- include "quorate.selector" $ | nindent 6 }}
   duration: {{ include "quorate.hours" $.Values.tls.lifetime }}
   privateKey: { algorithm: ECDSA, size: 256 }
-  issuerRef: { name: {{ $name }}-ca, kind: Issuer }
+  issuerRef: {{ merge (dict) ($.Values.tls.issuerRef | default dict) (dict "name" (printf "%s-ca" $name) "kind" "Issuer") | toJson }}
   {{- if eq $role "client" }}
   # The user of etcd that may do everything.
   commonName: root
@@ -70,7 +76,7 @@ spec:
   usages: [server auth, client auth]
   dnsNames: {{- include "quorate.hosts" (list $ $role) | trim | nindent 4 }}
   {{- if eq $role "server" }}
-  ipAddresses: ["127.0.0.1", "::1"]
+  ipAddresses: ["127.0.0.1", "::1"{{ range $.Values.tls.extraHosts }}{{ if include "quorate.isAddress" . }}, {{ . | quote }}{{ end }}{{ end }}]
   {{- end }}
   {{- end }}
 {{- end }}

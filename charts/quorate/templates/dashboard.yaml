@@ -10,5 +10,8 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 data:
-  quorate.json: {{ .Files.Get "files/dashboard.json" | toJson }}
+  {{- /* Grafana needs another file name and uid for each copy. */}}
+  {{- $id := printf "%s/%s" .Release.Namespace (include "quorate.name" .) }}
+  {{- $own := dict "uid" (printf "quorate-%s" (sha256sum $id | trunc 12)) "title" (printf "Quorate %s" $id) }}
+  quorate-{{ replace "/" "." $id }}.json: {{ merge $own (.Files.Get "files/dashboard.json" | fromJson) | toJson | toJson }}
 {{- end }}

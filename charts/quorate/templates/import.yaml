@@ -16,25 +16,11 @@ metadata:
 spec:
   backoffLimit: 4
   template:
-    metadata:
-      # Not those of the members, or the services would send it clients.
-      labels:
-        app.kubernetes.io/name: quorate-import
-        app.kubernetes.io/instance: {{ $name }}
+    metadata: {{- include "quorate.podMetadata" (list . "quorate-import") | nindent 6 }}
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext: {{- include "quorate.podSecurity" . | nindent 8 }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "quorate.podBasics" . | nindent 6 }}
       containers:
         - name: import
           image: {{ include "quorate.image" . | quote }}
@@ -60,14 +46,18 @@ spec:
             # The members may need some minutes to start.
             - --dial-timeout=10m
             - --endpoints={{ include "quorate.endpoints" . }}
-            - --cacert=/etc/quorate/client/ca.crt
-            - --cert=/etc/quorate/client/tls.crt
-            - --key=/etc/quorate/client/tls.key
-          {{- with $old.passwordSecret }}
+            {{- range include "quorate.clientFiles" . | fromJsonArray }}
+            - --{{ first . }}=/etc/quorate/client/{{ last . }}
+            {{- end }}
+          {{- $login := include "quorate.rootLogin" (list . "ETCDCTL_") }}
+          {{- if or $old.passwordSecret $login }}
           env:
+            {{- with $old.passwordSecret }}
             - name: QUORATECTL_FROM_PASSWORD
               valueFrom:
                 secretKeyRef: { name: {{ . | quote }}, key: {{ $old.passwordKey | quote }} }
+            {{- end }}
+            {{- with $login }}{{ trim . | nindent 12 }}{{ end }}
           {{- end }}
           resources:
             requests: { cpu: 50m, memory: 64Mi }

@@ -16,11 +16,18 @@ spec:
       ports:
         - { port: 2379 }
         - { port: 2380 }
-    # The controller may run in another namespace.
     - from:
-        - namespaceSelector: {}
+        - namespaceSelector:
+            {{- with .Values.networkPolicy.controllerNamespace }}
+            matchLabels: { kubernetes.io/metadata.name: {{ . | quote }} }
+            {{- else }} {}
+            {{- end }}
           podSelector:
             matchLabels: { app.kubernetes.io/name: quorate-operator }
+        # Backups, restores and imports.
+        - podSelector:
+            matchLabels: { app.kubernetes.io/instance: {{ include "quorate.name" . | quote }} }
+            matchExpressions: [{ key: app.kubernetes.io/name, operator: In, values: [quorate-job, quorate-import] }]
         {{- with .Values.networkPolicy.clients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -11,7 +11,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - { name: etcd-client-ssl, port: 2379, targetPort: 2379 }
+    - { name: {{ include "quorate.clientPort" . }}, port: 2379, targetPort: 2379 }
     - { name: etcd-server-ssl, port: 2380, targetPort: 2380 }
 ---
 # For clients that know one address only.
@@ -21,15 +21,20 @@ metadata:
   name: {{ include "quorate.name" . }}-client
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
+  {{- $notes := deepCopy (.Values.service.annotations | default dict) }}
+  {{- if include "quorate.keepsService" . }}
+  {{- $_ := set $notes "helm.sh/resource-policy" "keep" }}
+  {{- end }}
   {{- if and .Values.importFrom .Release.IsInstall }}
-  annotations:
-    # Made when the import has ended. The next upgrade takes it over by the other two annotations.
-    helm.sh/hook: post-install
-    helm.sh/hook-weight: "2"
-    meta.helm.sh/release-name: {{ .Release.Name }}
-    meta.helm.sh/release-namespace: {{ .Release.Namespace }}
+  {{- /* Made when the import has ended. The next upgrade takes it over by the last two annotations. */}}
+  {{- $_ := merge $notes (dict "helm.sh/hook" "post-install" "helm.sh/hook-weight" "2"
+    "meta.helm.sh/release-name" .Release.Name "meta.helm.sh/release-namespace" .Release.Namespace) }}
+  {{- end }}
+  {{- with $notes }}
+  annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  type: {{ .Values.service.type }}
   selector: {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - { name: etcd-client-ssl, port: 2379, targetPort: 2379 }
+    - { name: {{ include "quorate.clientPort" . }}, port: 2379, targetPort: 2379 }

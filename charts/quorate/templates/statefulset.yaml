@@ -1,7 +1,12 @@
-{{- include "quorate.checkStorage" . }}
 {{- $name := include "quorate.name" . }}
 {{- $args := include "quorate.args" . | fromYamlArray }}
-{{- $taken := concat $args (list "--initial-cluster" "--expect-cluster-id" "--config-file") }}
+{{- $taken := concat $args (list "--initial-cluster" "--expect-cluster-id" "--config-file" "--restored-cluster-id" "--superseded-lineages") }}
+{{- $given := list }}
+{{- range .Values.extraArgs }}{{ $given = append $given (regexFind "^--[^=]+" .) }}{{ end }}
+{{- /* Service meshes and source NAT change the address that a peer connects from, and the peer port accepts only one common name anyway. */}}
+{{- range list "--auto-disarm-nospace" "--peer-skip-client-san-verification" }}
+{{- if not (has . $given) }}{{ $args = append $args . }}{{ end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,6 +23,16 @@ metadata:
     quorate.io/user-secrets: "true"
     {{- end }}
     quorate.io/client-secret: {{ include "quorate.secret" (list . "client") | quote }}
+    {{- if eq .Values.bootstrap "restore" }}
+    quorate.io/bootstrap: Restore
+    {{- end }}
+    {{- if include "quorate.inheritsOnDelete" . }}
+    quorate.io/inherited-strategy: "true"
+    {{- end }}
+    quorate.io/volume-bytes: {{ include "quorate.bytes" .Values.storage.size | quote }}
+    quorate.io/chart: {{ .Chart.Name | quote }}
+    quorate.io/replica-count: {{ .Values.replicaCount | quote }}
+    quorate.io/release-revision: {{ .Release.Revision | quote }}
 spec:
   replicas: {{ include "quorate.replicas" . }}
   serviceName: {{ $name }}
@@ -29,31 +44,13 @@ spec:
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "quorate.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+    metadata: {{- include "quorate.podMetadata" (list . "quorate") | nindent 6 }}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.stopWaitSeconds 20 }}
-      securityContext: {{- include "quorate.podSecurity" . | nindent 8 }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "quorate.podBasics" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity: {{- include "quorate.affinity" . | nindent 8 }}
       topologySpreadConstraints: {{- include "quorate.spreadConstraints" . | nindent 8 }}
@@ -77,7 +74,17 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-          # Only members without data read these.
+            # So that `kubectl exec` needs no flags.
+            - name: QUORATECTL_DEFAULT_ENDPOINTS
+              value: {{ include "quorate.scheme" . }}://$(POD_NAME).{{ include "quorate.domain" . }}:2379
+            {{- range include "quorate.clientFiles" . | fromJsonArray }}
+            - { name: QUORATECTL_DEFAULT_{{ first . | upper }}, value: /etc/quorate/client/{{ last . }} }
+            {{- end }}
+            {{- with include "quorate.rootLogin" (list . "QUORATECTL_DEFAULT_") }}{{ trim . | nindent 12 }}{{ end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          # They tell a member which cluster it belongs to.
           envFrom:
             - configMapRef: { name: {{ $name }}-founders }
             # Its variables count more. The controller makes it before the cluster outgrows its founders. From then on, a
@@ -85,7 +92,7 @@ spec:
             # and ETCD_INITIAL_CLUSTER lists all pods that the member may ask.
             - configMapRef: { name: {{ $name }}-cluster, optional: true }
           ports:
-            - { name: etcd-client-ssl, containerPort: 2379 }
+            - { name: {{ include "quorate.clientPort" . }}, containerPort: 2379 }
             - { name: etcd-server-ssl, containerPort: 2380 }
             - { name: metrics, containerPort: 2381 }
           # A member that waits for the others, or for its quorum, is alive: a restart would not help.
@@ -94,9 +101,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Without the linearizable read, because a lost quorum is not the fault of this member.
+          # With a linearizable read, so that a member that is cut off from its quorum gets no clients.
           readinessProbe:
-            httpGet: { path: "/readyz?exclude=linearizable_read", port: metrics, scheme: HTTPS }
+            httpGet: { path: /readyz, port: metrics, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -104,12 +111,29 @@ spec:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: server, mountPath: /etc/quorate/server, readOnly: true }
             - { name: peer, mountPath: /etc/quorate/peer, readOnly: true }
+            - { name: client, mountPath: /etc/quorate/client, readOnly: true }
+            {{- if .Values.clients.rootPassword.secret }}
+            - { name: root-password, mountPath: /etc/quorate/root, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
-        {{- range $role := list "server" "peer" }}
+        {{- range $role := list "server" "peer" "client" }}
         - name: {{ $role }}
           secret:
             secretName: {{ include "quorate.secret" (list $ $role) | quote }}
             defaultMode: 288 # 0440, which some readers of YAML take for a decimal number.
+        {{- end }}
+        {{- with .Values.clients.rootPassword.secret }}
+        - name: root-password
+          secret:
+            secretName: {{ . | quote }}
+            items: [{ key: {{ $.Values.clients.rootPassword.key | quote }}, path: password }]
+            defaultMode: 288
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
@@ -117,11 +141,4 @@ spec:
       metadata:
         name: data
         labels: {{- include "quorate.selector" . | nindent 10 }}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.storage.size | quote }}
+      spec: {{- include "quorate.claim" . | nindent 8 }}

@@ -8,6 +8,7 @@
 //!
 //! * [`store`] — the directory or bucket; `object` — checksums, compression and [`encryption`];
 //! * [`catalog`] — what a backup contains, and which moments can be restored;
+//! * [`lineages`] — several backups at one location;
 //! * [`writer`] — keeps a backup current; [`prune`] — deletes what is too old; [`verify`] — reads all of it;
 //! * [`replay`] — the state at one moment, for a restore or an [`undo`].
 
@@ -16,6 +17,7 @@
 pub mod catalog;
 pub mod encryption;
 mod headers;
+pub mod lineages;
 mod object;
 pub mod prune;
 pub mod replay;

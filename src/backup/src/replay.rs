@@ -40,7 +40,7 @@ pub enum Target {
 }
 
 impl Target {
-    fn follows(self, base: &Base) -> bool {
+    pub(crate) fn follows(self, base: &Base) -> bool {
         match self {
             Self::Latest => true,
             Self::Time(time_ms) => base.moment.time_ms <= time_ms,
@@ -212,8 +212,8 @@ impl<'a> Replay<'a> {
         id ^ self.moment.applied_index.rotate_left(32) ^ self.moment.revision.unsigned_abs()
     }
 
-    /// Calls `each` with the rows in ascending order, and returns all tables whole. It leaves out many of the rows that a
-    /// compaction at `compacted` would remove, so that a new member needs little more memory than the old one.
+    /// Calls `each` with the rows in ascending order, and returns all tables whole. It leaves out many of the rows that
+    /// a compaction at `compacted` would remove, so that a new member needs little more memory than the old one.
     pub fn read(&self, compacted: i64, each: &mut dyn FnMut(Row) -> anyhow::Result<()>) -> anyhow::Result<Checkpoint> {
         let mut superseded = Superseded::new(compacted);
         if compacted > self.base.moment.revision {

@@ -175,6 +175,16 @@ impl Store {
         }
     }
 
+    /// The names of the directories at the top.
+    pub(crate) async fn directories(&self) -> anyhow::Result<Vec<String>> {
+        let listed = self.objects.list_with_delimiter(Some(&self.prefix)).await;
+        let listed = listed
+            .map_err(flatten)
+            .with_context(|| format!("list {}", self.location))?;
+        let names = listed.common_prefixes.iter().filter_map(Path::filename);
+        Ok(names.map(str::to_owned).collect())
+    }
+
     /// The file names and sizes of the objects in a directory.
     pub(crate) async fn list(&self, directory: &str) -> anyhow::Result<Vec<(String, u64)>> {
         let objects = self.objects.list(Some(&self.path(directory)));

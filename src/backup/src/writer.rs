@@ -10,20 +10,21 @@
 
 mod bases;
 mod claim;
+mod metrics;
 mod segments;
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use quorate_runtime::metrics::{Kind, Page};
 use quorate_stream::source::Source;
 use quorate_stream::{Reporter, now_ms};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+pub use self::metrics::Metrics;
 use self::segments::Buffer;
 use crate::catalog::Catalog;
 use crate::encryption::Recipients;
@@ -32,9 +33,12 @@ use crate::store::Store;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
-/// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows 30 s.
+/// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows 30
+/// s.
 const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
 const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// A single run gives up after so many errors, so that it does not block the next scheduled one.
+const ONCE_ERRORS_MAX: u64 = 8;
 
 pub struct Options {
     /// Between two segments.
@@ -43,55 +47,8 @@ pub struct Options {
     /// `None`: nothing is deleted.
     pub retention: Option<Duration>,
     pub recipients: Recipients,
-}
-
-#[derive(Debug, Default)]
-pub struct Metrics {
-    /// Of the last moment that can be restored.
-    time_ms: AtomicI64,
-    revision: AtomicI64,
-    gaps: AtomicU64,
-    errors: AtomicU64,
-    uploaded_bytes: AtomicU64,
-}
-
-impl Metrics {
-    pub fn page(&self) -> String {
-        let mut page = Page::default();
-        page.single(
-            "quorate_backup_last_restorable_timestamp_seconds",
-            "Unix time of the last moment that can be restored; 0 if there is none.",
-            Kind::Gauge,
-            self.time_ms.load(Ordering::Relaxed) as f64 / 1000.0,
-        );
-        let revision = self.revision.load(Ordering::Relaxed) as f64;
-        page.single(
-            "quorate_backup_last_restorable_revision",
-            "Its revision.",
-            Kind::Gauge,
-            revision,
-        );
-        for (name, help, counter) in [
-            (
-                "quorate_backup_gaps_total",
-                "Times that a compaction has overtaken the backup.",
-                &self.gaps,
-            ),
-            (
-                "quorate_backup_errors_total",
-                "Failed attempts to read the cluster or write to the store.",
-                &self.errors,
-            ),
-            (
-                "quorate_backup_uploaded_bytes_total",
-                "Bytes of segments and bases.",
-                &self.uploaded_bytes,
-            ),
-        ] {
-            page.single(name, help, Kind::Counter, counter.load(Ordering::Relaxed) as f64);
-        }
-        page.finish()
-    }
+    /// Stop when the present moment is restorable.
+    pub once: bool,
 }
 
 struct Writer<'a> {
@@ -170,8 +127,14 @@ pub async fn run(
     };
     drop(catalog);
     writer.update(|_| {});
+    let began_ms = now_ms();
+    let is_complete = || options.once && writer.buffer.borrow().moment.time_ms >= began_ms && !writer.is_base_due();
+    let has_failed = || options.once && writer.metrics.errors.load(Ordering::Relaxed) >= ONCE_ERRORS_MAX;
     let has_stopped = async {
-        stop.await;
+        tokio::select! {
+            () = stop => {}
+            () = writer.wait_until(is_complete) => {}
+        }
         let stopped_ms = now_ms();
         let has_last_changes = writer.wait_until(|| writer.buffer.borrow().moment.time_ms >= stopped_ms);
         if timeout(LAST_CHANGES_TIMEOUT, has_last_changes).await.is_err() {
@@ -185,6 +148,7 @@ pub async fn run(
         error = writer.read_changes() => Err(error),
         never = writer.take_bases() => match never {},
         ended = writer.upload_segments() => ended,
+        () = writer.wait_until(has_failed) => Err(anyhow!(writer.metrics.error().clone().unwrap_or_default())),
         () = has_stopped => Err(anyhow!("the store has not taken the last changes")),
     };
     let stored = writer.stored.borrow();
@@ -227,7 +191,9 @@ impl Writer<'_> {
             stored.restorable = Some(stored.restorable.unwrap_or_default().later(reached));
         }
         let moment = stored.restorable.unwrap_or_default();
-        self.metrics.time_ms.store(moment.time_ms, Ordering::Relaxed);
+        if self.metrics.time_ms.swap(moment.time_ms, Ordering::Relaxed) < moment.time_ms {
+            *self.metrics.error() = None;
+        }
         self.metrics.revision.store(moment.revision, Ordering::Relaxed);
         self.changed.send_replace(());
     }
@@ -235,6 +201,8 @@ impl Writer<'_> {
     /// Reports a failed attempt, and waits before the next one.
     async fn back_off(&self, error: impl std::fmt::Display, delay: &mut Duration) {
         self.metrics.errors.fetch_add(1, Ordering::Relaxed);
+        *self.metrics.error() = Some(format!("{error:#}"));
+        self.changed.send_replace(());
         let last_good = self.stored.borrow().last_good();
         self.reporter.note(&format!("error: {error:#}. {last_good}. Retrying"));
         sleep(*delay).await;

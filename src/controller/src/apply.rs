@@ -10,7 +10,7 @@ use crate::bootstrap_guard::{self, Leftovers};
 use crate::crd::QuorateCluster;
 use crate::kubernetes::{self, Namespace, Object};
 use crate::objects::statefulset::{self, LiveFields};
-use crate::objects::{Cluster, config_maps, flags, names, services};
+use crate::objects::{Cluster, config_maps, monitoring, names, network_policy, services};
 use crate::observe::resources;
 use crate::ownership::{self, NameConflict};
 
@@ -38,6 +38,8 @@ pub struct Defaults {
     pub image: String,
     /// The DNS domain of the Kubernetes cluster.
     pub domain: String,
+    /// The namespace of the controller.
+    pub namespace: String,
 }
 
 /// Checks that the cluster's names are its own, and returns the number of its founders. Writes nothing.
@@ -49,7 +51,9 @@ pub async fn check(
 ) -> Result<u32, Error> {
     let cluster = Cluster::new(owner, &defaults.domain);
     if let Some(set) = set {
-        if resources::owner(set) != owner.uid().as_deref() {
+        // `kubectl delete --cascade=orphan`, or the restore of a namespace, leaves a StatefulSet without its owner.
+        let is_orphan = set.owner_references().is_empty() && ownership::is_managed(set, &cluster.name);
+        if resources::owner(set) != owner.uid().as_deref() && !is_orphan {
             return Err(Error::SetTaken(cluster.name));
         }
         if let Some(founders) = number(set, names::FOUNDERS) {
@@ -66,21 +70,30 @@ pub async fn check(
 
 /// Whether the StatefulSet was created from the present specification.
 pub fn is_current(owner: &QuorateCluster, set: &StatefulSet) -> bool {
-    generation_of(set) == Some(owner.metadata.generation.unwrap_or_default())
+    resources::owner(set) == owner.uid().as_deref()
+        && generation_of(set) == Some(owner.metadata.generation.unwrap_or_default())
 }
 
-/// Writes the Services and the list of founders. Returns an object that it has left alone because it belongs to others.
+/// Writes the Services and the list of founders; with `only_missing`, only those that were deleted.
+/// Returns an object that it has left alone because it belongs to others.
 pub async fn supporting_objects(
     namespace: &Namespace,
     defaults: &Defaults,
     owner: &QuorateCluster,
     founders: u32,
+    only_missing: bool,
 ) -> Result<Option<NameConflict>, kubernetes::Error> {
     let cluster = Cluster::new(owner, &defaults.domain);
     let taken = [
-        apply_own(namespace, &cluster, &services::headless(&cluster)).await?,
-        apply_own(namespace, &cluster, &services::for_clients(&cluster)).await?,
-        apply_own(namespace, &cluster, &config_maps::founders(&cluster, founders)).await?,
+        apply_own(namespace, &cluster, &services::headless(&cluster), only_missing).await?,
+        apply_own(namespace, &cluster, &services::for_clients(&cluster), only_missing).await?,
+        apply_own(
+            namespace,
+            &cluster,
+            &config_maps::founders(&cluster, founders),
+            only_missing,
+        )
+        .await?,
     ];
     Ok(taken.into_iter().flatten().next())
 }
@@ -89,12 +102,41 @@ async fn apply_own<K: Object>(
     namespace: &Namespace,
     cluster: &Cluster<'_>,
     object: &K,
+    only_missing: bool,
 ) -> Result<Option<NameConflict>, kubernetes::Error> {
-    let taken = ownership::check::<K>(namespace, cluster, &object.name_any()).await?;
-    if taken.is_none() {
-        namespace.apply(object).await?;
+    match namespace.get::<K>(&object.name_any()).await? {
+        Some(found) if !ownership::is_own(&found, cluster) => Ok(Some(NameConflict::by(&found))),
+        Some(_) if only_missing => Ok(None),
+        _ => namespace.apply(object).await.map(|_| None),
     }
-    Ok(taken)
+}
+
+/// Creates or deletes the NetworkPolicy and the objects of the Prometheus operator.
+pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner: &QuorateCluster) -> Result<(), Error> {
+    let (cluster, spec) = (Cluster::new(owner, &defaults.domain), &owner.spec);
+    for (is_wanted, object) in [
+        (
+            spec.network_policy.enabled,
+            network_policy::policy(&cluster, &defaults.namespace),
+        ),
+        (spec.monitoring.pod_monitor, monitoring::pod_monitor(&cluster)),
+        (spec.monitoring.alerts, monitoring::alerts(&cluster)),
+    ] {
+        let found = namespace.get_dynamic(&object).await?;
+        match (
+            is_wanted,
+            found.map(|found| (ownership::is_own(&found, &cluster), found)),
+        ) {
+            (true, Some((false, _))) => {
+                let (kind, name) = (object.types.unwrap_or_default().kind, cluster.name);
+                return Err(NameConflict { kind, name }.into());
+            }
+            (true, _) => namespace.apply_dynamic(&object).await?,
+            (false, Some((true, found))) => namespace.delete_dynamic(&found).await?,
+            (false, _) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Creates or changes the StatefulSet `set`. Returns it as it is afterwards.
@@ -123,12 +165,14 @@ pub fn peak_replicas(owner: &QuorateCluster, set: Option<&StatefulSet>) -> u32 {
 fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaults: &Defaults) -> LiveFields {
     let spec = set.and_then(|set| set.spec.as_ref());
     let replicas_now = spec.and_then(|spec| spec.replicas).map(i32::unsigned_abs);
+    let fallback_image = set.and_then(last_good_image).unwrap_or_else(|| defaults.image.clone());
     LiveFields {
         // From then on, the controller changes the number one step at a time.
         replicas: replicas_now.unwrap_or_else(|| replicas(owner)),
         founders,
         peak_replicas: peak_replicas(owner, set),
-        image: image(owner, set, &defaults.image),
+        image: image(owner, &defaults.image).unwrap_or_else(|| fallback_image.clone()),
+        fallback_image,
         claims: spec.and_then(|spec| spec.volume_claim_templates.clone()),
         generation: owner.metadata.generation.unwrap_or_default(),
     }
@@ -146,21 +190,33 @@ fn generation_of(set: &StatefulSet) -> Option<i64> {
     set.annotations().get(names::GENERATION)?.parse().ok()
 }
 
-/// The image that the specification names. If it names none, the one that the members have, so that a controller with
-/// another default restarts no pods.
-fn image(owner: &QuorateCluster, set: Option<&StatefulSet>, default: &str) -> String {
-    let spec = &owner.spec;
-    if let Some(image) = &spec.image {
-        return image.clone();
-    }
-    if let Some(version) = &spec.version {
-        return format!("{}:{version}", repository(default));
-    }
-    let pod = set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
-    let member = pod.and_then(|pod| pod.containers.iter().find(|container| container.name == names::APP));
-    member
-        .and_then(|member| member.image.clone())
-        .unwrap_or_else(|| default.to_owned())
+/// The image that the specification names.
+fn image(owner: &QuorateCluster, default: &str) -> Option<String> {
+    let of_version = |version| format!("{}:{version}", repository(default));
+    owner
+        .spec
+        .image
+        .clone()
+        .or_else(|| owner.spec.version.as_ref().map(of_version))
+}
+
+/// The last image with which all members have served. It counts while the specification names none, so a controller
+/// with another default restarts no pods, and removing an image that does not work brings the old one back.
+fn last_good_image(set: &StatefulSet) -> Option<String> {
+    let pod = set.spec.as_ref()?.template.spec.as_ref()?;
+    let image = pod
+        .containers
+        .iter()
+        .find(|container| container.name == names::APP)?
+        .image
+        .clone();
+    let has_served = set.status.as_ref().is_some_and(|status| {
+        let all = Some(status.replicas).filter(|replicas| *replicas > 0);
+        let is_seen = status.observed_generation >= set.metadata.generation;
+        is_seen && all.is_some() && status.updated_replicas == all && status.ready_replicas == all
+    });
+    let before = set.annotations().get(names::FALLBACK_IMAGE).cloned();
+    before.filter(|_| !has_served).or(image)
 }
 
 /// An image without its tag and digest. A port of the registry is no tag.
@@ -175,17 +231,8 @@ fn repository(image: &str) -> &str {
 /// The URLs for clients.
 pub fn endpoints(owner: &QuorateCluster, domain: &str) -> Vec<String> {
     let cluster = Cluster::new(owner, domain);
-    let url = |ordinal| format!("https://{}:2379", cluster.host(ordinal));
+    let url = |ordinal| format!("{}://{}:2379", owner.spec.clients.mode.scheme(), cluster.host(ordinal));
     (0..replicas(owner).max(1)).map(url).collect()
-}
-
-/// The size of the volumes that exist, if the specification requests another one.
-pub fn kept_size(owner: &QuorateCluster, set: &StatefulSet) -> Option<String> {
-    let claims = set.spec.as_ref()?.volume_claim_templates.as_ref()?;
-    let requests = claims.first()?.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?;
-    let size = &requests.get("storage")?.0;
-    let is_other = flags::mebibytes(size) != flags::mebibytes(&owner.spec.storage.size);
-    is_other.then(|| size.clone())
 }
 
 #[cfg(test)]

@@ -38,8 +38,27 @@ pub const STALLED: &str = "Stalled";
 /// All certificates of the members can be used.
 pub const CERTIFICATES: &str = "CertificatesValid";
 pub const AVAILABLE: &str = "Available";
-const DEGRADED: &str = "Degraded";
+pub const DEGRADED: &str = "Degraded";
 pub const PROGRESSING: &str = "Progressing";
+pub const CA_ROTATING: &str = "CARotating";
+/// With [`STALLED`], these two sum up the others for Helm, Flux and all else that uses kstatus.
+pub const READY: &str = "Ready";
+pub const RECONCILING: &str = "Reconciling";
+
+/// All types that a cluster may have.
+pub const KINDS: [&str; 11] = [
+    READY,
+    RECONCILING,
+    STALLED,
+    AVAILABLE,
+    PROGRESSING,
+    DEGRADED,
+    CERTIFICATES,
+    CA_ROTATING,
+    "EvenMembers",
+    "UnknownMembers",
+    "SharedNode",
+];
 
 impl ClusterCondition {
     pub fn new(kind: &'static str, is_true: bool, reason: &'static str, message: impl Into<String>) -> Self {
@@ -53,9 +72,11 @@ impl ClusterCondition {
 
     /// Whether a person should look at it.
     pub fn is_bad(&self) -> bool {
-        let is_meant = matches!(self.reason, "Hibernates" | "Founds");
+        let is_meant = matches!(self.reason, "Hibernates" | "Founds" | "AwaitsRestore" | "RunsTask");
         let should_be = matches!(self.kind, AVAILABLE | CERTIFICATES);
-        self.kind != PROGRESSING && !is_meant && self.is_true != Some(should_be)
+        !matches!(self.kind, PROGRESSING | CA_ROTATING | READY | RECONCILING)
+            && !is_meant
+            && self.is_true != Some(should_be)
     }
 
     fn status(&self) -> &'static str {
@@ -93,14 +114,34 @@ pub fn for_status(
         .collect()
 }
 
+/// Adds [`READY`] and [`RECONCILING`].
+pub fn with_summary(mut conditions: Vec<ClusterCondition>) -> Vec<ClusterCondition> {
+    let Some(first) = headline(&conditions).cloned() else {
+        return conditions;
+    };
+    let is = |kind: &str| {
+        conditions
+            .iter()
+            .any(|one| one.kind == kind && one.is_true == Some(true))
+    };
+    let is_up = is(AVAILABLE) || first.reason == "Hibernates";
+    let is_ready = is_up && !is(STALLED) && !is(PROGRESSING) && !is(DEGRADED);
+    let summary = [(READY, is_ready), (RECONCILING, !is_ready && !is(STALLED))];
+    conditions
+        .extend(summary.map(|(kind, is_true)| ClusterCondition::new(kind, is_true, first.reason, &first.message)));
+    conditions
+}
+
 /// The most important condition: what is wrong, or else what the controller does.
 pub fn headline(conditions: &[ClusterCondition]) -> Option<&ClusterCondition> {
     let of = |kind: &str| conditions.iter().find(|condition| condition.kind == kind);
     let bad = |kind: &str| of(kind).filter(|condition| condition.is_bad());
-    [STALLED, AVAILABLE, DEGRADED, CERTIFICATES]
-        .into_iter()
-        .find_map(bad)
+    let awaits_restore = of(AVAILABLE).filter(|condition| condition.reason == "AwaitsRestore");
+    bad(STALLED)
+        .or(awaits_restore)
+        .or_else(|| [AVAILABLE, DEGRADED, CERTIFICATES].into_iter().find_map(bad))
         .or_else(|| of(AVAILABLE).filter(|condition| condition.is_true != Some(true)))
+        .or_else(|| of(CA_ROTATING).filter(|condition| condition.is_true == Some(true)))
         .or_else(|| of(PROGRESSING))
 }
 

@@ -1,22 +1,56 @@
-//! The custom resource `QuorateCluster`: its specification and its status.
+//! The custom resources: `QuorateCluster` here, and those that name a cluster in [`backup`], [`restore`], [`recovery`]
+//! and [`user`].
 //!
-//! Kubernetes checks an object by its schema and by the rules in it before it stores the object, so the controller never
-//! sees most mistakes. A rule that compares with the old object does not run when an optional field is added or removed.
-//! So each rule for an optional field that can't change stands on the struct around it, and compares the presence, too.
-//!
-//! New parts of the specification, such as backups, get a field of their own beside the others.
+//! Kubernetes checks an object by its schema and by the rules in it before it stores the object, so the controller
+//! never sees most mistakes. A rule that compares with the old object does not run when an optional field is added or
+//! removed. So each rule for an optional field that can't change stands on the struct around it, and compares the
+//! presence, too.
 
+// Columns of one type look like duplicates to Clippy.
+#![allow(clippy::duplicated_attributes)]
+
+pub mod backup;
+mod options;
+pub mod recovery;
+pub mod restore;
 mod spec;
 mod status;
+pub mod user;
 
 use kube::{CustomResource, CustomResourceExt, KubeSchema};
 use serde::{Deserialize, Serialize};
 
+pub use self::backup::{QuorateBackup, Store};
+pub use self::options::{
+    Bootstrap, ClientMode, ClientService, Clients, IssuerRef, Monitoring, NetworkPolicy, Password, PodOptions,
+    ServiceType,
+};
+pub use self::recovery::QuorateRecovery;
+pub use self::restore::QuorateRestore;
 pub use self::spec::{
     Compaction, CompactionMode, OnDelete, OnScaleDown, Placement, PullPolicy, PullSecret, Repair, Server, Spread,
     Storage, Tls, TlsMode, TlsSecrets,
 };
-pub use self::status::{Condition, MemberStatus, Status};
+pub use self::status::{BoundVolumes, Condition, MemberStatus, Status};
+pub use self::user::QuorateUser;
+
+const USE_RECOVERY: &str = "with --force-new-cluster on all members, any of them could drop the others: after a lost \
+    quorum, create a QuorateRecovery or run `kubectl quorate recover`";
+
+/// A size of the schema in Mi. `quantity()` would be shorter, and needs Kubernetes 1.29.
+fn mebibytes(size: &str) -> String {
+    format!(
+        "int({size}.substring(0, {size}.size() - 2)) * \
+         ({size}.endsWith('Ti') ? 1048576 : {size}.endsWith('Gi') ? 1024 : 1)"
+    )
+}
+
+/// Users may take back a change that the volumes have not followed.
+const HAS_VOLUMES: &str = "has(oldSelf.status) && has(oldSelf.status.boundVolumes)";
+
+fn class_name(of: &str) -> String {
+    format!("(has({of}.className) ? {of}.className : '')")
+}
 
 /// A cluster of Quorate, the etcd-compatible key-value store.
 #[derive(CustomResource, KubeSchema, Clone, Debug, Deserialize, Serialize)]
@@ -30,6 +64,7 @@ pub use self::status::{Condition, MemberStatus, Status};
     namespaced,
     shortname = "qc",
     category = "all",
+    category = "quorate",
     status = "Status",
     scale(
         spec_replicas_path = ".spec.replicas",
@@ -47,14 +82,25 @@ pub use self::status::{Condition, MemberStatus, Status};
         .message("the name is too long for the host names of the members: use up to 45 letters"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("the name is also the name of a service: begin with a letter, and use only lowercase letters, digits and '-'"),
+    validation = Rule::new(format!(
+        "{new} >= {} || {HAS_VOLUMES} && {new} >= oldSelf.status.boundVolumes.mebibytes",
+        mebibytes("oldSelf.spec.storage.size"),
+        new = mebibytes("self.spec.storage.size"),
+    )).message("volumes can't shrink"),
+    validation = Rule::new(format!(
+        "{new} == {} || {HAS_VOLUMES} && (oldSelf.status.boundVolumes.mebibytes == 0 || {new} == {})",
+        class_name("oldSelf.spec.storage"),
+        class_name("oldSelf.status.boundVolumes"),
+        new = class_name("self.spec.storage"),
+    )).message("the class of volumes that exist can't change"),
 )]
 #[x_kube(
     validation = Rule::new("!(has(self.image) && has(self.version))")
         .message("image names a version already: set image or version, and not both"),
 )]
 pub struct Spec {
-    /// The number of members. Three survive the loss of one, and five the loss of two. Even numbers survive no more than
-    /// the next smaller odd number. With 0, the cluster is scaled to zero: it has no pods, and keeps its data.
+    /// The number of members. Three survive the loss of one, and five the loss of two. Even numbers survive no more
+    /// than the next smaller odd number. With 0, the cluster is scaled to zero: it has no pods, and keeps its data.
     #[serde(default = "three")]
     #[schemars(range(min = 0, max = 9))]
     pub replicas: i32,
@@ -87,15 +133,54 @@ pub struct Spec {
     pub server: Server,
     #[serde(default)]
     pub repair: Repair,
+    /// What a cluster without data starts with.
+    #[serde(default)]
+    pub bootstrap: Bootstrap,
+    #[serde(default)]
+    pub clients: Clients,
+    #[serde(default)]
+    pub service: ClientService,
+    #[serde(default)]
+    pub pod: PodOptions,
+    #[serde(default)]
+    pub monitoring: Monitoring,
+    #[serde(default)]
+    pub network_policy: NetworkPolicy,
 }
 
 fn three() -> i32 {
     3
 }
 
-/// The definition, for the charts and `kubectl apply`.
-pub fn yaml() -> Result<String, serde_saphyr::ser::Error> {
-    serde_saphyr::to_string(&QuorateCluster::crd())
+/// The definitions, for the charts and `kubectl apply`.
+pub fn yaml() -> anyhow::Result<String> {
+    let all = [
+        QuorateCluster::crd(),
+        QuorateBackup::crd(),
+        QuorateRestore::crd(),
+        QuorateRecovery::crd(),
+        QuorateUser::crd(),
+    ];
+    let mut documents = Vec::new();
+    for definition in all {
+        let mut definition = serde_json::to_value(definition)?;
+        let fields = &mut definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+        // Otherwise Helm and Flux would take an object for ready before the controller has seen it.
+        fields["status"]["default"] = serde_json::json!({ "observedGeneration": -1 });
+        // With their descriptions, the definition would be too large for a client-side `kubectl apply`.
+        if let Some(volumes) = fields.pointer_mut("/spec/properties/pod/properties/volumes") {
+            remove_descriptions(volumes);
+        }
+        documents.push(serde_saphyr::to_string(&definition)?);
+    }
+    Ok(documents.join("---\n"))
+}
+
+fn remove_descriptions(schema: &mut serde_json::Value) {
+    if let Some(fields) = schema.as_object_mut() {
+        fields.retain(|name, field| name != "description" || !field.is_string());
+        fields.values_mut().for_each(remove_descriptions);
+    }
 }
 
 #[cfg(test)]

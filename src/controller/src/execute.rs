@@ -105,7 +105,7 @@ impl Executor<'_> {
         let meta = ObjectMeta {
             owner_references: Some(bootstrap_guard::owners(self.resources.owner_reference(), claims)),
             resource_version: binding.as_ref().and_then(|map| map.resource_version()),
-            ..self.meta(names::binding_map(layout.name()))
+            ..meta(self.resources, names::binding_map(layout.name()))
         };
         let map: ConfigMap = config_maps::binding(layout, cluster, meta);
         match binding {
@@ -135,18 +135,6 @@ impl Executor<'_> {
             .await
     }
 
-    /// Metadata of an object that is deleted together with the StatefulSet, or with the `QuorateCluster` that owns
-    /// both.
-    fn meta(&self, name: String) -> ObjectMeta {
-        ObjectMeta {
-            name: Some(name),
-            namespace: Some(self.namespace.name.clone()),
-            labels: Some(names::labels(self.resources.layout.name())),
-            owner_references: self.resources.owner_reference().map(|owner| vec![owner]),
-            ..ObjectMeta::default()
-        }
-    }
-
     async fn record_repair(&self, member: MemberId) -> Result<(), kubernetes::Error> {
         let now = Timestamp::now();
         let before = self.resources.set.annotations().get(names::REPAIRS);
@@ -160,7 +148,7 @@ impl Executor<'_> {
     async fn set_min_available(&self, number: u32) -> Result<(), kubernetes::Error> {
         let Some(budget) = &self.resources.budget else {
             let name = self.resources.layout.name().to_string();
-            let budget = disruption_budget::budget(&name, self.meta(name.clone()), number);
+            let budget = disruption_budget::budget(&name, meta(self.resources, name.clone()), number);
             return self.namespace.create(&budget).await.map(drop);
         };
         let patch = json!({
@@ -197,6 +185,17 @@ impl Executor<'_> {
             .merge::<StatefulSet>(&set.name_any(), &patch)
             .await
             .map(drop)
+    }
+}
+
+/// Metadata of an object that is deleted together with the StatefulSet, or with the `QuorateCluster` that owns both.
+pub fn meta(resources: &Resources, name: String) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(name),
+        namespace: resources.set.namespace(),
+        labels: Some(names::labels(resources.layout.name())),
+        owner_references: resources.owner_reference().map(|owner| vec![owner]),
+        ..ObjectMeta::default()
     }
 }
 

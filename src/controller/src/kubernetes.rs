@@ -5,6 +5,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
     Preconditions,
@@ -22,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many objects one response to a list may have.
 const PAGE_SIZE: u32 = 200;
 
+const SHORT_GRACE_PERIOD_SECS: u32 = 3;
+
 /// The classes of errors that callers handle differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
@@ -29,6 +32,8 @@ pub enum ErrorKind {
     Conflict,
     /// There is no such object, or no such kind.
     NotFound,
+    /// The definition of a kind that the controller has to create is not installed.
+    NoSuchKind,
     /// The controller lacks a permission, or a quota is used up.
     Forbidden,
     /// The object is wrong. It will still be wrong at the next attempt.
@@ -165,7 +170,17 @@ impl Namespace {
     pub async fn get_dynamic(&self, object: &DynamicObject) -> Result<Option<DynamicObject>, Error> {
         let (api, kind) = self.dynamic_api(object);
         let name = object.metadata.name.as_deref().unwrap_or_default();
-        with_timeout(&format!("read {kind} {name}"), api.get_opt(name)).await
+        or_default(with_timeout(&format!("read {kind} {name}"), api.get_opt(name)).await)
+    }
+
+    /// Deletes an object that [`Self::get_dynamic`] has returned.
+    pub async fn delete_dynamic(&self, object: &DynamicObject) -> Result<(), Error> {
+        let (api, kind) = self.dynamic_api(object);
+        let name = object.metadata.name.as_deref().unwrap_or_default();
+        let params = delete_params(object.metadata.uid.as_deref().unwrap_or_default(), None);
+        with_timeout(&format!("delete {kind} {name}"), api.delete(name, &params))
+            .await
+            .map(drop)
     }
 
     /// Like [`Self::apply`], for a kind that this package has no type for.
@@ -174,9 +189,15 @@ impl Namespace {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let call = format!("apply {kind} {name}");
         let params = PatchParams::apply(MANAGER).force();
-        with_timeout(&call, api.patch(name, &params, &Patch::Apply(object)))
-            .await
-            .map(drop)
+        match with_timeout(&call, api.patch(name, &params, &Patch::Apply(object))).await {
+            // An apply creates what is missing, so the kind is.
+            Err(error) if error.kind == ErrorKind::NotFound => Err(Error {
+                kind: ErrorKind::NoSuchKind,
+                message: format!("Kubernetes does not know the kind {kind}"),
+                ..error
+            }),
+            applied => applied.map(drop),
+        }
     }
 
     /// Changes some fields. With `metadata.resourceVersion` in the patch, it fails if the object has changed since it
@@ -205,16 +226,35 @@ impl Namespace {
     /// object has changed.
     pub async fn delete<K: Object>(&self, name: &str, uid: &str, version: Option<String>) -> Result<(), Error> {
         let call = format!("delete {} {name}", kind::<K>());
-        let params = DeleteParams {
-            preconditions: Some(Preconditions {
-                uid: Some(uid.to_owned()),
-                resource_version: version,
-            }),
-            ..DeleteParams::default()
-        };
-        with_timeout(&call, self.api::<K>().delete(name, &params))
+        with_timeout(&call, self.api::<K>().delete(name, &delete_params(uid, version)))
             .await
             .map(drop)
+    }
+
+    /// Like [`Self::delete`], for a pod whose member need not wait for the others.
+    pub async fn delete_pod_soon(&self, name: &str, uid: &str) -> Result<(), Error> {
+        let params = delete_params(uid, None).grace_period(SHORT_GRACE_PERIOD_SECS);
+        let call = format!("delete Pod {name}");
+        or_default(
+            with_timeout(&call, self.api::<Pod>().delete(name, &params))
+                .await
+                .map(drop),
+        )
+    }
+}
+
+fn delete_params(uid: &str, resource_version: Option<String>) -> DeleteParams {
+    DeleteParams::background().preconditions(Preconditions {
+        uid: Some(uid.to_owned()),
+        resource_version,
+    })
+}
+
+/// Takes a missing object or kind for an empty result.
+pub fn or_default<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+    match result {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(T::default()),
+        result => result,
     }
 }
 

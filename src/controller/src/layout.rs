@@ -7,6 +7,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Container;
 use kube::ResourceExt as _;
 
+use crate::crd::{ClientMode, Password};
 use crate::facts::{Naming, Ordinal, REPLICAS_MAX};
 use crate::objects::names;
 
@@ -24,6 +25,11 @@ pub struct Layout {
     pub client_secret: String,
     /// The Secrets that the members mount.
     pub member_secrets: Vec<String>,
+    pub client_mode: ClientMode,
+    /// The log is outside the data directory.
+    pub has_wal_dir: bool,
+    /// Only if root has no client certificate to log in with.
+    pub root_password: Option<Password>,
 }
 
 impl Layout {
@@ -43,7 +49,23 @@ impl Layout {
             flag("initial-advertise-peer-urls").unwrap_or_else(|| format!("https://{POD_NAME}.{usual}:2380"));
         let host_domain = host_of(&peer_url).and_then(|host| host.strip_prefix(POD_NAME)?.strip_prefix('.'));
         let volumes = pod.and_then(|pod| pod.volumes.as_ref()).into_iter().flatten();
-        let mounted = volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone());
+        let secret = |name: &str| volumes.clone().find(|volume| volume.name == name)?.secret.as_ref();
+        let mounted = ["server", "peer"]
+            .into_iter()
+            .filter_map(|role| secret(role)?.secret_name.clone());
+        let mut variables = member.into_iter().flat_map(|member| member.env.iter().flatten());
+        let client_mode = match (flag("listen-client-urls"), flag("trusted-ca-file")) {
+            (Some(url), _) if url.starts_with("http://") => ClientMode::Plaintext,
+            (Some(_), None) => ClientMode::Password,
+            _ => ClientMode::MutualTls,
+        };
+        let root_password = secret("root-password").filter(|_| client_mode != ClientMode::MutualTls);
+        let root_password = root_password.and_then(|source| {
+            Some(Password {
+                secret: source.secret_name.clone()?,
+                key: source.items.as_ref()?.first()?.key.clone(),
+            })
+        });
         let client_secret = set
             .annotations()
             .get(names::CLIENT_SECRET)
@@ -53,6 +75,9 @@ impl Layout {
             peer_url,
             client_secret: client_secret.cloned().unwrap_or_else(|| format!("{name}-client")),
             member_secrets: mounted.collect(),
+            client_mode,
+            has_wal_dir: flag("wal-dir").is_some() || variables.any(|variable| variable.name == "ETCD_WAL_DIR"),
+            root_password,
             naming: Naming {
                 set: name.into(),
                 service: service.into(),
@@ -79,6 +104,13 @@ impl Layout {
         let Naming { service, namespace, .. } = &self.naming;
         let domain = self.host_domain.strip_prefix(&format!("{service}.{namespace}.svc."));
         domain.unwrap_or("cluster.local")
+    }
+
+    /// The URL of the Service for clients, which has only members that are ready.
+    pub fn service_url(&self) -> String {
+        let Naming { set, namespace, .. } = &self.naming;
+        let (scheme, domain) = (self.client_mode.scheme(), self.cluster_domain());
+        format!("{scheme}://{set}-client.{namespace}.svc.{domain}:2379")
     }
 
     /// As the member itself publishes it.

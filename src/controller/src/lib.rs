@@ -10,6 +10,8 @@
 //! * [`facts`], [`plan`] — the facts, and what to do about them. Pure, and checked by exhaustive search;
 //! * [`observe`], [`execute`] — collect the facts, and carry out one action;
 //! * [`crd`], [`objects`], [`apply`], [`pvc_cleanup`] — `QuorateCluster`, and the objects that it stands for;
+//! * [`tasks`] — backups, restores, recoveries and users; [`volumes`] — volume growth;
+//! * [`release`] — the objects that the controller shares with Helm;
 //! * [`bootstrap_guard`] — no second cluster beside old volumes; [`ownership`] — no write to the objects of others;
 //! * [`certificates`], [`secrets`] — which certificates are due, and the Secrets that hold them;
 //! * [`reconcile`] — the rounds of one cluster; [`watch`] finds the clusters;
@@ -25,7 +27,6 @@
 
 pub mod apply;
 pub mod bootstrap_guard;
-pub mod certificates;
 pub mod conditions;
 pub mod crd;
 pub mod events;
@@ -44,8 +45,12 @@ pub mod plan;
 pub mod pvc_cleanup;
 pub mod rbac;
 pub mod reconcile;
+pub mod release;
 pub mod run;
 pub mod secrets;
+pub mod tasks;
+pub mod volumes;
 pub mod watch;
 
+pub use quorate_pki::secrets as certificates;
 pub use run::main;

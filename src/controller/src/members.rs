@@ -3,8 +3,10 @@
 //! Each pod is queried by itself, at the address that Kubernetes knows. DNS would know a new pod seconds later, and the
 //! connection of one dead member can't delay the others.
 
+mod accounts;
 mod connection;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -12,7 +14,9 @@ use futures_util::future::BoxFuture;
 use quorate_types::{ClusterId, MemberId};
 use serde::Deserialize;
 
+pub use self::accounts::{Account, Obstacle};
 pub use self::connection::TlsNetwork;
+use crate::crd::ClientMode;
 use crate::facts::{Alarm, ListedMember};
 
 /// How long a member may take to report. One that takes longer counts as unresponsive in this round.
@@ -29,6 +33,9 @@ pub struct Credentials {
     pub certificate: String,
     pub key: String,
     pub trusted_ca: String,
+    /// If the members ask for no certificate.
+    pub password: Option<String>,
+    pub mode: ClientMode,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +56,19 @@ pub enum Error {
 pub trait Network: Send + Sync {
     /// `host` is the pod's name in DNS, which its certificate must have. Fails only if the credentials can't be used.
     fn member(&self, credentials: &Credentials, host: &str, address: IpAddr) -> Result<Box<dyn Member>, Error>;
+
+    /// Reads `/status` of the pod of a backup.
+    fn backup(&self, address: IpAddr) -> ResponseFuture<'_, JobResult>;
+}
+
+/// What the pod of a backup or a restore reports, while it runs or as its termination message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobResult {
+    pub time: Option<String>,
+    pub revision: Option<i64>,
+    pub cluster_id: Option<String>,
+    pub error: Option<String>,
 }
 
 /// The pending response of a member.
@@ -75,6 +95,12 @@ pub trait Member: Send + Sync {
 
     /// Disarms the alarm CORRUPT of a member.
     fn disarm(&self, member: MemberId) -> ResponseFuture<'_, ()>;
+
+    /// Creates or corrects a user with its role. Returns why the cluster can't have it.
+    fn ensure_user<'a>(&'a self, account: &'a Account) -> ResponseFuture<'a, Option<Obstacle>>;
+
+    /// Deletes a user that [`Self::ensure_user`] has created, and its role.
+    fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()>;
 }
 
 #[derive(Clone, Debug)]
@@ -103,6 +129,16 @@ pub struct Report {
     pub differs: bool,
     pub alarms: Vec<String>,
     pub version: Option<String>,
+    /// By listener: `client` and `peer`.
+    pub tls: BTreeMap<String, TlsFiles>,
+}
+
+/// The SHA-256 of the files that a listener has loaded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TlsFiles {
+    pub certificate: Option<String>,
+    pub trusted_ca: Option<String>,
 }
 
 impl Report {

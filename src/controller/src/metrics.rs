@@ -1,9 +1,10 @@
 //! The metrics of the controller.
 
+use k8s_openapi::jiff::Timestamp;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Result};
 use quorate_runtime::metrics::Registry;
 
-use crate::conditions::ClusterCondition;
+use crate::conditions::{ClusterCondition, KINDS};
 use crate::facts::{MemberState, World};
 
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub struct Metrics {
     desired: IntGaugeVec,
     serving: IntGaugeVec,
     certificate_expiry: IntGaugeVec,
+    backup_failing: IntGaugeVec,
+    backup_time: IntGaugeVec,
 }
 
 /// Identifies a cluster in the labels.
@@ -49,6 +52,14 @@ impl Metrics {
                 "quorate_controller_cluster_members_serving",
                 "Members that serve clients.",
             )?,
+            backup_failing: of_cluster(
+                "quorate_controller_backup_failing",
+                "1 if the QuorateBackup or its last trial restore has failed.",
+            )?,
+            backup_time: of_cluster(
+                "quorate_controller_backup_last_restorable_timestamp_seconds",
+                "Unix time of the last moment that a continuous QuorateBackup can restore; 0 if there is none.",
+            )?,
             certificate_expiry: of_cluster(
                 "quorate_controller_cluster_certificate_not_after_seconds",
                 "When the first certificate of the cluster expires, in seconds since 1970.",
@@ -65,12 +76,30 @@ impl Metrics {
     }
 
     pub fn set_conditions(&self, cluster: [&str; 2], conditions: &[ClusterCondition]) {
-        for condition in conditions {
-            let value = condition.is_true.map_or(-1, i64::from);
-            let [namespace, name] = cluster;
-            self.conditions
-                .with_label_values(&[namespace, name, condition.kind])
-                .set(value);
+        let [namespace, name] = cluster;
+        for kind in KINDS {
+            let labels = [namespace, name, kind];
+            match conditions.iter().find(|condition| condition.kind == kind) {
+                Some(condition) => self
+                    .conditions
+                    .with_label_values(&labels)
+                    .set(condition.is_true.map_or(-1, i64::from)),
+                None => drop(self.conditions.remove_label_values(&labels)),
+            }
+        }
+    }
+
+    /// `time`: only of a continuous backup.
+    pub fn set_backup(&self, backup: [&str; 2], is_failing: bool, time: Option<Timestamp>) {
+        self.backup_failing.with_label_values(&backup).set(is_failing.into());
+        if let Some(time) = time {
+            self.backup_time.with_label_values(&backup).set(time.as_second());
+        }
+    }
+
+    pub fn forget_backup(&self, backup: [&str; 2]) {
+        for gauge in [&self.backup_failing, &self.backup_time] {
+            let _ = gauge.remove_label_values(&backup);
         }
     }
 
@@ -89,21 +118,25 @@ impl Metrics {
 
     /// Removes the series of all clusters, because another replica reports them now.
     pub fn reset(&self) {
-        for gauge in [&self.conditions, &self.desired, &self.serving, &self.certificate_expiry] {
+        for gauge in [
+            &self.conditions,
+            &self.desired,
+            &self.serving,
+            &self.certificate_expiry,
+            &self.backup_failing,
+            &self.backup_time,
+        ] {
             gauge.reset();
         }
     }
 
     /// Removes the series of a cluster that no longer exists.
-    pub fn forget(&self, cluster: [&str; 2], conditions: &[ClusterCondition]) {
-        let [namespace, name] = cluster;
+    pub fn forget(&self, cluster: [&str; 2]) {
         for gauge in [&self.desired, &self.serving, &self.certificate_expiry] {
             // It is missing if the cluster never came that far.
             let _ = gauge.remove_label_values(&cluster);
         }
-        for condition in conditions {
-            let _ = self.conditions.remove_label_values(&[namespace, name, condition.kind]);
-        }
+        self.set_conditions(cluster, &[]);
     }
 }
 

@@ -5,6 +5,8 @@
 //! * [`statefulset`] — the StatefulSet; [`flags`] — the command line in it; [`affinity`] — where its pods go;
 //! * [`config_maps`] — the ConfigMaps from which members without data learn their peers;
 //! * [`services`], [`disruption_budget`] — the services and the disruption budget;
+//! * [`monitoring`], [`network_policy`] — optional objects;
+//! * [`jobs`] — the pods of backups and restores of either form;
 //! * [`cert_manager`] — Issuers and Certificates; [`probes`] — liveness and readiness.
 //!
 //! All are plain functions. `apply` sends what they return.
@@ -14,15 +16,21 @@ pub mod cert_manager;
 pub mod config_maps;
 pub mod disruption_budget;
 pub mod flags;
+pub mod jobs;
+pub mod monitoring;
 pub mod names;
+pub mod network_policy;
 mod probes;
 pub mod services;
 pub mod statefulset;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::api::{DynamicObject, TypeMeta};
 use kube::{Resource as _, ResourceExt as _};
+use quorate_pki::lifetime::Lifetime;
 
 pub use self::flags::OWN_FLAGS;
+use crate::certificates::ClusterName;
 use crate::crd::QuorateCluster;
 
 /// The settings that the objects of one cluster share.
@@ -58,6 +66,44 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// An object of a kind that this package has no type for.
+    fn dynamic(&self, api_version: &str, kind: &str, name: String, spec: serde_json::Value) -> DynamicObject {
+        DynamicObject {
+            types: Some(TypeMeta {
+                api_version: api_version.to_owned(),
+                kind: kind.to_owned(),
+            }),
+            metadata: self.meta(name),
+            data: serde_json::json!({ "spec": spec }),
+        }
+    }
+
+    pub fn cluster_name(&self) -> ClusterName<'_> {
+        ClusterName {
+            cluster: &self.name,
+            namespace: &self.namespace,
+            domain: self.domain,
+        }
+    }
+
+    /// Those of `tls.extraHosts` that are valid. The check of the Secrets reports the others.
+    pub fn extra_hosts(&self) -> Vec<quorate_pki::names::Host> {
+        let hosts = self.spec.tls.extra_hosts.iter();
+        hosts.filter_map(|host| host.parse().ok()).collect()
+    }
+
+    pub fn lifetime(&self) -> Lifetime {
+        self.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR)
+    }
+
+    /// The name says whether the port has TLS, because the SRV records follow from it.
+    fn client_port_name(&self) -> &'static str {
+        match self.spec.clients.mode {
+            crate::crd::ClientMode::Plaintext => "etcd-client",
+            _ => "etcd-client-ssl",
+        }
+    }
+
     /// The name of a pod in DNS.
     pub fn host(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}.{}", self.name, self.host_domain())
@@ -69,5 +115,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
+#[cfg(test)]
+mod chart_tests;
 #[cfg(test)]
 mod tests;

@@ -48,7 +48,7 @@ fn has_labels(object: &impl Resource, labels: &BTreeMap<String, String>) -> bool
 }
 
 /// The owner reference still counts if a user has changed the labels.
-fn is_own(object: &impl Resource, cluster: &Cluster<'_>) -> bool {
+pub fn is_own(object: &impl Resource, cluster: &Cluster<'_>) -> bool {
     let uid = cluster.owner.as_ref().map(|owner| &owner.uid);
     is_managed(object, &cluster.name) || object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)
 }

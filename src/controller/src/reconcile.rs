@@ -11,12 +11,13 @@
 //!
 //! * [`round`] — one round; [`error`] — why it could not be completed;
 //! * [`load`] — reads the objects, and keeps those of the controller up to date;
-//! * [`certificates`] — schedules the checks of the Secrets;
+//! * [`certificates`] — schedules the checks of the Secrets; [`rotation`] — replaces their CA;
 //! * [`status`] — writes the status where it has changed.
 
 mod certificates;
 mod error;
 mod load;
+mod rotation;
 mod round;
 mod status;
 
@@ -31,6 +32,7 @@ use tracing::{debug, info, warn};
 
 use self::certificates::Certificates;
 use self::error::RoundError;
+use self::rotation::Rotation;
 use crate::apply::Defaults;
 use crate::conditions::ClusterCondition;
 use crate::crd::QuorateCluster;
@@ -40,7 +42,7 @@ use crate::members::Network;
 use crate::metrics::Metrics;
 use crate::observe::lost_volumes::MissingNodes;
 use crate::observe::{MemberClients, Resources};
-use crate::ownership::NameConflict;
+use crate::tasks::Unfinished;
 
 /// Between two rounds at least, because one change in Kubernetes often follows another.
 const REQUEUE_MIN: Duration = Duration::from_millis(100);
@@ -84,6 +86,7 @@ enum Requeue {
 struct Objects {
     owner: Option<QuorateCluster>,
     resources: Resources,
+    tasks: Unfinished,
     at: Instant,
 }
 
@@ -98,8 +101,9 @@ pub struct Reconciler {
     objects: Option<Objects>,
     /// When the objects around a StatefulSet were last written.
     applied_at: Option<Instant>,
-    /// One of them that belongs to another application.
-    taken: Option<NameConflict>,
+    /// Why one of them could not be written, or why the volumes can't grow. The members are looked after all the same.
+    obstacle: Option<(&'static str, String)>,
+    rotation: Rotation,
     missing_nodes: MissingNodes,
     conditions: Vec<ClusterCondition>,
     failures: u32,
@@ -115,7 +119,8 @@ impl Reconciler {
             certificates: Certificates::default(),
             objects: None,
             applied_at: None,
-            taken: None,
+            obstacle: None,
+            rotation: Rotation::default(),
             missing_nodes: MissingNodes::default(),
             conditions: Vec::new(),
             failures: 0,
@@ -132,9 +137,7 @@ impl Reconciler {
                 Requeue::Now => Duration::ZERO,
                 Requeue::After(delay) => delay,
                 Requeue::Never => {
-                    self.context
-                        .metrics
-                        .forget([&self.namespace.name, &self.name], &self.conditions);
+                    self.context.metrics.forget([&self.namespace.name, &self.name]);
                     return seen;
                 }
             };
@@ -181,6 +184,7 @@ impl Reconciler {
                 warn!(%namespace, cluster = %name, %error, "could not look after the cluster; trying again");
                 return Requeue::After(delay);
             }
+            RoundError::Waiting(_) => self.conditions = failure.conditions(&self.conditions),
             RoundError::Stalled { reason, message } => {
                 let conditions = failure.conditions(&self.conditions);
                 if self.conditions != conditions {
@@ -193,7 +197,10 @@ impl Reconciler {
             info!(namespace = %self.namespace.name, cluster = %self.name, %error, "could not write the status");
             return Requeue::After(delay);
         }
-        Requeue::After(REQUEUE_STALLED.min(delay.saturating_mul(5)))
+        Requeue::After(match failure {
+            RoundError::Waiting(_) => delay.min(REQUEUE_IDLE),
+            _ => REQUEUE_STALLED.min(delay.saturating_mul(5)),
+        })
     }
 
     /// The StatefulSet that this cluster has, also one that the user created.

@@ -72,7 +72,7 @@ fn level(text: &str) -> Result<Level, &'static str> {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the definition of QuorateCluster as YAML
+    /// Print the definitions of the custom resources as YAML
     Crds,
     /// Print the permissions that the controller needs as YAML
     Rbac,
@@ -82,7 +82,7 @@ enum Command {
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let printed = match arguments.command {
-        Some(Command::Crds) => crd::yaml().map_err(anyhow::Error::from),
+        Some(Command::Crds) => crd::yaml(),
         Some(Command::Rbac) => Ok(rbac::yaml()),
         None => return run(&arguments),
     };
@@ -137,6 +137,7 @@ async fn serve(arguments: &Arguments) -> Result<()> {
         .lease_namespace
         .clone()
         .unwrap_or_else(|| config.default_namespace.clone());
+    let own_namespace = config.default_namespace.clone();
     let client = Client::try_from(config).context("prepare to talk to Kubernetes")?;
     let listener = TcpListener::bind(arguments.listen).await;
     let listener = listener.with_context(|| format!("listen on {}", arguments.listen))?;
@@ -153,6 +154,7 @@ async fn serve(arguments: &Arguments) -> Result<()> {
         defaults: Defaults {
             image: arguments.image.clone(),
             domain: arguments.cluster_domain.clone(),
+            namespace: own_namespace,
         },
         metrics,
         until: election.until(),

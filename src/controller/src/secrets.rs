@@ -8,12 +8,14 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 use kube::api::ObjectMeta;
 use quorate_pki::lifetime::Lifetime;
+use quorate_pki::names::Host;
 use quorate_pki::utc;
 use serde_json::json;
 
-use crate::certificates::{self, CertificateError, ClusterName, ExistingSecret, SecretUpdate, Secrets};
-use crate::crd::TlsMode;
+use crate::certificates::{self, CertificateError, ClusterName, ExistingSecret, SecretUpdate, Secrets, Settings};
+use crate::crd::{ClientMode, OnDelete, Password, TlsMode};
 use crate::kubernetes::{self, ErrorKind, Namespace};
+use crate::layout::Layout;
 use crate::members::Credentials;
 use crate::objects::{Cluster, cert_manager, names};
 use crate::ownership;
@@ -39,6 +41,19 @@ pub struct SecretStatus {
 pub struct SecretNames {
     pub client: String,
     pub members: Vec<String>,
+    pub mode: ClientMode,
+    pub root_password: Option<Password>,
+}
+
+impl SecretNames {
+    pub fn of(layout: &Layout) -> Self {
+        Self {
+            client: layout.client_secret.clone(),
+            members: layout.member_secrets.clone(),
+            mode: layout.client_mode,
+            root_password: layout.root_password.clone(),
+        }
+    }
 }
 
 /// Creates the certificates of a `QuorateCluster` that are missing, and renews those that are due.
@@ -47,36 +62,69 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
         TlsMode::Secrets => {}
         TlsMode::CertManager => {
             if let Some(taken) = ownership::check_issuers(namespace, cluster).await? {
-                return Err(CertificateError::NameTaken(taken).into());
+                return Err(CertificateError::Other(taken.to_string()).into());
             }
             for object in cert_manager::issuers(cluster) {
                 namespace.apply_dynamic(&object).await?;
+            }
+            // cert-manager keeps entries that are not its own.
+            let secret = format!("{}-client", cluster.name);
+            let read = read(namespace, std::slice::from_ref(&secret)).await?;
+            let entries = certificates::Entries::from([(certificates::ENDPOINTS.to_owned(), endpoints.to_owned())]);
+            let lacks = |found: &ExistingSecret| {
+                found
+                    .entries
+                    .get(certificates::ENDPOINTS)
+                    .is_none_or(|old| old != endpoints)
+            };
+            if found(&read, |_| true).get(&secret).is_some_and(lacks) {
+                write(
+                    namespace,
+                    SecretUpdate { secret, entries },
+                    &read,
+                    ObjectMeta::default(),
+                )
+                .await?;
             }
         }
         TlsMode::Operator => {
             let names =
                 ["ca", "peer-ca", "server", "peer", "client"].map(|suffix| format!("{}-{suffix}", cluster.name));
             let read = read(namespace, &names).await?;
-            let cluster_name = ClusterName {
-                cluster: &cluster.name,
-                namespace: &cluster.namespace,
-                domain: cluster.domain,
+            let settings = Settings {
+                extra_hosts: &cluster.extra_hosts(),
+                ..Settings::new(cluster.lifetime(), endpoints)
             };
-            let lifetime = cluster.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR);
-            let now = utc::now();
             let found = found(&read, |secret| ownership::is_managed(secret, &cluster.name));
-            let changes = certificates::own(cluster_name, lifetime, endpoints, &found, now)?;
+            let changes = certificates::own(cluster.cluster_name(), settings, &found, utc::now())?;
+            // The CA lives as long as the data, because clients elsewhere have copies of it.
+            let is_owned = cluster.spec.storage.on_delete == OnDelete::Delete;
+            let owners = Vec::from_iter(cluster.owner.clone().filter(|_| is_owned));
             for change in changes {
                 let metadata = ObjectMeta {
                     labels: Some(names::labels(&cluster.name)),
-                    owner_references: cluster.owner.clone().map(|owner| vec![owner]),
+                    owner_references: Some(owners.clone()),
                     ..ObjectMeta::default()
                 };
                 write(namespace, change, &read, metadata).await?;
             }
+            for (name, _) in read.iter().filter(|(_, secret)| secret.owner_references() != owners) {
+                let patch = json!({ "metadata": { "ownerReferences": owners } });
+                namespace.merge::<Secret>(name, &patch).await?;
+            }
         }
     }
-    Ok(())
+    let tls = &cluster.spec.tls;
+    let lifetime = tls
+        .lifetime
+        .parse::<Lifetime>()
+        .err()
+        .map(|error| format!("tls.lifetime {error}"));
+    let mut hosts = tls.extra_hosts.iter().filter_map(|host| host.parse::<Host>().err());
+    match lifetime.or_else(|| hosts.next().map(|error| format!("tls.extraHosts: {error}"))) {
+        Some(invalid) => Err(CertificateError::Other(invalid).into()),
+        None => Ok(()),
+    }
 }
 
 /// Renews the certificates of a cluster of the chart.
@@ -113,8 +161,22 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
         }
     }
     let client = found.remove(&secrets.client).map(|found| found.entries);
+    let password = match &secrets.root_password {
+        Some(Password { secret, key }) => {
+            let found = self::found(&read(namespace, std::slice::from_ref(secret)).await?, |_| false);
+            let Some(text) = found.get(secret).and_then(|found| found.entries.get(key)) else {
+                let text = format!("the Secret {secret} needs the entry {key} with the password of root");
+                status.fault = Some(CertificateError::Other(text));
+                return Ok(status);
+            };
+            Some(text.trim_end_matches(['\r', '\n']).to_owned())
+        }
+        None => None,
+    };
     status.credentials = client.and_then(|mut entries| {
         Some(Credentials {
+            password,
+            mode: secrets.mode,
             secret: secrets.client.clone(),
             certificate: entries.remove(certificates::CERTIFICATE)?,
             key: entries.remove(certificates::KEY)?,
@@ -124,7 +186,7 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
     Ok(status)
 }
 
-async fn read(namespace: &Namespace, names: &[String]) -> Result<BTreeMap<String, Secret>, kubernetes::Error> {
+pub async fn read(namespace: &Namespace, names: &[String]) -> Result<BTreeMap<String, Secret>, kubernetes::Error> {
     let reads = names.iter().map(|name| async move {
         let secret = namespace.get::<Secret>(name).await?;
         Ok::<_, kubernetes::Error>(secret.map(|secret| (name.clone(), secret)))
@@ -136,7 +198,7 @@ async fn read(namespace: &Namespace, names: &[String]) -> Result<BTreeMap<String
         .collect())
 }
 
-fn found(secrets: &BTreeMap<String, Secret>, is_own: impl Fn(&Secret) -> bool) -> Secrets {
+pub fn found(secrets: &BTreeMap<String, Secret>, is_own: impl Fn(&Secret) -> bool) -> Secrets {
     let of = |secret: &Secret| ExistingSecret {
         entries: secret
             .data
@@ -153,7 +215,7 @@ fn found(secrets: &BTreeMap<String, Secret>, is_own: impl Fn(&Secret) -> bool) -
         .collect()
 }
 
-async fn write(
+pub async fn write(
     namespace: &Namespace,
     change: SecretUpdate,
     read: &BTreeMap<String, Secret>,
@@ -170,7 +232,9 @@ async fn write(
                 name: Some(change.secret),
                 ..metadata
             },
-            type_: Some("kubernetes.io/tls".to_owned()),
+            type_: data
+                .contains_key(certificates::KEY)
+                .then(|| "kubernetes.io/tls".to_owned()),
             data: Some(data),
             ..Secret::default()
         };

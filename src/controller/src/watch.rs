@@ -1,32 +1,40 @@
-//! Finds the clusters, and starts a task for each. Changes in Kubernetes wake the task of their cluster.
+//! Finds the clusters, backups and users, and starts a task for each. Changes in Kubernetes wake the task of their
+//! cluster.
 //!
-//! The watches carry only metadata, and only say where to look. A task reads the objects itself, so a watch that has
-//! missed something costs time, and no more.
+//! The watches carry little more than metadata, and only say where to look. A task reads the objects itself, so a watch
+//! that has missed something costs time, and no more.
 
 use std::collections::HashMap;
-use std::fmt::Debug;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{SelectAll, Stream};
-use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::PartialObjectMeta;
+use kube::api::PartialObjectMeta as Meta;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Resource, ResourceExt as _};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tracing::warn;
 
-use crate::crd::QuorateCluster;
+use crate::crd::{QuorateBackup, QuorateCluster, QuorateRecovery, QuorateRestore, QuorateUser};
+use crate::kubernetes::Object;
 use crate::objects::names;
 use crate::reconcile::{Context, Reconciler};
+use crate::tasks::{self, backup::Backup, user::User};
 
-/// Namespace and name.
-type Key = (String, String);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Cluster,
+    Backup,
+    User,
+}
+
+/// With namespace and name.
+type Key = (Kind, String, String);
 
 type Changes = std::pin::Pin<Box<dyn Stream<Item = Key> + Send>>;
 
@@ -38,10 +46,20 @@ pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future
         all => all.iter().map(|namespace| Some(namespace.as_str())).collect(),
     };
     for scope in scopes {
-        changes.push(follow::<QuorateCluster>(&context, scope, "", own_name));
-        let members = format!("{}={}", names::NAME_LABEL, names::APP);
-        changes.push(follow::<StatefulSet>(&context, scope, &members, own_name));
-        changes.push(follow::<Pod>(&context, scope, &members, set_of));
+        let (context, members) = (&context, format!("{}={}", names::NAME_LABEL, names::APP));
+        changes.extend([
+            follow::<Meta<QuorateCluster>>(context, scope, "", Kind::Cluster, own_name),
+            follow::<Meta<StatefulSet>>(context, scope, &members, Kind::Cluster, own_name),
+            follow::<Meta<Pod>>(context, scope, &members, Kind::Cluster, set_of),
+            follow::<QuorateRestore>(context, scope, "", Kind::Cluster, |task| {
+                Some(task.spec.cluster.clone())
+            }),
+            follow::<QuorateRecovery>(context, scope, "", Kind::Cluster, |task| {
+                Some(task.spec.cluster.clone())
+            }),
+            follow::<Meta<QuorateBackup>>(context, scope, "", Kind::Backup, own_name),
+            follow::<Meta<QuorateUser>>(context, scope, "", Kind::User, own_name),
+        ]);
     }
     let mut tasks = Tasks::new(context);
     let mut stop = pin!(stop);
@@ -54,18 +72,16 @@ pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future
     }
 }
 
-/// The clusters that changed objects belong to.
-fn follow<K>(
+/// The tasks that changed objects belong to.
+fn follow<K: Object + Send + Sync + 'static>(
     context: &Context,
     namespace: Option<&str>,
     labels: &str,
-    cluster: fn(&PartialObjectMeta<K>) -> Option<String>,
-) -> Changes
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
-{
+    kind: Kind,
+    task: fn(&K) -> Option<String>,
+) -> Changes {
     let client = context.client.clone();
-    let api: Api<PartialObjectMeta<K>> = match namespace {
+    let api: Api<K> = match namespace {
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
@@ -80,9 +96,9 @@ where
         let found = match event {
             Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object) | watcher::Event::Delete(object)) => {
                 last_error.clear();
-                cluster(&object)
+                task(&object)
                     .zip(object.namespace())
-                    .map(|(name, namespace)| (namespace, name))
+                    .map(|(name, namespace)| (kind, namespace, name))
             }
             Ok(watcher::Event::Init | watcher::Event::InitDone) => None,
             Err(error) => {
@@ -100,15 +116,12 @@ where
     touched.boxed()
 }
 
-fn own_name<K>(object: &PartialObjectMeta<K>) -> Option<String>
-where
-    K: Resource<DynamicType = ()>,
-{
-    object.metadata.name.clone()
+fn own_name(object: &impl Resource) -> Option<String> {
+    object.meta().name.clone()
 }
 
 /// The StatefulSet that a pod belongs to.
-fn set_of(pod: &PartialObjectMeta<Pod>) -> Option<String> {
+fn set_of(pod: &Meta<Pod>) -> Option<String> {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     owners
         .find(|owner| owner.kind == "StatefulSet")
@@ -140,9 +153,13 @@ impl Tasks {
     }
 
     fn start(&mut self, key: Key) {
-        let reconciler = Reconciler::new(self.context.clone(), &key.0, &key.1);
+        let (context, (kind, namespace, name)) = (self.context.clone(), key.clone());
         let (changes, seen) = watch::channel(0);
-        let task = self.set.spawn(reconciler.run(seen));
+        let task = match kind {
+            Kind::Cluster => self.set.spawn(Reconciler::new(context, &namespace, &name).run(seen)),
+            Kind::Backup => self.set.spawn(tasks::run::<Backup>(context, namespace, name, seen)),
+            Kind::User => self.set.spawn(tasks::run::<User>(context, namespace, name, seen)),
+        };
         self.clusters.insert(key, (task.id(), changes));
     }
 

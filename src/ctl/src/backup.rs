@@ -15,7 +15,7 @@ use quorate_backup::catalog::{Catalog, Range};
 use quorate_backup::encryption::Identities;
 use quorate_backup::replay::Target;
 use quorate_backup::store::Store;
-use quorate_backup::{Moment, format_time, prune, verify};
+use quorate_backup::{Moment, format_time, lineages, prune, verify};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -111,24 +111,34 @@ impl Arguments {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         match self.command {
             Command::Run(arguments) => runtime.block_on(arguments.run(&self.cluster, output)),
-            Command::List(location) => runtime.block_on(list(&location.open()?, is_json, output)),
-            Command::Verify { location, keys } => {
-                verify(&runtime, &location.open()?, &Identities::read(&keys.identity)?, output)
+            Command::List(location) => {
+                runtime.block_on(list(&location.open(&runtime, Target::Latest)?, is_json, output))
             }
+            Command::Verify { location, keys } => verify(
+                &runtime,
+                &location.open(&runtime, Target::Latest)?,
+                &Identities::read(&keys.identity)?,
+                output,
+            ),
             Command::Restore(arguments) => arguments.run(&runtime, output),
             Command::Undo(arguments) => arguments.run(&runtime, &self.cluster, output),
             Command::Prune {
                 location,
                 retention,
                 dry_run,
-            } => runtime.block_on(prune(&location.open()?, retention, dry_run, output)),
+            } => runtime.block_on(prune(
+                &location.open(&runtime, Target::Latest)?,
+                retention,
+                dry_run,
+                output,
+            )),
         }
     }
 }
 
 impl Location {
-    fn open(&self) -> Result<Store> {
-        Store::open(&self.location, false)
+    fn open(&self, runtime: &Runtime, target: Target) -> Result<Store> {
+        runtime.block_on(lineages::open(&self.location, target, &Console::default()))
     }
 }
 

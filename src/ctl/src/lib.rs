@@ -8,7 +8,8 @@
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
 //! * [`atomic_file`] — replaces a file atomically;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
-//! * [`kubernetes`] — Secrets in Kubernetes;
+//! * [`kubernetes`] — Secrets in Kubernetes; [`job`] — the command of the controller's pods;
+//! * [`plugin`] — `kubectl quorate`;
 //! * [`etcdctl`] — the commands of etcd's client; [`key_copier`] — copies keys between clusters;
 //! * [`v2`] — the commands of etcdctl's older half, for the v2 API;
 //! * [`etcdutl`] — the program under that name;
@@ -30,12 +31,14 @@ mod etcdctl;
 mod etcdutl;
 mod help;
 mod import;
+mod job;
 mod key_copier;
 mod kubernetes;
 mod man;
 mod new_member;
 mod offline;
 mod pki;
+mod plugin;
 mod progress;
 mod signals;
 mod snapshot;
@@ -127,6 +130,8 @@ struct Output {
     added: Vec<(MemberId, Vec<String>)>,
     /// Further log messages of `etcdutl`.
     logged: Vec<&'static str>,
+    /// The moment that was backed up or restored.
+    moment: Option<quorate_backup::Moment>,
 }
 
 impl Output {
@@ -167,6 +172,9 @@ pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, e
     let name = words.next().unwrap_or_default();
     let is_named = |wanted: &str| Path::new(&name).file_name().is_some_and(|name| name == wanted);
     let words: Vec<_> = words.collect();
+    if is_named("kubectl-quorate") {
+        return ExitCode::from(plugin::run(&words, out, err));
+    }
     let is_offline = etcdctl::is_offline(&words);
     if is_named("etcdctl") && !is_offline {
         let words: Vec<_> = std::iter::once(name).chain(words).collect();
@@ -199,6 +207,8 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
     let words = etcdctl::command_first(&words);
     let mut output = Output::default();
     let result = match parse(&words) {
+        // Only the controller uses it, so the help and the completions leave it out.
+        _ if words.get(1).is_some_and(|word| word == "job") => job::run(&words[1..], &mut output),
         Ok(line) => line.run(&mut output),
         Err(error) if error.use_stderr() => {
             let text = match error.kind() {

@@ -73,7 +73,7 @@ impl Arguments {
             Command::Renew(arguments) => arguments.run(&self.dir, output),
             Command::RotateCa(arguments) => arguments.run(&self.dir, output),
             Command::Show(arguments) => arguments.run(&self.dir, output),
-            Command::Secrets(arguments) => arguments.run(&self.dir, output),
+            Command::Secrets(arguments) => arguments.run(output),
         }
     }
 }

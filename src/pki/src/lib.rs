@@ -5,7 +5,7 @@
 //! * [`certificate`], [`bundle`] — read and write certificates;
 //! * [`names`], [`lifetime`] — what users may give;
 //! * [`utc`] — times in certificates;
-//! * [`secret`] — the entries of a Kubernetes Secret;
+//! * [`secrets`] — the Kubernetes Secrets of a cluster, for the chart's Job and the controller;
 //! * [`text`] — makes text from certificates safe to print.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -15,7 +15,7 @@ pub mod bundle;
 pub mod certificate;
 pub mod lifetime;
 pub mod names;
-pub mod secret;
+pub mod secrets;
 pub mod text;
 pub mod utc;
 

@@ -20,8 +20,8 @@ use crate::store::flatten;
 
 /// S3 takes 10,000 parts, so a base may have 78 GiB after compression.
 const PART_BYTES: usize = 8 << 20;
-/// A base is also due when the segments since the last one are larger than it, because a restore reads all of them. These
-/// limits keep a busy cluster from spending its time on bases.
+/// A base is also due when the segments since the last one are larger than it, because a restore reads all of them.
+/// These limits keep a busy cluster from spending its time on bases.
 const EARLY_BASE_BYTES_MIN: u64 = 256 << 20;
 const EARLY_BASE_AGE_MIN: Duration = Duration::from_secs(600);
 /// Each attempt reads the whole database, so the pause doubles from here up to the second value.
@@ -53,7 +53,7 @@ impl Writer<'_> {
         }
     }
 
-    fn is_base_due(&self) -> bool {
+    pub(super) fn is_base_due(&self) -> bool {
         let (buffer, stored) = (self.buffer.borrow(), self.stored.borrow());
         // The segments must have all changes since the base, so their stream has to begin first.
         if buffer.revision == 0 {

@@ -33,21 +33,10 @@ pub struct PullSecret {
 }
 
 /// The volumes of the members.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, KubeSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("has(self.className) == has(oldSelf.className) && \
-        (!has(self.className) || self.className == oldSelf.className)")
-        .message("the class of volumes that exist can't change"),
-    // `quantity()` would be shorter, and needs Kubernetes 1.29.
-    validation = Rule::new("int(self.size.substring(0, self.size.size() - 2)) * \
-        (self.size.endsWith('Ti') ? 1048576 : self.size.endsWith('Gi') ? 1024 : 1) >= \
-        int(oldSelf.size.substring(0, oldSelf.size.size() - 2)) * \
-        (oldSelf.size.endsWith('Ti') ? 1048576 : oldSelf.size.endsWith('Gi') ? 1024 : 1)")
-        .message("volumes can't shrink"),
-)]
 pub struct Storage {
-    /// The size of each volume: a whole number of Mi, Gi or Ti.
+    /// The size of each volume: a whole number of Mi, Gi or Ti. Volumes grow if their storage class allows it.
     #[serde(default = "eight_gi")]
     #[schemars(length(max = 12), regex(pattern = r"^[1-9][0-9]*(Mi|Gi|Ti)$"))]
     pub size: String,
@@ -100,6 +89,12 @@ pub enum OnDelete {
         .message("the members would not trust each other while the source of their certificates changes"),
     validation = Rule::new("has(self.secrets) == (self.mode == 'Secrets')")
         .message("mode Secrets needs the names of three Secrets in tls.secrets, and the other modes make their own"),
+    validation = Rule::new("!has(self.issuerRef) || self.mode == 'CertManager'")
+        .message("issuerRef needs mode CertManager"),
+    validation = Rule::new("has(self.issuerRef) == has(oldSelf.issuerRef)")
+        .message("the members would not trust each other while the issuer of their certificates changes"),
+    validation = Rule::new("!has(self.extraHosts) || self.mode != 'Secrets'")
+        .message("with mode Secrets, your own server certificate decides the host names"),
 )]
 pub struct Tls {
     #[serde(default)]
@@ -111,6 +106,16 @@ pub struct Tls {
     #[serde(default = "one_year")]
     #[schemars(length(max = 8), regex(pattern = r"^[1-9][0-9]*[hdy]$"))]
     pub lifetime: String,
+    /// More names and addresses for the server certificate, such as those of a load balancer.
+    #[schemars(
+        length(max = 50),
+        inner(length(max = 253), regex(pattern = r"^(\*\.)?[-_.:A-Za-z0-9]+$"))
+    )]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_hosts: Vec<String>,
+    /// For mode CertManager: your issuer, instead of CAs for this cluster alone. It must fill ca.crt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer_ref: Option<super::IssuerRef>,
 }
 
 impl Default for Tls {
@@ -119,6 +124,8 @@ impl Default for Tls {
             mode: TlsMode::default(),
             secrets: None,
             lifetime: one_year(),
+            extra_hosts: Vec::new(),
+            issuer_ref: None,
         }
     }
 }
@@ -196,11 +203,17 @@ pub struct Server {
     #[x_kube(validation = Rule::new(format!(
         "self.all(flag, !flag.matches('^--({})(=|$)'))", crate::objects::OWN_FLAGS.join("|")
     )).message("the controller sets this flag itself"))]
+    #[x_kube(validation = Rule::new("self.all(flag, !flag.startsWith('--force-new-cluster'))")
+        .message(super::USE_RECOVERY))]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_flags: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, KubeSchema)]
+#[x_kube(
+    validation = Rule::new("self.mode != 'Revision' || self.retention.matches('^[0-9]+$')")
+        .message("mode Revision keeps a number of revisions, which has no unit"),
+)]
 pub struct Compaction {
     pub mode: CompactionMode,
     /// A time such as 1h for Periodic, and a number of revisions for Revision.

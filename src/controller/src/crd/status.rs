@@ -32,6 +32,8 @@ pub struct Status {
     pub client_secret: Option<String>,
     /// The URLs for clients.
     pub endpoints: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bound_volumes: Option<BoundVolumes>,
     pub members: Vec<MemberStatus>,
     pub conditions: Vec<Condition>,
 }
@@ -48,4 +50,15 @@ pub struct MemberStatus {
     pub role: String,
     /// The state that the member reports: Starts, Waits, Damaged, Serves, or Silent if it does not respond.
     pub state: String,
+}
+
+/// The volumes that exist.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BoundVolumes {
+    /// The size of the largest claim. 0 if none is bound.
+    pub mebibytes: i64,
+    #[schemars(length(max = 253))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub class_name: Option<String>,
 }

@@ -59,6 +59,19 @@ fn specifications_that_contradict_themselves_are_refused() {
             "the controller sets this flag itself",
         ),
         (
+            json!({ "server": { "extraFlags": ["--force-new-cluster"] } }),
+            "QuorateRecovery",
+        ),
+        (
+            json!({ "pod": { "env": [{ "name": "ETCD_FORCE_NEW_CLUSTER" }] } }),
+            "QuorateRecovery",
+        ),
+        (json!({ "clients": { "mode": "Password" } }), "rootPassword"),
+        (
+            json!({ "server": { "compaction": { "mode": "Revision", "retention": "1h" } } }),
+            "has no unit",
+        ),
+        (
             json!({ "server": { "extraFlags": ["--require-tls"] } }),
             "the controller sets this flag itself",
         ),
@@ -111,6 +124,42 @@ fn what_exists_cannot_change() {
         change(json!({ "replicas": 5 }), json!({ "replicas": 0, "paused": true })),
         ""
     );
+}
+
+#[test]
+fn a_change_that_the_volumes_have_not_followed_can_be_taken_back() {
+    for (bound, new, is_accepted) in [
+        (
+            json!({ "mebibytes": 8192, "className": "a" }),
+            json!({ "size": "8Gi", "className": "b" }),
+            true,
+        ),
+        (
+            json!({ "mebibytes": 8192, "className": "a" }),
+            json!({ "size": "9Gi", "className": "a" }),
+            true,
+        ),
+        (
+            json!({ "mebibytes": 8192, "className": "a" }),
+            json!({ "size": "7Gi", "className": "b" }),
+            false,
+        ),
+        (
+            json!({ "mebibytes": 8192, "className": "b" }),
+            json!({ "size": "9Gi", "className": "c" }),
+            false,
+        ),
+        (
+            json!({ "mebibytes": 0, "className": "b" }),
+            json!({ "size": "1Gi" }),
+            true,
+        ),
+    ] {
+        let mut old = cluster("kv", json!({ "storage": { "size": "9Gi", "className": "b" } }));
+        old["status"] = json!({ "boundVolumes": bound });
+        let refused = refusal(&cluster("kv", json!({ "storage": new })), Some(&old));
+        assert_eq!(refused.is_none(), is_accepted, "{bound} to {new}: {refused:?}");
+    }
 }
 
 /// Kubernetes refuses a definition whose rules could take too long.

@@ -1,6 +1,6 @@
 //! Connections to real members: the v3 API on the client port, and the metrics port.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::{Request, StatusCode};
@@ -13,8 +13,13 @@ use quorate_types::proto::etcdserverpb::{
 };
 use quorate_types::{ClusterId, MemberId, Url};
 
-use super::{CALL_TIMEOUT, Credentials, Error, Member, MemberList, Network, REPORT_TIMEOUT, Report, ResponseFuture};
+use super::{
+    Account, CALL_TIMEOUT, Credentials, Error, JobResult, Member, MemberList, Network, Obstacle, REPORT_TIMEOUT,
+    Report, ResponseFuture, accounts,
+};
+use crate::crd::ClientMode;
 use crate::facts::{Alarm, ListedMember};
+use crate::objects::jobs::STATUS_PORT;
 
 const CLIENT_PORT: u16 = 2379;
 const METRICS_PORT: u16 = 2381;
@@ -39,9 +44,17 @@ impl Network for TlsNetwork {
             connect_timeout: CALL_TIMEOUT,
             request_timeout: CALL_TIMEOUT,
             addresses: [(host.to_owned(), address)].into(),
-            ..Config::new([format!("https://{host}:{CLIENT_PORT}")])
+            credentials: credentials.password.clone().map_or_else(Default::default, |password| {
+                let user = "root".to_owned();
+                quorate_client::Credentials::Password { user, password }
+            }),
+            ..Config::new([format!("{}://{host}:{CLIENT_PORT}", credentials.mode.scheme())])
         };
-        let client = Client::with_tls(config, tls.clone()).map_err(config_error)?;
+        let client = match credentials.mode {
+            ClientMode::Plaintext => Client::new(config),
+            ClientMode::MutualTls | ClientMode::Password => Client::with_tls(config, tls.clone()),
+        };
+        let client = client.map_err(config_error)?;
         let dialer = Direct {
             tls: Some(tls),
             address: Some(address),
@@ -52,6 +65,28 @@ impl Network for TlsNetwork {
             metrics: Url::parse(&format!("https://{host}:{METRICS_PORT}")).map_err(config_error)?,
         }))
     }
+
+    fn backup(&self, address: IpAddr) -> ResponseFuture<'_, JobResult> {
+        Box::pin(async move {
+            let url = Url::parse(&format!("http://{}", SocketAddr::new(address, STATUS_PORT)));
+            let http = HttpClient::new(Direct::new(None)).with_body_limit(REPORT_BYTES_MAX);
+            fetch(&http, &url.map_err(config_error)?, "/status").await
+        })
+    }
+}
+
+async fn fetch<T: serde::de::DeserializeOwned>(http: &HttpClient, url: &Url, path: &str) -> Result<T, Error> {
+    let request = Request::get(path).body(Default::default());
+    let response = http.send(url, request.map_err(config_error)?, REPORT_TIMEOUT).await;
+    let response = response.map_err(|error| Error::Request(error.to_string()))?;
+    if response.status() != StatusCode::OK {
+        return Err(Error::HttpStatus(response.status()));
+    }
+    serde_json::from_slice(response.body()).map_err(Error::from)
+}
+
+fn request_error(status: quorate_client::Status) -> Error {
+    Error::Request(status.message().to_owned())
 }
 
 fn config_error(error: impl std::fmt::Display) -> Error {
@@ -66,25 +101,13 @@ struct Remote {
 
 impl Remote {
     async fn send<C: Call>(&self, request: C) -> Result<C::Response, Error> {
-        let response = self.client.send(request).await;
-        response.map_err(|status| Error::Request(status.message().to_owned()))
-    }
-
-    async fn fetch(&self) -> Result<Report, Error> {
-        let request = Request::get("/quorate/member").body(Default::default());
-        let request = request.map_err(config_error)?;
-        let response = self.http.send(&self.metrics, request, REPORT_TIMEOUT).await;
-        let response = response.map_err(|error| Error::Request(error.to_string()))?;
-        if response.status() != StatusCode::OK {
-            return Err(Error::HttpStatus(response.status()));
-        }
-        serde_json::from_slice(response.body()).map_err(Error::from)
+        self.client.send(request).await.map_err(request_error)
     }
 }
 
 impl Member for Remote {
     fn report(&self) -> ResponseFuture<'_, Report> {
-        Box::pin(self.fetch())
+        Box::pin(fetch(&self.http, &self.metrics, "/quorate/member"))
     }
 
     fn members(&self, is_confirmed: bool) -> ResponseFuture<'_, MemberList> {
@@ -145,5 +168,13 @@ impl Member for Remote {
             alarm: AlarmType::Corrupt.into(),
         };
         Box::pin(async move { self.send(request).await.map(drop) })
+    }
+
+    fn ensure_user<'a>(&'a self, account: &'a Account) -> ResponseFuture<'a, Option<Obstacle>> {
+        Box::pin(async { accounts::ensure(&self.client, account).await.map_err(request_error) })
+    }
+
+    fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()> {
+        Box::pin(async { accounts::delete(&self.client, name).await.map_err(request_error) })
     }
 }

@@ -1,28 +1,30 @@
 //! The objects that cert-manager needs to create and renew the certificates: two CAs for this cluster alone, because
 //! each certificate of the first one opens all keys, and one certificate for each role.
 
-use kube::api::{DynamicObject, TypeMeta};
+use kube::api::DynamicObject;
 use quorate_pki::Role;
-use quorate_pki::lifetime::Lifetime;
 use quorate_pki::names::PEER;
 use serde_json::{Value, json};
 
-use super::Cluster;
+use super::{Cluster, names};
 use crate::certificates::hosts;
 
 /// In the order in which they must exist.
 pub fn issuers(cluster: &Cluster<'_>) -> Vec<DynamicObject> {
     let name = &cluster.name;
     let issuer = |suffix: &str, spec: Value| object(cluster, "Issuer", suffix, spec);
-    let mut objects = vec![issuer("self-signed", json!({ "selfSigned": {} }))];
-    for ca in ["ca", "peer-ca"] {
+    let has_own_cas = cluster.spec.tls.issuer_ref.is_none();
+    let mut objects = Vec::from_iter(has_own_cas.then(|| issuer("self-signed", json!({ "selfSigned": {} }))));
+    for ca in ["ca", "peer-ca"].into_iter().filter(|_| has_own_cas) {
         let secret = format!("{name}-{ca}");
         let of_ca = json!({
             "isCA": true,
             "commonName": secret,
             "secretName": secret,
             "duration": "87600h",
-            "privateKey": { "algorithm": "ECDSA", "size": 256 },
+            "secretTemplate": { "labels": names::selector(name) },
+            // A CA with another key would not vouch for the certificates in use.
+            "privateKey": { "algorithm": "ECDSA", "size": 256, "rotationPolicy": "Never" },
             "issuerRef": { "name": format!("{name}-self-signed"), "kind": "Issuer" },
         });
         objects.push(object(cluster, "Certificate", ca, of_ca));
@@ -45,7 +47,7 @@ pub fn issuers(cluster: &Cluster<'_>) -> Vec<DynamicObject> {
 
 fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &str, ca: &str) -> Value {
     let name = &cluster.name;
-    let hours = cluster.spec.tls.lifetime.parse().unwrap_or(Lifetime::YEAR).0.as_hours();
+    let hours = cluster.lifetime().0.as_hours();
     let usages = match role {
         Role::Client => json!(["client auth"]),
         Role::Server | Role::Peer => json!(["server auth", "client auth"]),
@@ -55,10 +57,14 @@ fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &st
         "secretName": format!("{name}-{suffix}"),
         "duration": format!("{hours}h"),
         "privateKey": { "algorithm": "ECDSA", "size": 256 },
+        "secretTemplate": { "labels": names::selector(name) },
         "usages": usages,
         "issuerRef": { "name": format!("{name}-{ca}"), "kind": "Issuer" },
     });
-    let (names, addresses) = hosts::split(hosts::of(role, name, &cluster.namespace, cluster.domain));
+    if let Some(issuer) = &cluster.spec.tls.issuer_ref {
+        spec["issuerRef"] = json!(issuer);
+    }
+    let (names, addresses) = hosts::split(hosts::of(role, cluster.cluster_name(), &cluster.extra_hosts()));
     if !names.is_empty() {
         spec["dnsNames"] = names.into();
     }
@@ -69,12 +75,5 @@ fn certificate(cluster: &Cluster<'_>, role: Role, suffix: &str, common_name: &st
 }
 
 fn object(cluster: &Cluster<'_>, kind: &str, suffix: &str, spec: Value) -> DynamicObject {
-    DynamicObject {
-        types: Some(TypeMeta {
-            api_version: "cert-manager.io/v1".to_owned(),
-            kind: kind.to_owned(),
-        }),
-        metadata: cluster.meta(format!("{}-{suffix}", cluster.name)),
-        data: json!({ "spec": spec }),
-    }
+    cluster.dynamic("cert-manager.io/v1", kind, format!("{}-{suffix}", cluster.name), spec)
 }

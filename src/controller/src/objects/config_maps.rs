@@ -8,11 +8,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_types::ClusterId;
 
 use super::{Cluster, names};
+use crate::crd::Bootstrap;
 use crate::facts::Ordinal;
 use crate::layout::Layout;
 
 pub const INITIAL_CLUSTER: &str = "ETCD_INITIAL_CLUSTER";
 pub const EXPECTED_CLUSTER: &str = "ETCD_EXPECT_CLUSTER_ID";
+pub const RESTORED_CLUSTER: &str = "ETCD_RESTORED_CLUSTER_ID";
+pub const SUPERSEDED_LINEAGES: &str = "ETCD_SUPERSEDED_LINEAGES";
+pub const FORCED_MEMBER: &str = "ETCD_FORCE_NEW_CLUSTER_MEMBER";
+
+/// Pods that expect this id found nothing, and wait until the binding names another one.
+const NO_CLUSTER: &str = "ffffffffffffffff";
 
 /// A member without data queries the pods below this ordinal. Those that don't exist do no harm, and the list never
 /// changes.
@@ -23,9 +30,13 @@ pub fn founders(cluster: &Cluster<'_>, founders: u32) -> ConfigMap {
     let (name, domain) = (&cluster.name, cluster.host_domain());
     let url = |ordinal| format!("{name}-{ordinal}=https://{name}-{ordinal}.{domain}:2380");
     let list = (0..founders).map(url).collect::<Vec<_>>().join(",");
+    let mut data = BTreeMap::from([(INITIAL_CLUSTER.to_owned(), list)]);
+    if cluster.spec.bootstrap == Bootstrap::Restore {
+        data.insert(EXPECTED_CLUSTER.to_owned(), NO_CLUSTER.to_owned());
+    }
     ConfigMap {
         metadata: cluster.meta(names::founders_map(name)),
-        data: Some([(INITIAL_CLUSTER.to_owned(), list)].into()),
+        data: Some(data),
         ..ConfigMap::default()
     }
 }

@@ -4,7 +4,7 @@
 use quorate_pki::names::PEER;
 
 use super::Cluster;
-use crate::crd::CompactionMode;
+use crate::crd::{ClientMode, CompactionMode};
 
 /// How long a member that is deleted goes on serving while the others would lose their quorum without it.
 pub const STOP_WAIT_SECS: i64 = 100;
@@ -38,16 +38,29 @@ pub const OWN_FLAGS: &[&str] = &[
     "auto-compaction-retention",
     "expect-cluster-id",
     "config-file",
+    "require-auth",
+    "root-password-file",
+    "restored-cluster-id",
+    "superseded-lineages",
 ];
+
+/// Users may override these. Service meshes and source NAT change the address that a peer connects from, and the peer
+/// port accepts only one common name anyway.
+const DEFAULT_FLAGS: [&str; 2] = ["--auto-disarm-nospace", "--peer-skip-client-san-verification"];
+
+fn name_of(flag: &str) -> &str {
+    flag.split_once('=').map_or(flag, |(name, _)| name)
+}
 
 pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
     let Cluster { name, namespace, .. } = cluster;
     let domain = cluster.host_domain();
+    let (clients, scheme) = (&cluster.spec.clients, cluster.spec.clients.mode.scheme());
     let mut arguments = vec![
         "--name=$(POD_NAME)".to_owned(),
         "--data-dir=/var/lib/quorate".to_owned(),
-        "--listen-client-urls=https://0.0.0.0:2379".to_owned(),
-        format!("--advertise-client-urls=https://$(POD_NAME).{domain}:2379"),
+        format!("--listen-client-urls={scheme}://0.0.0.0:2379"),
+        format!("--advertise-client-urls={scheme}://$(POD_NAME).{domain}:2379"),
         "--listen-peer-urls=https://0.0.0.0:2380".to_owned(),
         format!("--initial-advertise-peer-urls=https://$(POD_NAME).{domain}:2380"),
         "--listen-metrics-urls=https://0.0.0.0:2381".to_owned(),
@@ -66,7 +79,21 @@ pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
         format!("--peer-cert-allowed-cn={PEER}"),
         format!("--stop-wait={STOP_WAIT_SECS}s"),
     ];
+    let left_out: &[&str] = match clients.mode {
+        ClientMode::MutualTls => &[],
+        ClientMode::Password => &["--trusted-ca-file", "--client-cert-auth"],
+        ClientMode::Plaintext => &["--trusted-ca-file", "--client-cert-auth", "--require-tls"],
+    };
+    arguments.retain(|flag| !left_out.contains(&name_of(flag)));
+    if clients.require_auth || clients.root_password.is_some() {
+        arguments.push("--require-auth".to_owned());
+    }
+    if clients.root_password.is_some() {
+        arguments.push("--root-password-file=/etc/quorate/root/password".to_owned());
+    }
     let server = &cluster.spec.server;
+    let is_open = |default: &&&str| !server.extra_flags.iter().any(|flag| name_of(flag) == **default);
+    arguments.extend(DEFAULT_FLAGS.iter().filter(is_open).map(|flag| (*flag).to_owned()));
     if let Some(quota) = server.quota.as_deref().and_then(mebibytes) {
         arguments.push(format!("--quota-backend-bytes={}", quota << 20));
     }
@@ -83,7 +110,7 @@ pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
 }
 
 /// Kubernetes replaces `$(NAME)` in arguments, and turns `$$` into `$`.
-fn escaped(flag: &str) -> String {
+pub(super) fn escaped(flag: &str) -> String {
     flag.replace('$', "$$")
 }
 

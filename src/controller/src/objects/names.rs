@@ -11,6 +11,8 @@ pub const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 pub const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub const APP: &str = "quorate";
+/// The name label of the pods of backups and restores.
+pub const JOB_APP: &str = "quorate-job";
 
 /// On the StatefulSet: how many pods found the cluster. Only StatefulSets with this annotation are managed.
 pub const FOUNDERS: &str = "quorate.io/founders";
@@ -32,6 +34,24 @@ pub const GENERATION: &str = "quorate.io/generation";
 pub const PEAK_REPLICAS: &str = "quorate.io/peak-replicas";
 /// On the StatefulSet of the chart: `true` if the user provides the Secrets, so that the controller only reads them.
 pub const USER_SECRETS: &str = "quorate.io/user-secrets";
+/// On the StatefulSet: `Restore` if pods without data wait for a `QuorateRestore`.
+pub const BOOTSTRAP: &str = "quorate.io/bootstrap";
+/// On the StatefulSet or the `QuorateCluster`: each new text requests a rotation of the CA.
+pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
+/// Beside it: how long clients get to load each step, such as `10m`.
+pub const ROTATE_CA_PAUSE: &str = "quorate.io/rotate-ca-pause";
+/// On the StatefulSet of a `QuorateCluster`: the image for a specification that names none.
+pub const FALLBACK_IMAGE: &str = "quorate.io/fallback-image";
+/// On the StatefulSet of the chart: the size that the volumes should have, in bytes.
+pub const VOLUME_BYTES: &str = "quorate.io/volume-bytes";
+/// On the StatefulSet of the chart: the value `replicaCount`, and the revision of the release that has rendered it.
+pub const REPLICA_COUNT: &str = "quorate.io/replica-count";
+pub const RELEASE_REVISION: &str = "quorate.io/release-revision";
+/// On the StatefulSet of the chart: the highest revision, and the last `replicaCount` and `replicas` that the
+/// controller has seen.
+pub const OBSERVED: &str = "quorate.io/observed";
+/// On the StatefulSet of the chart: it has rendered `OnDelete` only because an older controller had set that.
+pub const INHERITED_STRATEGY: &str = "quorate.io/inherited-strategy";
 /// On a claim: the history from which the controller removes its member.
 pub const LEAVES: &str = "quorate.io/leaves";
 /// On the Secrets of cert-manager: the Certificate that they were issued for.

@@ -12,11 +12,11 @@ pub fn liveness() -> Probe {
     }
 }
 
-/// Excludes the linearizable read, because a lost quorum is not the fault of this member.
+/// Includes a linearizable read, so that a member that is cut off from its quorum gets no clients.
 pub fn readiness() -> Probe {
     Probe {
         period_seconds: Some(2),
-        ..probe("/readyz?exclude=linearizable_read")
+        ..probe("/readyz")
     }
 }
 

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Cluster, names};
+use crate::crd::ServiceType;
 
 /// For the members. It also has the SRV records that etcd's clients and members look for.
 pub fn headless(cluster: &Cluster<'_>) -> Service {
@@ -14,7 +15,10 @@ pub fn headless(cluster: &Cluster<'_>) -> Service {
             // Members must find each other before they are ready.
             publish_not_ready_addresses: Some(true),
             selector: Some(names::selector(&cluster.name)),
-            ports: Some(vec![port("etcd-client-ssl", 2379), port("etcd-server-ssl", 2380)]),
+            ports: Some(vec![
+                port(cluster.client_port_name(), 2379),
+                port("etcd-server-ssl", 2380),
+            ]),
             ..ServiceSpec::default()
         }),
         status: None,
@@ -23,11 +27,20 @@ pub fn headless(cluster: &Cluster<'_>) -> Service {
 
 /// For clients that know one address only.
 pub fn for_clients(cluster: &Cluster<'_>) -> Service {
+    let options = &cluster.spec.service;
+    let mut metadata = cluster.meta(format!("{}-client", cluster.name));
+    metadata.annotations = Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty());
+    let kind = match options.kind {
+        ServiceType::ClusterIp => "ClusterIP",
+        ServiceType::NodePort => "NodePort",
+        ServiceType::LoadBalancer => "LoadBalancer",
+    };
     Service {
-        metadata: cluster.meta(format!("{}-client", cluster.name)),
+        metadata,
         spec: Some(ServiceSpec {
+            type_: Some(kind.to_owned()),
             selector: Some(names::selector(&cluster.name)),
-            ports: Some(vec![port("etcd-client-ssl", 2379)]),
+            ports: Some(vec![port(cluster.client_port_name(), 2379)]),
             ..ServiceSpec::default()
         }),
         status: None,

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
-    Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource,
+    Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource, KeyToPath,
     LocalObjectReference, ObjectFieldSelector, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSecurityContext,
-    PodSpec, PodTemplateSpec, ResourceRequirements, SeccompProfile, SecretVolumeSource, SecurityContext, Volume,
-    VolumeMount, VolumeResourceRequirements,
+    PodSpec, PodTemplateSpec, ResourceRequirements, SeccompProfile, SecretKeySelector, SecretVolumeSource,
+    SecurityContext, Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::{Cluster, affinity, flags, names, probes};
-use crate::crd::TlsMode;
+use super::{Cluster, affinity, flags, jobs, names, probes};
+use crate::crd::{Bootstrap, ClientMode, TlsMode};
 
 /// The user and group of the members.
 const USER: i64 = 65532;
@@ -26,6 +26,8 @@ pub struct LiveFields {
     pub founders: u32,
     pub peak_replicas: u32,
     pub image: String,
+    /// See [`names::FALLBACK_IMAGE`].
+    pub fallback_image: String,
     /// Those of the StatefulSet that exists, because they can't change. `None` for a new one.
     pub claims: Option<Vec<PersistentVolumeClaim>>,
     pub generation: i64,
@@ -37,6 +39,7 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
         founders,
         peak_replicas,
         image,
+        fallback_image,
         claims,
         generation,
     } = live;
@@ -46,8 +49,13 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
         (names::CLIENT_SECRET, secret(cluster, "client")),
         (names::PEAK_REPLICAS, peak_replicas.to_string()),
         (names::GENERATION, generation.to_string()),
+        (names::FALLBACK_IMAGE, fallback_image),
     ];
-    metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).into());
+    let bootstrap = (cluster.spec.bootstrap == Bootstrap::Restore).then(|| (names::BOOTSTRAP, "Restore".to_owned()));
+    let annotations = annotations.into_iter().chain(bootstrap);
+    metadata.annotations = Some(annotations.map(|(key, value)| (key.to_owned(), value)).collect());
+    let options = &cluster.spec.pod;
+    let labels = options.labels.clone().into_iter().chain(names::selector(&cluster.name));
     StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {
@@ -63,7 +71,8 @@ pub fn statefulset(cluster: &Cluster<'_>, live: LiveFields) -> StatefulSet {
             selector: names::label_selector(&cluster.name),
             template: PodTemplateSpec {
                 metadata: Some(ObjectMeta {
-                    labels: Some(names::selector(&cluster.name)),
+                    labels: Some(labels.collect()),
+                    annotations: Some(options.annotations.clone()).filter(|annotations| !annotations.is_empty()),
                     ..ObjectMeta::default()
                 }),
                 spec: Some(pod(cluster, image)),
@@ -93,15 +102,23 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
     let pull_secrets = spec.image_pull_secrets.iter().map(|secret| LocalObjectReference {
         name: secret.name.clone(),
     });
+    let id = (!spec.pod.platform_ids).then_some(USER);
+    let mut volumes: Vec<_> = ["server", "peer", "client"]
+        .map(|role| secret_volume(role, secret(cluster, role), None))
+        .into();
+    let password = spec.clients.root_password.as_ref();
+    volumes
+        .extend(password.map(|password| secret_volume("root-password", password.secret.clone(), Some(&password.key))));
+    volumes.extend(spec.pod.volumes.iter().cloned());
     PodSpec {
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
         termination_grace_period_seconds: Some(flags::STOP_WAIT_SECS + 20),
         security_context: Some(PodSecurityContext {
             run_as_non_root: Some(true),
-            run_as_user: Some(USER),
-            run_as_group: Some(USER),
-            fs_group: Some(USER),
+            run_as_user: id,
+            run_as_group: id,
+            fs_group: id,
             fs_group_change_policy: Some("OnRootMismatch".to_owned()),
             seccomp_profile: Some(SeccompProfile {
                 type_: "RuntimeDefault".to_owned(),
@@ -116,7 +133,7 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
         affinity: affinity::affinity(cluster),
         topology_spread_constraints: affinity::constraints(cluster),
         containers: vec![container(cluster, image)],
-        volumes: Some(["server", "peer"].map(|role| certificates(cluster, role)).into()),
+        volumes: Some(volumes),
         ..PodSpec::default()
     }
 }
@@ -125,11 +142,18 @@ fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
-fn certificates(cluster: &Cluster<'_>, role: &str) -> Volume {
+/// `password_key`: the only entry to mount.
+fn secret_volume(name: &str, secret: String, password_key: Option<&str>) -> Volume {
+    let item = |key: &str| KeyToPath {
+        key: key.to_owned(),
+        path: "password".to_owned(),
+        mode: None,
+    };
     Volume {
-        name: role.to_owned(),
+        name: name.to_owned(),
         secret: Some(SecretVolumeSource {
-            secret_name: Some(secret(cluster, role)),
+            secret_name: Some(secret),
+            items: password_key.map(|key| vec![item(key)]),
             default_mode: Some(0o440),
             ..SecretVolumeSource::default()
         }),
@@ -149,6 +173,11 @@ fn container(cluster: &Cluster<'_>, image: String) -> Container {
         read_only: (name != "data").then_some(true),
         ..VolumeMount::default()
     };
+    let mut mounts = vec![mount("data", "/var/lib/quorate")];
+    mounts.extend(["server", "peer", "client"].map(|role| mount(role, &format!("/etc/quorate/{role}"))));
+    let password = cluster.spec.clients.root_password.as_ref();
+    mounts.extend(password.map(|_| mount("root-password", "/etc/quorate/root")));
+    mounts.extend(cluster.spec.pod.volume_mounts.iter().cloned());
     Container {
         name: names::APP.to_owned(),
         image: Some(image),
@@ -162,28 +191,60 @@ fn container(cluster: &Cluster<'_>, image: String) -> Container {
             }),
             ..SecurityContext::default()
         }),
-        env: Some(vec![pod_name()]),
-        // Only members without data read these. The second one counts more.
+        env: Some(environment(cluster)),
+        // They tell a member which cluster it belongs to. The second one counts more.
         env_from: Some(vec![
             variables(names::founders_map(&cluster.name), None),
             variables(names::binding_map(&cluster.name), Some(true)),
         ]),
         args: Some(flags::arguments(cluster)),
         ports: Some(vec![
-            port("etcd-client-ssl", 2379),
+            port(cluster.client_port_name(), 2379),
             port("etcd-server-ssl", 2380),
             port("metrics", 2381),
         ]),
         liveness_probe: Some(probes::liveness()),
         readiness_probe: Some(probes::readiness()),
         resources: Some(cluster.spec.resources.clone().unwrap_or_else(resources)),
-        volume_mounts: Some(vec![
-            mount("data", "/var/lib/quorate"),
-            mount("server", "/etc/quorate/server"),
-            mount("peer", "/etc/quorate/peer"),
-        ]),
+        volume_mounts: Some(mounts),
         ..Container::default()
     }
+}
+
+/// With the defaults of `quoratectl`, so that `kubectl exec` needs no flags.
+fn environment(cluster: &Cluster<'_>) -> Vec<EnvVar> {
+    let clients = &cluster.spec.clients;
+    let text = |name: &str, value: String| EnvVar {
+        name: name.to_owned(),
+        value: Some(value),
+        value_from: None,
+    };
+    let endpoint = format!("{}://$(POD_NAME).{}:2379", clients.mode.scheme(), cluster.host_domain());
+    let mut variables = vec![pod_name(), text("QUORATECTL_DEFAULT_ENDPOINTS", endpoint)];
+    let files = jobs::client_files(clients.mode).iter();
+    variables.extend(files.map(|(name, file)| text(name, format!("/etc/quorate/client/{file}"))));
+    if let Some(password) = clients
+        .root_password
+        .as_ref()
+        .filter(|_| clients.mode != ClientMode::MutualTls)
+    {
+        let secret_key_ref = Some(SecretKeySelector {
+            name: password.secret.clone(),
+            key: password.key.clone(),
+            optional: None,
+        });
+        variables.push(text("QUORATECTL_DEFAULT_USER", "root".to_owned()));
+        variables.push(EnvVar {
+            name: "QUORATECTL_DEFAULT_PASSWORD".to_owned(),
+            value: None,
+            value_from: Some(EnvVarSource {
+                secret_key_ref,
+                ..EnvVarSource::default()
+            }),
+        });
+    }
+    variables.extend(cluster.spec.pod.env.iter().cloned());
+    variables
 }
 
 fn pod_name() -> EnvVar {

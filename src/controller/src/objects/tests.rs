@@ -1,14 +1,11 @@
-use std::process::Command;
-
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::api::DynamicObject;
-use quorate_kit::tools::{self, require};
 use serde_json::{Value, json};
 
 use super::statefulset::{LiveFields, statefulset};
 use super::*;
 
-fn cluster(spec: Value) -> QuorateCluster {
+pub(super) fn cluster(spec: Value) -> QuorateCluster {
     let object = json!({
         "apiVersion": "quorate.io/v1alpha1",
         "kind": "QuorateCluster",
@@ -18,12 +15,13 @@ fn cluster(spec: Value) -> QuorateCluster {
     serde_json::from_value(object).unwrap()
 }
 
-fn live(replicas: u32) -> LiveFields {
+pub(super) fn live(replicas: u32) -> LiveFields {
     LiveFields {
         replicas,
         founders: 3,
         peak_replicas: replicas,
         image: concat!("quorate:", env!("CARGO_PKG_VERSION")).to_owned(),
+        fallback_image: String::new(),
         claims: None,
         generation: 1,
     }
@@ -103,70 +101,6 @@ fn objects_are_deleted_with_their_cluster() {
         other,
         "an issuer of itself, two CAs with an issuer each, three certificates"
     );
-}
-
-/// All objects that the chart creates with its defaults. `None` without Helm; `tests/run` installs it.
-fn chart() -> Option<Vec<Value>> {
-    let helm = require(tools::HELM)?;
-    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../../charts/quorate");
-    let output = Command::new(helm)
-        .args(["template", "kv", "--namespace=prod", chart])
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8(output.stdout).unwrap();
-    let documents = text.split("\n---").filter(|document| document.contains("kind:"));
-    Some(
-        documents
-            .map(|document| serde_saphyr::from_str(document.trim_start_matches("---")).unwrap())
-            .collect(),
-    )
-}
-
-fn find(objects: &[Value], kind: &str, name: &str) -> Value {
-    let is_it = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == name;
-    let found = objects.iter().find(is_it);
-    found
-        .unwrap_or_else(|| panic!("the chart has no {kind} {name}"))
-        .clone()
-}
-
-/// Leaves out what must differ: who manages the object, and what only the controller needs.
-fn comparable(mut object: Value) -> Value {
-    let meta = object["metadata"].as_object_mut().unwrap();
-    meta.remove("ownerReferences");
-    meta.remove("namespace");
-    meta["labels"].as_object_mut().unwrap().remove(names::MANAGED_BY_LABEL);
-    if let Some(annotations) = meta.get_mut("annotations").and_then(Value::as_object_mut) {
-        annotations.remove(names::GENERATION);
-        annotations.remove(names::PEAK_REPLICAS);
-    }
-    object
-}
-
-#[test]
-fn objects_have_the_shape_of_the_chart() {
-    let Some(chart) = chart() else { return };
-    let owner = cluster(json!({}));
-    let cluster = Cluster::new(&owner, "cluster.local");
-    let meta = cluster.meta("kv".to_owned());
-    let mut set = json!(statefulset(&cluster, live(3)));
-    // In the chart, the controller sets this when it takes the StatefulSet over.
-    set["spec"].as_object_mut().unwrap().remove("updateStrategy");
-    for (kind, name, own) in [
-        ("StatefulSet", "kv", set),
-        ("Service", "kv", json!(services::headless(&cluster))),
-        ("Service", "kv-client", json!(services::for_clients(&cluster))),
-        ("ConfigMap", "kv-founders", json!(config_maps::founders(&cluster, 3))),
-        (
-            "PodDisruptionBudget",
-            "kv",
-            json!(disruption_budget::budget("kv", meta, 2)),
-        ),
-    ] {
-        let theirs = comparable(find(&chart, kind, name));
-        assert_eq!(comparable(own), theirs, "{kind} {name}");
-    }
 }
 
 #[test]

@@ -251,7 +251,21 @@ fn is_current(resources: &Resources, pod: &PodObject) -> bool {
     };
     let is_seen = status.observed_generation >= resources.set.metadata.generation;
     let own = pod.labels().get("controller-revision-hash");
-    !is_seen || own.is_none() || own == status.update_revision.as_ref()
+    // A rolling update would create a pod below its partition from the old template again.
+    let strategy = resources
+        .set
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.update_strategy.as_ref());
+    let rolling = strategy.filter(|strategy| strategy.type_.as_deref() == Some("RollingUpdate"));
+    let partition = rolling.map(|strategy| {
+        strategy
+            .rolling_update
+            .as_ref()
+            .map(|update| update.partition.unwrap_or(0))
+    });
+    let is_held = partition.is_some_and(|partition| partition != Some(0));
+    !is_seen || is_held || own.is_none() || own == status.update_revision.as_ref()
 }
 
 fn member_container(pod: &PodObject) -> Option<&ContainerStatus> {

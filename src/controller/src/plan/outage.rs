@@ -62,8 +62,8 @@ fn members_missing(world: &World, voters: usize, problems: &[Problem]) -> String
 
 fn all_lost(world: &World, lost: &[Ordinal]) -> String {
     format!(
-        "the data of all members ({}) are lost or corrupt. Restore a snapshot, or start again with an empty cluster: \
-         see 'Lost majority' {MANUAL}",
+        "the data of all members ({}) are lost or corrupt. Restore a backup with a QuorateRestore, or start again \
+         with an empty cluster: see 'Lost quorum' {MANUAL}",
         world.pod_names(lost)
     )
 }
@@ -81,9 +81,10 @@ fn majority_lost(world: &World, lost: &[Ordinal], left: &[Ordinal], is_known: bo
     };
     format!(
         "the volumes of {} are empty, corrupt or lost. {conclusion} the majority is lost, and the quorum can't return \
-         by itself. Data may be left on {}. Restart one survivor with --force-new-cluster, or restore a snapshot: see \
-         'Lost majority' {MANUAL}",
+         by itself. Data may be left on {}. Run 'kubectl quorate recover {}' or create a QuorateRecovery: see \
+         'Lost quorum' {MANUAL}",
         world.pod_names(lost),
-        survivors.join(", ")
+        survivors.join(", "),
+        world.name
     )
 }

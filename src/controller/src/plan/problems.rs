@@ -14,7 +14,7 @@ pub(super) fn summary(problems: &[Problem]) -> String {
     texts.join("; ")
 }
 
-pub(super) const MANUAL: &str = "in the README of the chart quorate";
+pub(super) const MANUAL: &str = "in docs/runbook.md";
 
 pub(super) fn split_brain(world: &World, groups: &[Vec<Ordinal>]) -> String {
     let groups: Vec<_> = groups
@@ -45,8 +45,9 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
         Alarm::NoSpace(member) => Some(Problem {
             reason: "NoSpace",
             text: format!(
-                "member {member} has reached its quota, so the cluster accepts no more data: delete keys, compact, \
-                 defragment, and disarm the alarm with 'etcdctl alarm disarm'"
+                "member {member} has reached its quota, so the cluster accepts no more data: raise the quota, or \
+                 delete keys and compact. The members disarm the alarm when a tenth is free; \
+                 'etcdctl alarm disarm' does so at once"
             ),
         }),
         Alarm::Corrupt(_) => None,
@@ -115,6 +116,10 @@ fn problem(cluster: Option<&Cluster<'_>>, ordinal: Ordinal, slot: &Slot) -> Opti
                             a snapshot of it if you need them, then delete the pod and its claim";
                 Some(("NotAMember", text.to_owned()))
             }
+            Some((cluster, member)) if cluster.leader.is_some() && !cluster.votes(member) => Some((
+                "CatchesUp",
+                "does not follow the leader. If this lasts, check the network between the members".to_owned(),
+            )),
             Some((_, member)) if member.is_learner => Some(("CatchesUp", "is a learner that catches up".to_owned())),
             Some((cluster, member)) if !cluster.is_steady(member) => {
                 Some(("CatchesUp", "has not caught up with the leader".to_owned()))
@@ -141,6 +146,8 @@ fn describe_fault(cluster: &Cluster<'_>, member: &Member, data_fault: DataFault)
         "it is repaired once the other voters are a quorum without it".to_owned()
     } else if is_recorded || world.records.repairs.len() < usize::try_from(world.repairs_max).unwrap_or(usize::MAX) {
         "the controller repairs it".to_owned()
+    } else if world.repairs_max == 0 {
+        "repairs are disabled: set repair.enabled to true".to_owned()
     } else {
         format!(
             "the controller has repaired {} members within the last hour and goes on later. Look for a common cause, such \

@@ -17,15 +17,15 @@ fn wake(world: &World) -> Option<Action> {
         .flatten()
 }
 
-/// Under `OnDelete`, a pod that can't start from an old template would never see the one that fixes it. It runs no
-/// process, so no member is lost with it.
+/// A pod that can't start from an old template would never see the one that fixes it, because a rolling update waits
+/// for ready pods. It runs no process, so no member is lost with it.
 fn replace_stuck(world: &World) -> Option<Action> {
-    let is_stuck = |pod: &Pod| !pod.is_current && pod.is_down();
+    let is_stuck = |pod: &Pod| !pod.is_current && pod.is_down() && (world.rolls_out || pod.is_stuck);
     let mut pods = world
         .slots
         .iter()
         .filter_map(|(ordinal, slot)| Some((*ordinal, slot.pod.as_ref()?)));
-    let (ordinal, pod) = pods.find(|(_, pod)| world.rolls_out && is_stuck(pod))?;
+    let (ordinal, pod) = pods.find(|(_, pod)| is_stuck(pod))?;
     Some(Action::DeletePod {
         ordinal,
         uid: pod.uid.clone(),

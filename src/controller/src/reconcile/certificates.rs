@@ -10,7 +10,7 @@ use super::{Context, RoundError};
 use crate::apply;
 use crate::certificates::CertificateError;
 use crate::conditions::{CERTIFICATES, ClusterCondition};
-use crate::crd::QuorateCluster;
+use crate::crd::{QuorateCluster, TlsMode};
 use crate::kubernetes::Namespace;
 use crate::layout::Layout;
 use crate::objects::{Cluster, statefulset};
@@ -28,7 +28,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// `is_reachable`: a member has responded in the last round.
+    /// `is_reachable`: a member has responded in the last round, and no pod may be waiting for a Secret.
     pub fn is_due(&self, generation: Option<i64>, is_reachable: bool) -> bool {
         let interval = match is_reachable && self.fault.is_none() {
             true => INTERVAL,
@@ -67,10 +67,17 @@ impl Certificates {
                 members: ["server", "peer"]
                     .map(|role| statefulset::secret(&cluster, role))
                     .into(),
+                mode: owner.spec.clients.mode,
+                root_password: owner.spec.clients.root_password.clone(),
             };
             self.fault = secrets::check(namespace, &used).await?.fault;
         }
         match &self.fault {
+            Some(CertificateError::Missing(secret)) if !has_members && owner.spec.tls.mode == TlsMode::CertManager => {
+                Err(RoundError::Waiting(format!(
+                    "waits until cert-manager has issued the Secret {secret}"
+                )))
+            }
             // The members go on with the certificates that they have.
             Some(fault) if !has_members => Err(RoundError::Stalled {
                 reason: "CertificateMissing",
@@ -99,16 +106,16 @@ impl Certificates {
         layout: &Layout,
         generation: Option<i64>,
     ) -> Result<SecretStatus, RoundError> {
-        let used = SecretNames {
-            client: layout.client_secret.clone(),
-            members: layout.member_secrets.clone(),
-        };
-        let mut status = secrets::check(namespace, &used).await?;
+        let mut status = secrets::check(namespace, &SecretNames::of(layout)).await?;
         self.fault = self.fault.take().or(status.fault.take());
         self.expires = status.expires;
         self.checked_at = Some(Instant::now());
         self.generation = generation;
         Ok(status)
+    }
+
+    pub fn fault(&self) -> Option<&CertificateError> {
+        self.fault.as_ref()
     }
 
     pub fn condition(&self) -> ClusterCondition {

@@ -1,7 +1,7 @@
 //! The errors of a round, classified by how the controller reacts.
 
 use crate::apply;
-use crate::conditions::{AVAILABLE, CERTIFICATES, ClusterCondition, STALLED};
+use crate::conditions::{self, AVAILABLE, CERTIFICATES, ClusterCondition, PROGRESSING, STALLED};
 use crate::kubernetes::{self, ErrorKind};
 
 #[derive(Debug)]
@@ -10,6 +10,8 @@ pub enum RoundError {
     Conflict(kubernetes::Error),
     /// Kubernetes does not respond.
     Unavailable(kubernetes::Error),
+    /// Another controller has yet to do its part for a new cluster.
+    Waiting(String),
     /// The user or an administrator must act.
     Stalled { reason: &'static str, message: String },
 }
@@ -25,6 +27,10 @@ impl From<kubernetes::Error> for RoundError {
                     "Kubernetes does not let the controller do this: {error}. If a right is missing, add it: \
                      `quorate-controller rbac` lists all"
                 ),
+            },
+            ErrorKind::NoSuchKind => Self::Stalled {
+                reason: "KindMissing",
+                message: format!("{error}: install cert-manager or the Prometheus operator, or take back the setting"),
             },
             ErrorKind::Invalid => Self::Stalled {
                 reason: "Refused",
@@ -56,6 +62,7 @@ impl RoundError {
         match self {
             Self::Conflict(_) => "conflict",
             Self::Unavailable(_) => "unavailable",
+            Self::Waiting(_) => "done",
             Self::Stalled { .. } => "stalled",
         }
     }
@@ -64,6 +71,12 @@ impl RoundError {
     pub fn conditions(&self, before: &[ClusterCondition]) -> Vec<ClusterCondition> {
         let (reason, message) = match self {
             Self::Conflict(error) | Self::Unavailable(error) => ("Unavailable", error.to_string()),
+            Self::Waiting(message) => {
+                return conditions::with_summary(vec![
+                    ClusterCondition::new(AVAILABLE, false, "Founds", message),
+                    ClusterCondition::new(PROGRESSING, true, "Waits", message),
+                ]);
+            }
             Self::Stalled { reason, message } => (*reason, message.clone()),
         };
         let unknown = ClusterCondition {
@@ -75,6 +88,6 @@ impl RoundError {
         let certificates = before.iter().find(|condition| condition.kind == CERTIFICATES).cloned();
         let mut conditions = vec![unknown, ClusterCondition::new(STALLED, true, reason, message)];
         conditions.extend(certificates);
-        conditions
+        conditions::with_summary(conditions)
     }
 }

@@ -3,23 +3,24 @@
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt as _;
-use serde_json::json;
 use tokio::time::Instant;
-use tracing::info;
 
 use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
+use crate::conditions::DEGRADED;
 use crate::crd::QuorateCluster;
 use crate::facts::REPLICAS_MAX;
 use crate::layout::Layout;
 use crate::objects::names;
 use crate::observe::resources::{self, Resources};
-use crate::{apply, bootstrap_guard, pvc_cleanup};
+use crate::{apply, bootstrap_guard, ownership, pvc_cleanup, release, tasks, volumes};
 
 /// The result of loading the objects with the cluster's name.
 pub(super) enum Loaded {
     Nothing,
     /// It is being deleted, or waits for that.
     Deleting,
+    /// The controller has deleted an object, so that it is created again.
+    Changed,
     Cluster(Box<Objects>),
 }
 
@@ -28,11 +29,23 @@ impl Reconciler {
     pub(super) fn cached(&mut self) -> Option<Objects> {
         let objects = self.objects.take()?;
         let is_due = objects.at.elapsed() >= OBJECTS_AGE_MAX || self.are_certificates_due(objects.owner.as_ref());
-        (!is_due).then_some(objects)
+        (!is_due && objects.tasks.is_empty()).then_some(objects)
     }
 
     pub(super) async fn load(&mut self) -> Result<Loaded, RoundError> {
-        let (owner, set) = tokio::try_join!(self.namespace.get::<QuorateCluster>(&self.name), self.read_set())?;
+        let (owner, set, tasks) = tokio::try_join!(
+            self.namespace.get::<QuorateCluster>(&self.name),
+            self.read_set(),
+            tasks::Unfinished::read(&self.namespace, &self.name),
+        )?;
+        if !set
+            .as_ref()
+            .is_some_and(|set| set.annotations().contains_key(names::FOUNDERS))
+        {
+            tasks
+                .wait(&self.namespace, "NoCluster", &tasks::no_cluster(&self.name))
+                .await?;
+        }
         let set = match (&owner, set) {
             (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
             (_, Some(set)) if set.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
@@ -49,11 +62,27 @@ impl Reconciler {
         if !is_paused {
             bootstrap_guard::extend(&self.namespace, &mut resources).await?;
             if let Some(owner) = &owner {
+                if volumes::start_over(&self.namespace, owner, &resources).await? {
+                    return Ok(Loaded::Changed);
+                }
                 pvc_cleanup::set_claim_owners(&self.namespace, owner, &mut resources).await?;
+            } else if let Some(budget) = resources
+                .budget
+                .take_if(|budget| ownership::is_part_of(budget, &self.name))
+            {
+                resources.budget = Some(release::leave_to_helm(&self.namespace, budget, &["f:minAvailable"]).await?);
+            }
+            if let Some(refusal) = volumes::grow(&self.namespace, owner.as_ref(), &mut resources).await? {
+                self.obstacle = Some(("VolumesKeepTheirSize", refusal));
             }
         }
         let at = Instant::now();
-        Ok(Loaded::Cluster(Box::new(Objects { owner, resources, at })))
+        Ok(Loaded::Cluster(Box::new(Objects {
+            owner,
+            resources,
+            tasks,
+            at,
+        })))
     }
 
     async fn maintain_object(
@@ -97,8 +126,17 @@ impl Reconciler {
         let is_current = set.as_ref().is_some_and(|set| apply::is_current(owner, set));
         // Other clients may have changed the objects since.
         let is_due = self.applied_at.is_none_or(|at| at.elapsed() >= REQUEUE_STALLED);
-        if !is_current || is_due || self.taken.is_some() {
-            self.taken = apply::supporting_objects(namespace, defaults, owner, founders).await?;
+        let is_due = is_due || !is_current || self.obstacle.take().is_some();
+        let taken = apply::supporting_objects(namespace, defaults, owner, founders, !is_due).await?;
+        self.obstacle = taken.map(|taken| ("NameTaken", taken.to_string()));
+        if is_due {
+            match apply::optional_objects(namespace, defaults, owner)
+                .await
+                .map_err(RoundError::from)
+            {
+                Err(RoundError::Stalled { reason, message }) => self.obstacle = Some((reason, message)),
+                applied => applied?,
+            }
             self.applied_at = Some(Instant::now());
         }
         match set {
@@ -109,8 +147,11 @@ impl Reconciler {
 
     async fn maintain_release(&mut self, set: StatefulSet) -> Result<StatefulSet, RoundError> {
         check_sizes(&set)?;
-        self.taken = None;
-        let set = self.take_over(set).await?;
+        self.obstacle = None;
+        let set = match is_on(&set, names::PAUSED) {
+            true => set,
+            false => release::maintain(&self.namespace, set).await?,
+        };
         if self.are_certificates_due(None) {
             self.certificates.begin();
             if !is_on(&set, names::PAUSED) && !is_on(&set, names::USER_SECRETS) {
@@ -121,25 +162,14 @@ impl Reconciler {
         Ok(set)
     }
 
-    /// The controller restarts the pods of the chart's StatefulSet itself, because Kubernetes would go by ordinals, and
-    /// not by the quorum. The chart keeps this setting.
-    async fn take_over(&self, set: StatefulSet) -> Result<StatefulSet, RoundError> {
-        let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref());
-        let is_taken = strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete");
-        if is_taken || is_on(&set, names::PAUSED) {
-            return Ok(set);
-        }
-        info!(namespace = %self.namespace.name, cluster = %self.name, "takes over the rollouts of a cluster");
-        let patch = json!({
-            "metadata": { "resourceVersion": set.resource_version(), "uid": set.uid() },
-            "spec": { "updateStrategy": { "type": "OnDelete", "rollingUpdate": null } },
-        });
-        Ok(self.namespace.merge(&self.name, &patch).await?)
-    }
-
     fn are_certificates_due(&self, owner: Option<&QuorateCluster>) -> bool {
         let generation = owner.and_then(|owner| owner.metadata.generation);
-        self.certificates.is_due(generation, self.clients.is_reachable())
+        let has_stuck_pod = self
+            .conditions
+            .iter()
+            .any(|one| one.kind == DEGRADED && one.reason == "PodNotRunning");
+        self.certificates
+            .is_due(generation, self.clients.is_reachable() && !has_stuck_pod)
     }
 
     async fn read_certificates(&mut self, set: &StatefulSet, generation: Option<i64>) -> Result<(), RoundError> {

@@ -1,28 +1,39 @@
 //! One round: read, decide, do at most one thing, report.
 
 use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::load::Loaded;
 use super::{Objects, REQUEUE_BUSY, REQUEUE_IDLE, REQUEUE_STALLED, Reconciler, Requeue, RoundError};
-use crate::apply;
-use crate::conditions::{ClusterCondition, STALLED};
+use crate::conditions::{self, AVAILABLE, ClusterCondition, PROGRESSING, STALLED};
 use crate::crd::{OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
 use crate::facts::World;
+use crate::objects::names;
 use crate::observe::Resources;
 use crate::observe::assemble::{self, DesiredState};
 use crate::observe::lost_volumes::{self, NodeFailures};
 use crate::plan::{self, Action};
+use crate::{apply, secrets, tasks};
 
 impl Reconciler {
     pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
-        let (Objects { owner, resources, at }, is_fresh) = match self.cached() {
+        let (
+            Objects {
+                owner,
+                resources,
+                tasks,
+                at,
+            },
+            is_fresh,
+        ) = match self.cached() {
             Some(objects) => (objects, false),
             None => match self.load().await? {
                 Loaded::Nothing => return Ok(Requeue::Never),
                 Loaded::Deleting => return Ok(Requeue::After(REQUEUE_STALLED)),
+                Loaded::Changed => return Ok(Requeue::After(REQUEUE_BUSY)),
                 Loaded::Cluster(objects) => (*objects, true),
             },
         };
@@ -43,7 +54,7 @@ impl Reconciler {
         };
         let desired = owner.as_ref().map(|owner| desired_state(owner, &resources));
         let world = assemble::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
-        let action = plan::decide(&world);
+        let mut action = plan::decide(&world);
         if action.is_some() && !is_fresh {
             // The objects may have changed since they were read.
             return Ok(Requeue::Now);
@@ -52,8 +63,27 @@ impl Reconciler {
             // The task that renews the lease ends this one soon.
             return Ok(Requeue::After(REQUEUE_BUSY));
         }
-        let conditions = plan::conditions(&world, action.as_ref());
-        self.conditions = self.all_conditions(conditions, owner.as_ref(), &resources);
+        let cluster = tasks::Cluster {
+            namespace: &self.namespace,
+            resources: &resources,
+            world: &world,
+            statuses: &statuses,
+        };
+        let busy_with = tasks.advance(&cluster).await?;
+        // Pods may still have to start, but the members are the task's.
+        action.take_if(|action| busy_with.is_some() && !matches!(action, Action::Scale { note: None, .. }));
+        match self
+            .rotation
+            .advance(&self.namespace, owner.as_ref(), (&resources, &world, &statuses))
+            .await
+        {
+            Ok(false) => {}
+            Ok(true) => self.certificates.begin(),
+            Err(secrets::Error::Kubernetes(error)) => return Err(error.into()),
+            Err(secrets::Error::Certificate(fault)) => self.obstacle = Some(("CertificateFault", fault.to_string())),
+        }
+        self.conditions = self.all_conditions(&cluster, action.as_ref(), busy_with);
+        let has_tasks = !tasks.is_empty();
         let done = match &action {
             Some(action) => {
                 let executor = Executor {
@@ -73,36 +103,71 @@ impl Reconciler {
         }
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.world(cluster, &world);
-        self.objects = Some(self.write_status(owner, resources, &world, &statuses, at).await?);
+        self.objects = Some(
+            self.write_status(owner, resources, &world, &statuses, (tasks, at))
+                .await?,
+        );
         match (action, done) {
             (Some(action), Some(done)) => self.after(&action, &world, done),
+            _ if has_tasks => Ok(Requeue::After(REQUEUE_BUSY)),
             _ => Ok(Requeue::After(self.delay())),
         }
     }
 
+    /// `busy_with`: the restore or recovery that the planner waits for.
     fn all_conditions(
         &self,
-        planned: Vec<plan::Condition>,
-        owner: Option<&QuorateCluster>,
-        resources: &Resources,
+        cluster: &tasks::Cluster<'_>,
+        action: Option<&Action>,
+        busy_with: Option<String>,
     ) -> Vec<ClusterCondition> {
-        let mut conditions: Vec<ClusterCondition> = planned.into_iter().map(ClusterCondition::from).collect();
-        conditions.push(self.certificates.condition());
-        let size = owner.and_then(|owner| apply::kept_size(owner, &resources.set));
-        conditions.push(match (&self.taken, size) {
-            (Some(taken), _) => ClusterCondition::new(STALLED, true, "NameTaken", taken.to_string()),
-            (None, Some(size)) => ClusterCondition::new(
-                STALLED,
-                true,
-                "VolumesKeepTheirSize",
-                format!(
-                    "the volumes have {size}, and the controller can't enlarge them yet. Set storage.size to {size}, and \
-                     enlarge each PersistentVolumeClaim yourself if its storage class allows that"
-                ),
-            ),
-            (None, None) => ClusterCondition::new(STALLED, false, "Works", "nothing keeps the controller from its work"),
+        let tasks::Cluster {
+            resources,
+            world,
+            statuses,
+            ..
+        } = cluster;
+        let mut all: Vec<_> = plan::conditions(world, action)
+            .into_iter()
+            .map(ClusterCondition::from)
+            .collect();
+        let awaits_restore = resources.set.annotations().contains_key(names::BOOTSTRAP);
+        let is_silent = statuses.reports.is_empty() && !assemble::addresses(resources).is_empty();
+        let observed = resources
+            .set
+            .status
+            .as_ref()
+            .and_then(|status| status.observed_generation);
+        for condition in &mut all {
+            match (condition.kind, condition.reason, &busy_with, self.certificates.fault()) {
+                (AVAILABLE, "Founds", ..) if awaits_restore => {
+                    let text = "the members serve nothing until a QuorateRestore has filled the cluster";
+                    *condition = ClusterCondition::new(AVAILABLE, false, "AwaitsRestore", text);
+                }
+                (AVAILABLE, "QuorumLost", _, Some(fault)) if is_silent => {
+                    let text = format!("the controller can't reach the members: {fault}");
+                    *condition = ClusterCondition::new(AVAILABLE, false, "CertificateFault", text);
+                    condition.is_true = None;
+                }
+                (AVAILABLE | PROGRESSING, _, Some(task), _) => {
+                    let text = format!("{task} is restarting the members");
+                    *condition = ClusterCondition::new(condition.kind, condition.kind == PROGRESSING, "RunsTask", text);
+                }
+                // Until then all pods count as current, and Helm would take the rollout for complete.
+                (PROGRESSING, "AsWanted", ..) if observed < resources.set.metadata.generation => {
+                    let text = "waits until Kubernetes has seen the last change of the StatefulSet";
+                    *condition = ClusterCondition::new(PROGRESSING, true, "Waits", text);
+                }
+                _ => {}
+            }
+        }
+        all.push(self.certificates.condition());
+        all.extend(self.rotation.condition.clone());
+        all.push(match &self.obstacle {
+            Some((reason, message)) => ClusterCondition::new(STALLED, true, reason, message),
+            None => ClusterCondition::new(STALLED, false, "Works", "nothing keeps the controller from its work"),
         });
-        conditions
+        conditions::with_summary(all)
     }
 
     fn after(

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Objects, Reconciler, RoundError};
-use crate::apply;
 use crate::conditions::{self, ClusterCondition, headline};
 use crate::crd::{MemberStatus, QuorateCluster, Status};
 use crate::facts::World;
@@ -19,6 +18,8 @@ use crate::members::Report;
 use crate::objects::names;
 use crate::observe::MemberStatuses;
 use crate::observe::resources::{self, Resources};
+use crate::tasks::Unfinished;
+use crate::{apply, volumes};
 
 impl Reconciler {
     /// Returns the objects as they are afterwards.
@@ -28,7 +29,7 @@ impl Reconciler {
         mut resources: Resources,
         world: &World,
         statuses: &MemberStatuses,
-        at: Instant,
+        (tasks, at): (Unfinished, Instant),
     ) -> Result<Objects, RoundError> {
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.set_conditions(cluster, &self.conditions);
@@ -47,7 +48,12 @@ impl Reconciler {
             None => resources.set.object_ref(&()),
         };
         self.publish(&about).await;
-        Ok(Objects { owner, resources, at })
+        Ok(Objects {
+            owner,
+            resources,
+            tasks,
+            at,
+        })
     }
 
     /// After a round that was not completed: keeps what the status says of the members.
@@ -119,6 +125,7 @@ impl Reconciler {
             cluster_id: listing.map(|listing| listing.cluster.to_string()),
             client_secret: Some(resources.layout.client_secret.clone()),
             endpoints: apply::endpoints(owner, &self.context.defaults.domain),
+            bound_volumes: Some(volumes::bound(resources)),
             members: members(world, statuses),
             conditions: self.status_conditions(owner),
         }

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_controller::facts::{Alarm, ListedMember};
-use quorate_controller::members::{Credentials, Error, Member, MemberList, Network, Report, ResponseFuture};
+use quorate_controller::members::{
+    Account, Credentials, Error, JobResult, Member, MemberList, Network, Obstacle, Report, ResponseFuture,
+};
 use quorate_types::{ClusterId, MemberId};
 use serde_json::{Value, json};
 
@@ -158,6 +160,9 @@ impl FakePods {
         }
         for pod in self.api.all("pods") {
             let pod_name = pod["metadata"]["name"].as_str().unwrap();
+            if pod["metadata"]["labels"]["app.kubernetes.io/name"] != "quorate" {
+                continue;
+            }
             let ordinal: u64 = pod_name.rsplit('-').next().unwrap().parse().unwrap();
             let is_leaving = !pod["metadata"]["deletionTimestamp"].is_null();
             if is_leaving || ordinal >= replicas {
@@ -259,6 +264,10 @@ impl Network for FakePods {
             pod,
         }))
     }
+
+    fn backup(&self, _: IpAddr) -> ResponseFuture<'_, JobResult> {
+        Box::pin(std::future::ready(Err(Error::Request("no response".to_owned()))))
+    }
 }
 
 struct FakeMember {
@@ -317,6 +326,9 @@ impl Member for FakeMember {
             leader: leader.map(|row| format!("{:x}", row.id)),
             is_learner: serving.is_some_and(|row| row.is_learner),
             applied_index: 100,
+            cluster_id: serving.map(|_| "c1".to_owned()),
+            last_term: serving.map(|_| 2),
+            last_index: serving.map(|_| 100),
             lineage: cluster.lineages.get(&self.pod).cloned(),
             version: Some("0.1.0".to_owned()),
             ..Report::default()
@@ -395,6 +407,14 @@ impl Member for FakeMember {
 
     fn disarm(&self, _: MemberId) -> ResponseFuture<'_, ()> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn ensure_user<'a>(&'a self, _: &'a Account) -> ResponseFuture<'a, Option<Obstacle>> {
+        self.with_quorum(|_| Ok(None))
+    }
+
+    fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()> {
+        self.change(format!("delete user {name}"), |_| Ok(()))
     }
 }
 

@@ -6,6 +6,7 @@
 mod fake_api;
 mod fake_pods;
 mod isolation;
+mod tasks;
 mod volumes;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use k8s_openapi::ByteString;
 use quorate_controller::apply::Defaults;
-use quorate_controller::certificates::{self, ClusterName, Secrets};
+use quorate_controller::certificates::{self, ClusterName, Secrets, Settings};
 use quorate_controller::health::Health;
 use quorate_controller::leader_election::LeaderElection;
 use quorate_controller::metrics::Metrics;
@@ -52,6 +53,7 @@ fn controller(api: &FakeApi, pods: &FakePods, name: &'static str) -> Running {
         defaults: Defaults {
             image: "quorate:0.1.0".to_owned(),
             domain: "cluster.local".to_owned(),
+            namespace: "quorate-system".to_owned(),
         },
         metrics,
         until: election.until(),
@@ -102,7 +104,12 @@ impl Fixture {
             domain: "cluster.local",
         };
         let now = utc::now();
-        let made = certificates::own(cluster_name, "1y".parse().unwrap(), "", &Secrets::new(), now);
+        let made = certificates::own(
+            cluster_name,
+            Settings::new("1y".parse().unwrap(), ""),
+            &Secrets::new(),
+            now,
+        );
         let Ok(changes) = made else { panic!("no certificates") };
         for change in changes {
             let data = change
@@ -205,7 +212,10 @@ async fn members_follow_kubectl_scale() {
     fixture.scale(1);
     fixture.settles(1).await;
     let set = fixture.api.get("statefulsets", "kv").unwrap();
-    assert_eq!(set["spec"]["updateStrategy"]["type"], "OnDelete");
+    assert!(
+        set["spec"]["updateStrategy"].is_null(),
+        "rolling updates stay with Kubernetes"
+    );
     pass(60).await;
     let (before, changes) = (fixture.api.calls().len(), fixture.pods.changes().len());
     pass(600).await;
@@ -513,6 +523,7 @@ async fn the_permissions_are_exactly_those_that_are_used() {
     let _controller = controller(&other.api, &other.pods, "a");
     pass(60).await;
     used.extend(other.api.permissions());
+    used.extend(tasks::use_all_permissions().await);
     let listed = rbac::RULES.iter().flat_map(|rule| {
         let permission = |verb: &&'static str| (rule.group.to_owned(), rule.resource.to_owned(), *verb);
         rule.verbs.iter().map(permission).collect::<Vec<_>>()

@@ -18,8 +18,8 @@ use crate::progress::Console;
 
 /// Make the data directory of one member of a new cluster
 ///
-/// It restores the latest state, or that of --time or --revision. Run it for each member, with its own name and URL, the
-/// same --initial-cluster and the same moment.
+/// It restores the latest state, or that of --time or --revision. Run it for each member, with its own name and URL,
+/// the same --initial-cluster and the same moment.
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
@@ -44,9 +44,12 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn run(self, runtime: &Runtime, output: &mut Output) -> Result<()> {
-        let (store, identities) = (self.location.open()?, Identities::read(&self.keys.identity)?);
-        let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
         let target = self.moment.target();
+        let (store, identities) = (
+            self.location.open(runtime, target)?,
+            Identities::read(&self.keys.identity)?,
+        );
+        let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
         let open = || Replay::open(runtime, &catalog, &identities, &console, target);
         let (stream, restored) = with_older_bases(&catalog, target, &console, || {
             let stream = LazyReplay {
@@ -70,6 +73,7 @@ impl Arguments {
         let replay = stream.replay()?;
         replay.warnings.iter().for_each(|warning| output.warn(warning));
         output.line(format_args!("the restored state is that of {}", replay.moment));
+        output.moment = Some(replay.moment);
         report("restored", &restored, output);
         Ok(())
     }

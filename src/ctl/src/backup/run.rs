@@ -7,6 +7,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use axum::Router;
 use axum::routing::get;
 use quorate_backup::encryption::Recipients;
+use quorate_backup::lineages;
 use quorate_backup::store::Store;
 use quorate_backup::writer::{self, Metrics, Options};
 use quorate_runtime::metrics::CONTENT_TYPE;
@@ -38,7 +39,13 @@ pub struct Arguments {
     /// Encrypt for this public key of age. May be repeated
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
-    /// Serve /metrics at this address, such as 127.0.0.1:2382
+    /// Stop as soon as the present moment is restorable
+    #[arg(long)]
+    once: bool,
+    /// Write below LOCATION, to a directory for the cluster's lineage. The other commands find it there
+    #[arg(long)]
+    per_lineage: bool,
+    /// Serve /metrics and /status at this address, such as 127.0.0.1:2382
     #[arg(long, value_name = "ADDRESS")]
     listen_metrics: Option<String>,
 }
@@ -50,6 +57,7 @@ impl Arguments {
             base_interval: self.base_interval,
             retention: self.retention,
             recipients: Recipients::parse(&self.recipient)?,
+            once: self.once,
         };
         let (console, metrics) = (Arc::new(Console::default()), Arc::new(Metrics::default()));
         if let Some(address) = &self.listen_metrics {
@@ -65,7 +73,11 @@ impl Arguments {
             source.is_quorate(),
             "a continuous backup needs Quorate 0.3 or later: use `snapshot save`, or back up a standby of this cluster"
         );
-        let store = Store::open(&self.location.location, true)?;
+        let location = match self.per_lineage {
+            true => lineages::location(&self.location.location, &source),
+            false => self.location.location,
+        };
+        let store = Store::open(&location, true)?;
         let mut stop = StopSignal::new()?;
         let stopped = async {
             console.note(&format!("backing up to {}. Ctrl-C or SIGTERM stops", store.location));
@@ -73,6 +85,7 @@ impl Arguments {
         };
         let moment = writer::run(&source, &store, &options, metrics, &*console, stopped).await?;
         output.line(format_args!("stopped; the last restorable moment is {moment}"));
+        output.moment = Some(moment);
         Ok(())
     }
 }
@@ -81,7 +94,15 @@ async fn serve_metrics(address: &str, metrics: Arc<Metrics>) -> Result<()> {
     let all_interfaces = if address.starts_with(':') { "0.0.0.0" } else { "" };
     let listener = TcpListener::bind(format!("{all_interfaces}{address}")).await;
     let listener = listener.with_context(|| format!("listen at {address} for --listen-metrics"))?;
+    let of_status = metrics.clone();
+    let status = async move || {
+        (
+            [(http::header::CONTENT_TYPE, "application/json")],
+            of_status.status().to_string(),
+        )
+    };
     let page = async move || ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], metrics.page());
-    tokio::spawn(axum::serve(listener, Router::new().route("/metrics", get(page))).into_future());
+    let routes = Router::new().route("/metrics", get(page)).route("/status", get(status));
+    tokio::spawn(axum::serve(listener, routes).into_future());
     Ok(())
 }

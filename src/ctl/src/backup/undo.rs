@@ -43,7 +43,10 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self, runtime: &Runtime, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
         let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
-        let (store, identities) = (self.location.open()?, Identities::read(&self.keys.identity)?);
+        let (store, identities) = (
+            self.location.open(runtime, self.moment.target())?,
+            Identities::read(&self.keys.identity)?,
+        );
         let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
         let target = self.moment.target();
         let (replay, past) = with_older_bases(&catalog, target, &console, || {

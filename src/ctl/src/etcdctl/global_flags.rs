@@ -201,7 +201,26 @@ impl GlobalFlags {
                 *value = Some(found);
             }
         }
+        self.fill_defaults();
         Ok(())
+    }
+
+    /// A member's pod has `QUORATECTL_DEFAULT_…`, because `ETCDCTL_…` would conflict with the flags of its users. They
+    /// apply only to the default endpoints, so that the pod's credentials are never sent to another server.
+    fn fill_defaults(&mut self) {
+        let default = |name: &str| std::env::var(format!("QUORATECTL_DEFAULT_{name}")).ok();
+        if self.endpoints.is_some() || self.discovery_srv.is_some() {
+            return;
+        }
+        self.endpoints = default("ENDPOINTS");
+        self.cacert = self.cacert.take().or_else(|| default("CACERT"));
+        if self.cert.is_none() && self.key.is_none() {
+            (self.cert, self.key) = (default("CERT"), default("KEY"));
+        }
+        if self.user.is_none() && self.password.is_none() {
+            let password = default("PASSWORD").map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
+            (self.user, self.password) = (default("USER"), password);
+        }
     }
 
     pub fn is_debugging(&self) -> Result<bool, Failure> {

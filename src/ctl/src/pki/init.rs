@@ -52,7 +52,7 @@ pub struct Arguments {
     change_names: bool,
 }
 
-fn service(text: &str) -> Result<String, String> {
+pub(super) fn service(text: &str) -> Result<String, String> {
     match is_kubernetes_name(text) {
         true => Ok(text.to_owned()),
         false => Err("expected the name of a service: lowercase letters, digits and '-'".to_owned()),
@@ -63,11 +63,6 @@ fn service(text: &str) -> Result<String, String> {
 type RequiredLeaf = (Leaf, Vec<Host>);
 
 impl Arguments {
-    /// The name of the StatefulSet, if its pods get a certificate.
-    pub fn pods(&self) -> Option<&Name> {
-        self.kubernetes.as_ref().map(|service| &service.name)
-    }
-
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
         self.check_names()?;
         let pki = PkiDir::create(dir)?;

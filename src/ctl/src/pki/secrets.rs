@@ -1,32 +1,24 @@
 //! `quoratectl pki secrets`: keeps the certificates of a cluster in Kubernetes in Secrets. The chart runs it as a Job
-//! at each installation and upgrade.
-//!
-//! ```text
-//! NAME-ca        tls.crt, tls.key           the CA; no pod mounts it
-//! NAME-server    tls.crt, tls.key, ca.crt   for the client port
-//! NAME-peer      tls.crt, tls.key, ca.crt   between members
-//! NAME-client    tls.crt, tls.key, ca.crt, endpoints
-//! ```
-//!
-//! It fills a directory from the Secrets, lets `init` and `renew` work on it, and writes back what they have changed.
-//! So a Secret that exists keeps its key, and a certificate is renewed only when it is due.
+//! at each installation and upgrade. [`quorate_pki::secrets`] decides, as it does for the controller.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use k8s_openapi::api::core::v1::Secret;
-use quorate_pki::names::Name;
-use quorate_pki::secret::{CA, CERTIFICATE, ENDPOINTS, KEY};
+use quorate_pki::lifetime::Lifetime;
+use quorate_pki::names::{Host, Service};
+use quorate_pki::secrets::{
+    self, CA, CERTIFICATE, ClusterName, ENDPOINTS, Entries, ExistingSecret, KEY, Secrets, Settings,
+};
+use quorate_pki::utc;
 
-use super::directory::{PkiDir, StagedFile};
-use super::{init, renew};
 use crate::Output;
 use crate::kubernetes::{SecretsClient, entry};
 
-// Without a group of its own, because the flattened arguments have one with the same name.
+/// In the order in which they must exist.
+const SUFFIXES: [&str; 4] = ["ca", "server", "peer", "client"];
+
 #[derive(Debug, clap::Args)]
-#[group(skip)]
 pub struct Arguments {
     /// The beginning of the names of the Secrets
     #[arg(long, value_name = "NAME")]
@@ -37,115 +29,109 @@ pub struct Arguments {
     /// A label for the Secrets. Repeat this for each label
     #[arg(long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    #[command(flatten)]
-    init: init::Arguments,
-}
-
-/// A Secret, and the files that it holds.
-struct ManagedSecret {
-    name: String,
-    files: Vec<(&'static str, PathBuf)>,
-    /// As it was read.
-    existing: Option<Secret>,
+    /// The headless service of the StatefulSet
+    #[arg(long, value_name = "SERVICE.NAMESPACE")]
+    kubernetes: Service,
+    /// Another service that clients use, besides SERVICE-client
+    #[arg(long, value_name = "SERVICE", value_parser = super::init::service)]
+    client_service: Option<String>,
+    /// Another name or address for the server certificate. May be repeated
+    #[arg(long = "host", value_name = "HOST")]
+    hosts: Vec<Host>,
+    /// The DNS domain of the Kubernetes cluster
+    #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
+    cluster_domain: Host,
+    /// How long certificates are valid
+    #[arg(long, value_name = "TIME", default_value = "1y")]
+    lifetime: Lifetime,
+    /// How long a new CA is valid
+    #[arg(long, value_name = "TIME", default_value = "10y")]
+    ca_lifetime: Lifetime,
+    /// Accepted for older charts. Certificates always follow the given names
+    #[arg(long)]
+    change_names: bool,
+    /// Accepted for older scripts. No Secret holds these certificates
+    #[arg(long, visible_alias = "member", value_name = "NAME")]
+    client: Vec<String>,
 }
 
 impl Arguments {
-    pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
+    pub fn run(mut self, output: &mut Output) -> Result<()> {
         let api = SecretsClient::in_cluster()?;
-        let pki = PkiDir::create(dir)?;
-        let mut secrets = self.managed_secrets(&pki)?;
-        drop(pki);
-        for managed in &mut secrets {
-            managed.existing = api.get(&managed.name)?;
-            managed.unpack()?;
+        if !self.client.is_empty() {
+            output.warn("--client and --member have no effect on the Secrets");
         }
-        let mut inner_output = Output::default();
-        self.init.run(dir, &mut inner_output)?;
-        renew::Arguments::default().run(dir, &mut inner_output)?;
-        output.warnings += &inner_output.warnings;
-        for managed in &secrets {
-            let content = managed.content(&self.endpoints)?;
-            let what = match &managed.existing {
-                Some(existing) if is_same(existing, &content)? => "has not changed",
-                existing => {
-                    api.store(&managed.name, &managed.updated(content, &self.labels))?;
-                    if existing.is_some() { "was renewed" } else { "was made" }
-                }
-            };
-            output.line(format_args!("Secret {}/{} {what}", api.namespace(), managed.name));
-        }
-        Ok(())
-    }
-
-    fn managed_secrets(&self, pki: &PkiDir) -> Result<Vec<ManagedSecret>> {
-        let owner = self.init.pods().context("--kubernetes is missing")?;
-        let [server, peer] = pki.member(owner);
-        let client = pki.client(&"root".parse::<Name>().map_err(anyhow::Error::msg)?);
-        let leaf = |suffix: &str, leaf: &super::directory::Leaf| ManagedSecret {
-            name: format!("{}-{suffix}", self.secrets),
-            files: vec![(CERTIFICATE, leaf.cert()), (KEY, leaf.key()), (CA, pki.bundle())],
-            existing: None,
+        let domain = self.cluster_domain.to_string();
+        let sibling = |service| self.kubernetes.sibling_hosts(service, &domain);
+        self.hosts
+            .extend(self.client_service.as_deref().map(sibling).unwrap_or_default());
+        let name = ClusterName {
+            cluster: self.kubernetes.name.as_str(),
+            namespace: &self.kubernetes.namespace,
+            domain: &domain,
         };
-        let ca = ManagedSecret {
-            name: format!("{}-ca", self.secrets),
-            files: vec![(CERTIFICATE, pki.bundle()), (KEY, pki.ca_key())],
-            existing: None,
-        };
-        Ok(vec![
-            ca,
-            leaf("server", &server),
-            leaf("peer", &peer),
-            leaf("client", &client),
-        ])
-    }
-}
-
-impl ManagedSecret {
-    /// Writes the entries into the directory. The CA's certificate comes from its own Secret.
-    fn unpack(&self) -> Result<()> {
-        let Some(existing) = &self.existing else { return Ok(()) };
-        for (key, path) in self.files.iter().filter(|(key, _)| *key != CA) {
-            if let Some(text) = entry(existing, key)? {
-                StagedFile::key(path, text)?.commit()?;
+        // The Secrets may have another prefix than the service.
+        let names = SUFFIXES.map(|suffix| {
+            (
+                format!("{}-{suffix}", name.cluster),
+                format!("{}-{suffix}", self.secrets),
+            )
+        });
+        let (mut read, mut found) = (BTreeMap::new(), Secrets::new());
+        for (role, secret) in &names {
+            if let Some(object) = api.get(secret)? {
+                found.insert(role.clone(), existing(&object)?);
+                read.insert(role, object);
             }
         }
-        Ok(())
-    }
-
-    fn content(&self, endpoints: &str) -> Result<Vec<(&'static str, String)>> {
-        let read = |(key, path): &(&'static str, PathBuf)| {
-            let text = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-            Ok((*key, text))
+        let settings = Settings {
+            ca_lifetime: self.ca_lifetime,
+            extra_hosts: &self.hosts,
+            has_peer_ca: false,
+            ..Settings::new(self.lifetime, &self.endpoints)
         };
-        let mut content = self.files.iter().map(read).collect::<Result<Vec<_>>>()?;
-        if self.name.ends_with("-client") {
-            content.push((ENDPOINTS, endpoints.to_owned()));
+        let updates = secrets::own(name, settings, &found, utc::now())?;
+        for (role, secret) in &names {
+            let what = match (updates.iter().find(|update| update.secret == *role), read.remove(role)) {
+                (None, _) => "has not changed",
+                (Some(update), old) => {
+                    let what = if old.is_some() { "was renewed" } else { "was made" };
+                    api.store(secret, &updated(secret, old, update.entries.clone(), &self.labels))?;
+                    what
+                }
+            };
+            output.line(format_args!("Secret {}/{secret} {what}", api.namespace()));
         }
-        Ok(content)
-    }
-
-    /// An existing Secret keeps its metadata and its other entries.
-    fn updated(&self, content: Vec<(&str, String)>, labels: &[String]) -> Secret {
-        let mut secret = self.existing.clone().unwrap_or_else(|| {
-            let labels = labels.iter().filter_map(|label| label.split_once('='));
-            let mut secret = Secret::default();
-            secret.metadata.name = Some(self.name.clone());
-            secret.metadata.labels = Some(labels.map(|(key, value)| (key.into(), value.into())).collect());
-            secret
-        });
-        secret.type_ = Some("kubernetes.io/tls".to_owned());
-        secret.string_data = Some(content.into_iter().map(|(key, text)| (key.to_owned(), text)).collect());
-        secret
+        Ok(())
     }
 }
 
-fn is_same(existing: &Secret, content: &[(&'static str, String)]) -> Result<bool> {
-    for (key, text) in content {
-        if entry(existing, key)? != Some(text) {
-            return Ok(false);
-        }
+fn existing(secret: &Secret) -> Result<ExistingSecret> {
+    // Users may add entries that are no text.
+    for key in [CERTIFICATE, KEY, CA, ENDPOINTS] {
+        entry(secret, key)?;
     }
-    Ok(true)
+    let data = secret.data.iter().flatten();
+    let texts = data.filter_map(|(key, bytes)| Some((key.clone(), String::from_utf8(bytes.0.clone()).ok()?)));
+    Ok(ExistingSecret {
+        entries: texts.collect(),
+        is_own: true,
+        is_managed: false,
+    })
+}
+
+/// An existing Secret keeps its metadata and its other entries.
+fn updated(name: &str, old: Option<Secret>, entries: Entries, labels: &[String]) -> Secret {
+    let mut secret = old.unwrap_or_else(|| {
+        let labels = labels.iter().filter_map(|label| label.split_once('='));
+        let mut secret = Secret::default();
+        secret.metadata.name = Some(name.to_owned());
+        secret.metadata.labels = Some(labels.map(|(key, value)| (key.into(), value.into())).collect());
+        secret.type_ = Some("kubernetes.io/tls".to_owned());
+        secret
+    });
+    secret.string_data = Some(entries);
+    secret
 }
 
 #[cfg(test)]
@@ -156,25 +142,21 @@ mod tests {
 
     #[test]
     fn a_secret_that_exists_keeps_what_others_wrote() {
-        let mut managed = ManagedSecret {
-            name: "kv-client".to_owned(),
-            files: Vec::new(),
-            existing: None,
-        };
-        let created = json!(managed.updated(vec![("tls.crt", "new".to_owned())], &["app=kv".to_owned()]));
+        let entries = || Entries::from([(CERTIFICATE.to_owned(), "new".to_owned())]);
+        let created = json!(updated("kv-client", None, entries(), &["app=kv".to_owned()]));
         assert_eq!(created["metadata"]["labels"]["app"], "kv");
         assert_eq!(created["stringData"]["tls.crt"], "new");
-        let existing = json!({
+        let old = json!({
             "metadata": { "name": "kv-client", "resourceVersion": "7", "annotations": { "a": "b" } },
             "data": { "more": "eA==", "tls.crt": "b2xk" },
         });
-        let secret = managed
-            .existing
-            .insert(serde_json::from_value(existing.clone()).unwrap());
-        assert!(!is_same(secret, &[("tls.crt", "new".to_owned())]).unwrap());
-        assert!(is_same(secret, &[("tls.crt", "old".to_owned())]).unwrap());
-        let changed = json!(managed.updated(vec![("tls.crt", "new".to_owned())], &[]));
-        assert_eq!(changed["metadata"], existing["metadata"]);
+        let changed = json!(updated(
+            "kv-client",
+            serde_json::from_value(old.clone()).unwrap(),
+            entries(),
+            &[]
+        ));
+        assert_eq!(changed["metadata"], old["metadata"]);
         assert_eq!(changed["data"]["more"], "eA==");
     }
 }

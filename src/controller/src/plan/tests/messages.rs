@@ -151,7 +151,7 @@ fn a_lost_majority_names_the_survivors_and_the_way_out() {
         for part in [
             "volumes of kv-0, kv-2 are",
             "left on kv-1 (term 4, index 17)",
-            "--force-new-cluster",
+            "kubectl quorate recover",
         ] {
             assert!(
                 verdict.contains(part) && !verdict.contains("Get their pods"),

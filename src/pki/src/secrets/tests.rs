@@ -1,4 +1,4 @@
-use quorate_pki::text::printable;
+use crate::text::printable;
 
 use super::*;
 
@@ -10,11 +10,11 @@ const CLUSTER_NAME: ClusterName<'_> = ClusterName {
 const URLS: &str = "https://kv-0.kv.prod.svc.cluster.local:2379";
 
 fn now() -> DateTime {
-    quorate_pki::utc::now()
+    crate::utc::now()
 }
 
 fn step(secrets: &Secrets, now: DateTime) -> Result<Vec<SecretUpdate>, CertificateError> {
-    own(CLUSTER_NAME, "90d".parse().unwrap(), URLS, secrets, now)
+    own(CLUSTER_NAME, Settings::new("90d".parse().unwrap(), URLS), secrets, now)
 }
 
 /// Writes the changes as the controller does.
@@ -161,7 +161,7 @@ fn of_chart() -> Secrets {
     )
     .unwrap();
     let key = read_key(&secrets["kv-peer"].entries[KEY]).unwrap();
-    let hosts = hosts::of(Role::Peer, "kv", "prod", "cluster.local");
+    let hosts = hosts::of(Role::Peer, CLUSTER_NAME, &[]);
     let issued = authority
         .issue(Role::Peer, "kv", &hosts, SignedDuration::from_hours(90 * 24), &key)
         .unwrap();
@@ -252,4 +252,41 @@ fn a_renewal_keeps_what_the_user_has_put_into_the_secrets() {
     let changes = renewed(CLUSTER_NAME, &secrets, now() + SignedDuration::from_hours(61 * 24)).unwrap();
     assert_eq!(names(&changes), ["kv-server"]);
     assert_eq!(changes[0].entries.keys().collect::<Vec<_>>(), [CERTIFICATE]);
+}
+
+/// A process may be one step ahead of another, so neighbouring states must accept each other.
+#[test]
+fn each_step_of_a_rotation_trusts_the_steps_before_and_after_it() {
+    type Follow = fn(&Secrets) -> Vec<SecretUpdate>;
+    let forms: [(Secrets, Follow); 2] = [
+        (made(), |secrets| step(secrets, now()).unwrap()),
+        (of_chart(), |secrets| renewed(CLUSTER_NAME, secrets, now()).unwrap()),
+    ];
+    for (mut secrets, follow) in forms {
+        let view = |secrets: &Secrets| {
+            let trusted = certificate::read(&secrets["kv-client"].entries[CA]).unwrap();
+            (parsed(secrets, "kv-server"), trusted)
+        };
+        for request in ["first", "second"] {
+            let (old, key) = (parsed(&secrets, "kv-ca"), secrets["kv-server"].entries[KEY].clone());
+            let mut views = vec![view(&secrets)];
+            while rotation::is_pending(&secrets["kv-ca"].entries, Some(request)) {
+                let entries = rotation::step("kv-ca", &secrets["kv-ca"].entries, request).unwrap();
+                secrets.get_mut("kv-ca").unwrap().entries.extend(entries);
+                let changes = follow(&secrets);
+                write(&mut secrets, changes);
+                assert!(follow(&secrets).is_empty());
+                views.push(view(&secrets));
+                assert!(views.len() <= 4);
+            }
+            for pair in views.windows(2) {
+                for (server, client) in [(&pair[0], &pair[1]), (&pair[1], &pair[0])] {
+                    assert!(client.1.iter().any(|ca| server.0.is_issued_by(ca)));
+                }
+            }
+            let (server, trusted) = views.pop().unwrap();
+            assert!(trusted.len() == 1 && trusted[0].der != old.der && server.is_issued_by(&trusted[0]));
+            assert_eq!(secrets["kv-server"].entries[KEY], key);
+        }
+    }
 }

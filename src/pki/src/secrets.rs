@@ -13,19 +13,24 @@
 //! This module decides, and has no I/O. Members read their files again by themselves, so a renewal restarts nothing. It
 //! keeps the key: certificate and key match at every moment, whichever of them the kubelet has brought up to date.
 //!
-//! Invariants: a CA is never replaced. Keys are in no log and no message.
+//! Invariants: only a [`rotation`] replaces a CA. Keys are in no log and no message.
 
 pub mod hosts;
+pub mod rotation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::authority::{certificate_of, new_key, read_key};
+use crate::lifetime::Lifetime;
+use crate::names::Host;
+use crate::{Authority, Certificate, Role, bundle, certificate};
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use quorate_pki::authority::{certificate_of, new_key, read_key};
-use quorate_pki::lifetime::Lifetime;
-use quorate_pki::names::Host;
-pub use quorate_pki::secret::{CA, CERTIFICATE, ENDPOINTS, KEY};
-use quorate_pki::{Authority, Certificate, Role, bundle, certificate};
+
+pub const CERTIFICATE: &str = "tls.crt";
+pub const KEY: &str = "tls.key";
+pub const CA: &str = "ca.crt";
+pub const ENDPOINTS: &str = "endpoints";
 
 /// How long a new CA is valid.
 const CA_LIFETIME: SignedDuration = SignedDuration::from_hours(3650 * 24);
@@ -64,22 +69,23 @@ pub enum CertificateError {
     CaMissing(String),
     #[error("the Secret {0} exists, and the controller has not made it: delete it, or give the cluster another name")]
     Foreign(String),
-    #[error(transparent)]
-    NameTaken(crate::ownership::NameConflict),
+    /// A name is taken, or a setting is invalid.
+    #[error("{0}")]
+    Other(String),
     #[error("the Secret {secret} has no entry {entry}: add it")]
     NoEntry { secret: String, entry: &'static str },
     #[error("the entry {entry} of the Secret {secret} can't be used: {source}")]
     Unusable {
         secret: String,
         entry: &'static str,
-        source: quorate_pki::Error,
+        source: crate::Error,
     },
     #[error("the key in the Secret {0} belongs to another certificate: put both from the same source there")]
     OtherKey(String),
     #[error("the certificate in the Secret {secret} expired on {on}: replace it")]
     Expired { secret: String, on: jiff::civil::Date },
     #[error("certificates of the Secret {secret} can't be renewed: {source}")]
-    Renewal { secret: String, source: quorate_pki::Error },
+    Renewal { secret: String, source: crate::Error },
     #[error("the certificate in the Secret {0} expires soon, and another program made it: renew it there")]
     OtherProgram(String),
 }
@@ -87,6 +93,8 @@ pub enum CertificateError {
 /// A certificate that a cluster needs.
 struct Leaf {
     role: Role,
+    /// The cluster, or the user of a client certificate.
+    owner: String,
     secret: String,
     /// The Secret of the CA.
     ca: String,
@@ -103,6 +111,40 @@ pub struct ClusterName<'a> {
     pub domain: &'a str,
 }
 
+impl ClusterName<'_> {
+    fn owner(self, role: Role) -> String {
+        match role {
+            Role::Client => "root",
+            Role::Server | Role::Peer => self.cluster,
+        }
+        .to_owned()
+    }
+}
+
+/// What the certificates from a cluster's own CAs must be like.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings<'a> {
+    pub lifetime: Lifetime,
+    pub ca_lifetime: Lifetime,
+    pub endpoints: &'a str,
+    /// More names for the server certificate.
+    pub extra_hosts: &'a [Host],
+    /// Otherwise one CA issues all certificates.
+    pub has_peer_ca: bool,
+}
+
+impl<'a> Settings<'a> {
+    pub fn new(lifetime: Lifetime, endpoints: &'a str) -> Self {
+        Self {
+            lifetime,
+            ca_lifetime: Lifetime(CA_LIFETIME),
+            endpoints,
+            extra_hosts: &[],
+            has_peer_ca: true,
+        }
+    }
+}
+
 const ROLES: [(Role, &str, &str); 3] = [
     (Role::Server, "server", "ca"),
     (Role::Peer, "peer", "peer-ca"),
@@ -112,8 +154,7 @@ const ROLES: [(Role, &str, &str); 3] = [
 /// The updates that give a cluster certificates from its own CAs, which are created if there are none.
 pub fn own(
     cluster_name: ClusterName<'_>,
-    lifetime: Lifetime,
-    endpoints: &str,
+    settings: Settings<'_>,
     secrets: &Secrets,
     now: DateTime,
 ) -> Result<Vec<SecretUpdate>, CertificateError> {
@@ -125,18 +166,17 @@ pub fn own(
     {
         return Err(CertificateError::Foreign(foreign.clone()));
     }
+    let Settings {
+        lifetime, endpoints, ..
+    } = settings;
     let mut changes = Vec::new();
     for (role, suffix, ca) in ROLES {
         let leaf = Leaf {
             role,
+            owner: cluster_name.owner(role),
             secret: name(suffix),
-            ca: name(ca),
-            hosts: Some(hosts::of(
-                role,
-                cluster_name.cluster,
-                cluster_name.namespace,
-                cluster_name.domain,
-            )),
+            ca: name(if settings.has_peer_ca { ca } else { "ca" }),
+            hosts: Some(hosts::of(role, cluster_name, settings.extra_hosts)),
             lifetime: Some(lifetime.0),
         };
         let new_ca = changes.iter().find(|change: &&SecretUpdate| change.secret == leaf.ca);
@@ -146,7 +186,7 @@ pub fn own(
             // Others may still trust the lost one, so a new CA would separate them from the members.
             (None, None) if secrets.contains_key(&leaf.secret) => return Err(CertificateError::CaMissing(leaf.ca)),
             (None, None) => {
-                let entries = new_ca_entries().map_err(|source| CertificateError::Renewal {
+                let entries = new_ca_entries(settings.ca_lifetime).map_err(|source| CertificateError::Renewal {
                     secret: leaf.ca.clone(),
                     source,
                 })?;
@@ -157,7 +197,7 @@ pub fn own(
                 entries
             }
         };
-        let mut entries = leaf.issued(cluster_name.cluster, &ca, secrets.get(&leaf.secret), now)?;
+        let mut entries = leaf.issued(&ca, secrets.get(&leaf.secret), now)?;
         let has_endpoints = |found: &ExistingSecret| found.entries.get(ENDPOINTS).is_some_and(|old| old == endpoints);
         if role == Role::Client && !secrets.get(&leaf.secret).is_some_and(has_endpoints) {
             entries.insert(ENDPOINTS.to_owned(), endpoints.to_owned());
@@ -187,6 +227,7 @@ pub fn renewed(
     for (role, suffix, _) in ROLES {
         let leaf = Leaf {
             role,
+            owner: cluster_name.owner(role),
             secret: name(suffix),
             ca: name("ca"),
             hosts: None,
@@ -203,10 +244,14 @@ pub fn renewed(
         if !trusted.iter().any(|ca| old.is_issued_by(ca)) {
             continue;
         }
-        let mut entries = leaf.issued(cluster_name.cluster, &ca.entries, Some(found), now)?;
+        let mut entries = leaf.issued(&ca.entries, Some(found), now)?;
         // A further CA in the bundle is part of a rotation by hand.
         let bundle = certificates(&leaf.secret, &found.entries, CA).unwrap_or_default();
-        if !bundle.iter().all(|old| trusted.iter().any(|ca| ca.der == old.der)) {
+        let replaced = rotation::replaced(&ca.entries);
+        if !bundle
+            .iter()
+            .all(|old| trusted.iter().chain(&replaced).any(|ca| ca.der == old.der))
+        {
             entries.remove(CA);
         }
         if !entries.is_empty() {
@@ -219,10 +264,31 @@ pub fn renewed(
     Ok(changes)
 }
 
-fn new_ca_entries() -> Result<Entries, quorate_pki::Error> {
+/// The entries that give an application's Secret a certificate for `user`. `ca`: the name and the entries of the CA's
+/// Secret.
+pub fn for_user(
+    user: &str,
+    secret: &str,
+    ca: (&str, &Entries),
+    found: Option<&ExistingSecret>,
+    lifetime: SignedDuration,
+    now: DateTime,
+) -> Result<Entries, CertificateError> {
+    let leaf = Leaf {
+        role: Role::Client,
+        owner: user.to_owned(),
+        secret: secret.to_owned(),
+        ca: ca.0.to_owned(),
+        hosts: Some(Vec::new()),
+        lifetime: Some(lifetime),
+    };
+    leaf.issued(ca.1, found, now)
+}
+
+fn new_ca_entries(lifetime: Lifetime) -> Result<Entries, crate::Error> {
     let key = new_key()?;
     let text = key.serialize_pem();
-    let authority = Authority::create(key, CA_LIFETIME)?;
+    let authority = Authority::create(key, lifetime.0)?;
     Ok([
         (CERTIFICATE.to_owned(), bundle::pem([&authority.certificate])),
         (KEY.to_owned(), text),
@@ -232,13 +298,7 @@ fn new_ca_entries() -> Result<Entries, quorate_pki::Error> {
 
 impl Leaf {
     /// The entries that must change. None if the certificate can stay.
-    fn issued(
-        &self,
-        cluster: &str,
-        ca: &Entries,
-        found: Option<&ExistingSecret>,
-        now: DateTime,
-    ) -> Result<Entries, CertificateError> {
+    fn issued(&self, ca: &Entries, found: Option<&ExistingSecret>, now: DateTime) -> Result<Entries, CertificateError> {
         let trusted = certificates(&self.ca, ca, CERTIFICATE)?;
         let bundle = entry(&self.ca, ca, CERTIFICATE)?;
         let old = match found.map(|found| Pair::read(&self.secret, &found.entries)) {
@@ -250,7 +310,11 @@ impl Leaf {
         if found.and_then(|found| found.entries.get(CA)) != Some(bundle) {
             entries.insert(CA.to_owned(), bundle.clone());
         }
-        if old.as_ref().is_some_and(|old| self.is_good(old, &trusted, now)) {
+        let is_replaced = |old: &Pair| rotation::replaced(ca).iter().any(|ca| old.certificate.is_issued_by(ca));
+        if old
+            .as_ref()
+            .is_some_and(|old| self.is_good(old, &trusted, now) && !is_replaced(old))
+        {
             return Ok(entries);
         }
         let failed = |source| CertificateError::Renewal {
@@ -269,11 +333,11 @@ impl Leaf {
             .lifetime
             .or_else(|| old.as_ref().map(|old| old.certificate.next_lifetime(&trusted)));
         let lifetime = lifetime.unwrap_or(Lifetime::YEAR.0);
-        let owner = match self.role {
-            Role::Client => "root",
-            Role::Server | Role::Peer => cluster,
+        let issue = |key| {
+            authority
+                .issue(self.role, &self.owner, &hosts, lifetime, key)
+                .map_err(failed)
         };
-        let issue = |key| authority.issue(self.role, owner, &hosts, lifetime, key).map_err(failed);
         let issued = match &old {
             Some(old) => issue(&old.key)?,
             None => {
@@ -304,7 +368,7 @@ impl Leaf {
 /// A certificate with its key.
 struct Pair {
     certificate: Certificate,
-    key: quorate_pki::KeyPair,
+    key: crate::KeyPair,
 }
 
 impl Pair {

@@ -2,11 +2,18 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use quorate_pki::Role;
-use quorate_pki::names::{Host, Service};
+use crate::Role;
+use crate::names::{Host, Service};
 
-/// One certificate serves all members, so it has wildcards. `quoratectl pki` issues the same for the chart.
-pub fn of(role: Role, cluster: &str, namespace: &str, domain: &str) -> Vec<Host> {
+use super::ClusterName;
+
+/// One certificate serves all members, so it has wildcards. `extra`: more names for clients.
+pub fn of(role: Role, name: ClusterName<'_>, extra: &[Host]) -> Vec<Host> {
+    let ClusterName {
+        cluster,
+        namespace,
+        domain,
+    } = name;
     // The name of a StatefulSet is always valid here.
     let Ok(pods) = format!("{cluster}.{namespace}").parse::<Service>() else {
         return Vec::new();
@@ -22,6 +29,11 @@ pub fn of(role: Role, cluster: &str, namespace: &str, domain: &str) -> Vec<Host>
                 Host::Ip(Ipv4Addr::LOCALHOST.into()),
                 Host::Ip(Ipv6Addr::LOCALHOST.into()),
             ]);
+            for host in extra {
+                if !hosts.contains(host) {
+                    hosts.push(host.clone());
+                }
+            }
             hosts
         }
     }

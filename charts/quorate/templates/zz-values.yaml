@@ -1,0 +1,30 @@
+{{- /*
+Completes and checks the values. Helm renders the templates in reverse alphabetical order, so this one comes first.
+`helm upgrade --reuse-values` takes the defaults of the old chart, which lack the values that were added since.
+*/}}
+{{- $added := dict
+  "bootstrap" "empty"
+  "clients" (dict "mode" "mutualTLS" "rootPassword" (dict "secret" "" "key" "password"))
+  "service" (dict "type" "ClusterIP")
+  "tls" (dict "extraHosts" list) }}
+{{- $_ := merge .Values $added }}
+{{- with .Values.clients }}
+{{- if and (not .rootPassword.secret) (or (eq .mode "password") (and (eq .mode "plaintext") .requireAuth)) }}
+{{- fail "without client certificates, logins need clients.rootPassword.secret: the name of a Secret with the password of root" }}
+{{- end }}
+{{- end }}
+{{- $forces := false }}
+{{- range .Values.extraArgs }}{{ $forces = or $forces (hasPrefix "--force-new-cluster" .) }}{{ end }}
+{{- range .Values.extraEnv }}{{ $forces = or $forces (eq .name "ETCD_FORCE_NEW_CLUSTER") }}{{ end }}
+{{- if $forces }}
+{{- fail "with --force-new-cluster on all members, any of them could drop the others: after a lost quorum, create a QuorateRecovery or run `kubectl quorate recover`. docs/runbook.md also has the steps without the controller" }}
+{{- end }}
+{{- if and .Values.tls.issuerRef (ne .Values.tls.source "certManager") }}
+{{- fail "tls.issuerRef needs tls.source=certManager" }}
+{{- end }}
+{{- if and .Values.tls.extraHosts (eq .Values.tls.source "secrets") }}
+{{- fail "with tls.source=secrets, your own server certificate decides the host names: remove tls.extraHosts" }}
+{{- end }}
+{{- if and .Values.importFrom (eq .Values.bootstrap "restore") }}
+{{- fail "with bootstrap=restore, name the old cluster in the QuorateRestore instead of importFrom" }}
+{{- end }}

@@ -1,0 +1,64 @@
+//! The custom resource `QuorateUser`.
+
+use kube::{CustomResource, KubeSchema};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Condition;
+
+/// A user of a cluster for one application, with its permissions and a Secret.
+#[derive(CustomResource, KubeSchema, Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[kube(
+    group = "quorate.io",
+    version = "v1alpha1",
+    kind = "QuorateUser",
+    root = "QuorateUser",
+    doc = "A user of a cluster for one application, with its permissions and a Secret.",
+    namespaced,
+    shortname = "quser",
+    category = "quorate",
+    status = "UserStatus",
+    printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
+    printcolumn(name = "Secret", type_ = "string", json_path = ".status.secret"),
+    printcolumn(name = "Reason", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].reason"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    validation = Rule::new("self.metadata.name.size() <= 63 && \
+        !(self.metadata.name in ['root', 'quorate-server', 'quorate-peer'])")
+        .message("the name is that of the user: use up to 63 letters, and none of root, \
+            quorate-server and quorate-peer"),
+)]
+#[x_kube(validation = Rule::new("self.cluster == oldSelf.cluster").message("cluster can't change"))]
+pub struct UserSpec {
+    /// A QuorateCluster, or a StatefulSet of the chart, in this namespace.
+    #[schemars(length(max = 45), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster: String,
+    #[schemars(length(min = 1, max = 50))]
+    pub permissions: Vec<Permission>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+pub struct Permission {
+    /// All keys that begin with this text.
+    #[schemars(length(min = 1, max = 1000))]
+    pub prefix: String,
+    #[serde(default)]
+    pub access: Access,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+pub enum Access {
+    Read,
+    #[default]
+    ReadWrite,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UserStatus {
+    /// The Secret with the endpoints and the credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    pub observed_generation: i64,
+    pub conditions: Vec<Condition>,
+}

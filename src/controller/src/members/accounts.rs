@@ -1,0 +1,145 @@
+//! The users that `QuorateUser` objects declare. Each has one role of its own, which also marks it as declared.
+
+use quorate_client::{Client, Status, StatusExt as _};
+use quorate_types::Error;
+use quorate_types::key_range::prefix_end;
+use quorate_types::proto::authpb::{Permission, permission};
+use quorate_types::proto::etcdserverpb as pb;
+
+use crate::crd::user::{self, Access};
+
+/// It has no `Debug`, so that no log can contain the password.
+pub struct Account {
+    pub name: String,
+    pub password: String,
+    pub permissions: Vec<user::Permission>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Every client could do everything.
+    AuthDisabled,
+    /// An administrator has created a user of this name.
+    UserTaken,
+}
+
+fn role_of(user: &str) -> String {
+    format!("quorate.io/{user}")
+}
+
+/// `None` instead of the error `expected`.
+fn unless<T>(expected: Error, result: Result<T, Status>) -> Result<Option<T>, Status> {
+    match result {
+        Err(status) if status.is(expected) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Writes only what differs, because each change of a user or role makes all clients log in again.
+pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<Obstacle>, Status> {
+    let (name, role, password) = (
+        || account.name.clone(),
+        || role_of(&account.name),
+        || account.password.clone(),
+    );
+    if !client.send(pb::AuthStatusRequest {}).await?.enabled {
+        return Ok(Some(Obstacle::AuthDisabled));
+    }
+    let user = unless(
+        Error::UserNotFound,
+        client.send(pb::AuthUserGetRequest { name: name() }).await,
+    )?;
+    let granted = unless(
+        Error::RoleNotFound,
+        client.send(pb::AuthRoleGetRequest { role: role() }).await,
+    )?;
+    // The role is created first and deleted last.
+    let granted = match granted {
+        Some(granted) => granted.perm,
+        None if user.is_some() => return Ok(Some(Obstacle::UserTaken)),
+        None => client
+            .send(pb::AuthRoleAddRequest { name: role() })
+            .await
+            .map(|_| Vec::new())?,
+    };
+    set_permissions(client, account, granted).await?;
+    let log_in = pb::AuthenticateRequest {
+        name: name(),
+        password: password(),
+    };
+    if user.is_none() {
+        let add = pb::AuthUserAddRequest {
+            name: name(),
+            password: password(),
+            ..Default::default()
+        };
+        client.send(add).await?;
+    } else if unless(Error::AuthFailed, client.send(log_in).await)?.is_none() {
+        let change = pb::AuthUserChangePasswordRequest {
+            name: name(),
+            password: password(),
+            ..Default::default()
+        };
+        client.send(change).await?;
+    }
+    if !user.is_some_and(|user| user.roles.contains(&role())) {
+        let grant = pb::AuthUserGrantRoleRequest {
+            user: name(),
+            role: role(),
+        };
+        client.send(grant).await?;
+    }
+    Ok(None)
+}
+
+async fn set_permissions(client: &Client, account: &Account, granted: Vec<Permission>) -> Result<(), Status> {
+    let permission = |declared: &user::Permission| {
+        // A role has one permission for each range, so the wider one of two declarations counts.
+        let is_write = |other: &user::Permission| other.prefix == declared.prefix && other.access == Access::ReadWrite;
+        let kind = match account.permissions.iter().any(is_write) {
+            true => permission::Type::Readwrite,
+            false => permission::Type::Read,
+        };
+        Permission {
+            perm_type: kind.into(),
+            key: declared.prefix.clone().into(),
+            range_end: prefix_end(declared.prefix.as_bytes()).into(),
+        }
+    };
+    let wanted: Vec<_> = account.permissions.iter().map(permission).collect();
+    for missing in wanted.iter().filter(|permission| !granted.contains(permission)) {
+        let grant = pb::AuthRoleGrantPermissionRequest {
+            name: role_of(&account.name),
+            perm: Some(missing.clone()),
+        };
+        client.send(grant).await?;
+    }
+    let is_wanted = |old: &Permission| {
+        wanted
+            .iter()
+            .any(|new| (&new.key, &new.range_end) == (&old.key, &old.range_end))
+    };
+    for surplus in granted.into_iter().filter(|old| !is_wanted(old)) {
+        let revoke = pb::AuthRoleRevokePermissionRequest {
+            role: role_of(&account.name),
+            key: surplus.key,
+            range_end: surplus.range_end,
+        };
+        client.send(revoke).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {
+    let role = role_of(name);
+    let found = client.send(pb::AuthRoleGetRequest { role: role.clone() }).await;
+    if unless(Error::RoleNotFound, found)?.is_some() {
+        let name = name.to_owned();
+        unless(
+            Error::UserNotFound,
+            client.send(pb::AuthUserDeleteRequest { name }).await,
+        )?;
+        client.send(pb::AuthRoleDeleteRequest { role }).await?;
+    }
+    Ok(())
+}

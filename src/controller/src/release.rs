@@ -1,0 +1,142 @@
+//! Shares the StatefulSet and the disruption budget of a release with Helm.
+//!
+//! Helm stores what it has rendered, and a rollback applies that again. So the controller undoes a rollback's smaller
+//! `replicas` before it would remove members. Helm 4 also refuses to change a field that another client has set, so the
+//! controller removes those clients from the owners of the fields that the chart renders.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+use tracing::{info, warn};
+
+use crate::kubernetes::{Error, Namespace, Object};
+use crate::objects::names;
+
+const CLIENT_SIDE_APPLY: &str = "kubectl-client-side-apply";
+
+pub async fn maintain(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
+    let set = keep_members(namespace, set).await?;
+    let set = restore_rolling_update(namespace, set).await?;
+    // While the controller has raised the number for a quorum, its ownership tells that the user has not changed it
+    // since.
+    let is_raised =
+        set.annotations().contains_key(names::WANTED_REPLICAS) && managers(&set, "f:replicas").any(is_controller);
+    let fields: &[&str] = if is_raised {
+        &[]
+    } else {
+        &["f:replicas", "f:updateStrategy"]
+    };
+    leave_to_helm(namespace, set, fields).await
+}
+
+async fn keep_members(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
+    let number = |key: &str| set.annotations().get(key).and_then(|text| text.parse::<i64>().ok());
+    let (revision, count) = (
+        number(names::RELEASE_REVISION).unwrap_or(0),
+        number(names::REPLICA_COUNT).unwrap_or(-1),
+    );
+    let replicas = i64::from(set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1));
+    let recorded = set.annotations().get(names::OBSERVED);
+    let before = recorded.and_then(|text| serde_json::from_str::<[i64; 3]>(text).ok());
+    let [highest_revision, last_count, last_replicas] = before.unwrap_or([0, count, replicas]);
+    let is_replay = |manager: &str| match manager {
+        CLIENT_SIDE_APPLY => count == last_count && count == replicas,
+        _ => is_helm(manager) && revision <= highest_revision,
+    };
+    let mut managers = managers(&set, "f:replicas").peekable();
+    let is_undone = replicas < last_replicas && managers.peek().is_some() && managers.all(is_replay);
+    let observed = [
+        revision.max(highest_revision),
+        count,
+        if is_undone { last_replicas } else { replicas },
+    ];
+    let mut patch = json!({ "metadata": { "annotations": { names::OBSERVED: json!(observed).to_string() } } });
+    if is_undone {
+        let (namespace, cluster) = (&namespace.name, set.name_any());
+        warn!(%namespace, %cluster, "an old manifest has lowered replicas; keeping the members");
+        patch["metadata"]["annotations"][names::WANTED_REPLICAS] = Value::Null;
+        patch["spec"] = json!({ "replicas": last_replicas });
+    }
+    drop(managers);
+    match is_undone || before != Some(observed) {
+        true => change(namespace, &set, patch).await,
+        false => Ok(set),
+    }
+}
+
+/// Release 0.2 of the controller has set `OnDelete`, under which Helm can't see a rollout fail.
+async fn restore_rolling_update(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
+    let strategy = set
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.update_strategy.as_ref()?.type_.as_deref());
+    let is_ours = managers(&set, "f:updateStrategy").any(is_controller)
+        || set.annotations().contains_key(names::INHERITED_STRATEGY);
+    if strategy != Some("OnDelete") || !is_ours {
+        return Ok(set);
+    }
+    info!(namespace = %namespace.name, cluster = %set.name_any(), "hands rolling updates back to Kubernetes");
+    // Without `rollingUpdate`, because Helm could not remove that field if it applies an older manifest.
+    let strategy = json!({ "type": "RollingUpdate" });
+    change(namespace, &set, json!({ "spec": { "updateStrategy": strategy } })).await
+}
+
+/// Removes the clients that have edited these fields of the specification from their owners. The values stay.
+pub async fn leave_to_helm<K: Object>(namespace: &Namespace, object: K, fields: &[&str]) -> Result<K, Error> {
+    let mut entries: Vec<ManagedFieldsEntry> = object.managed_fields().to_vec();
+    let mut has_changed = false;
+    entries.retain_mut(|entry| {
+        let is_edit = entry.operation.as_deref() == Some("Update") && !entry.manager.as_deref().is_some_and(is_helm);
+        let Some(owned) = entry
+            .fields_v1
+            .as_mut()
+            .and_then(|owned| owned.0.as_object_mut())
+            .filter(|_| is_edit)
+        else {
+            return true;
+        };
+        if let Some(spec) = owned.get_mut("f:spec").and_then(Value::as_object_mut) {
+            fields
+                .iter()
+                .for_each(|field| has_changed |= spec.remove(*field).is_some());
+            if spec.is_empty() {
+                owned.remove("f:spec");
+            }
+        }
+        !owned.is_empty()
+    });
+    match has_changed && object.annotations().contains_key("meta.helm.sh/release-name") {
+        true => change(namespace, &object, json!({ "metadata": { "managedFields": entries } })).await,
+        false => Ok(object),
+    }
+}
+
+/// The clients that have set a field of the specification.
+fn managers<'a>(set: &'a StatefulSet, field: &'a str) -> impl Iterator<Item = &'a str> {
+    let owns = move |entry: &&ManagedFieldsEntry| {
+        entry
+            .fields_v1
+            .as_ref()
+            .is_some_and(|owned| owned.0["f:spec"].get(field).is_some())
+    };
+    set.managed_fields()
+        .iter()
+        .filter(owns)
+        .filter_map(|entry| entry.manager.as_deref())
+}
+
+/// Flux and Terraform run Helm under their own names, such as `helm-controller`.
+fn is_helm(manager: &str) -> bool {
+    manager.contains("helm")
+}
+
+fn is_controller(manager: &str) -> bool {
+    manager == names::MANAGER
+}
+
+/// Fails if the object has changed since it was read.
+async fn change<K: Object>(namespace: &Namespace, object: &K, mut patch: Value) -> Result<K, Error> {
+    patch["metadata"]["resourceVersion"] = object.resource_version().into();
+    namespace.merge(&object.name_any(), &patch).await
+}

@@ -1,0 +1,244 @@
+//! `QuorateUser`: keeps a user of the cluster, and the Secret `NAME-quorate` with which its application connects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::ObjectMeta;
+use kube::{Resource as _, ResourceExt as _};
+use quorate_pki::lifetime::Lifetime;
+use quorate_pki::{certificate, utc};
+use serde_json::json;
+
+use super::{Progress, Rounds};
+use crate::certificates::{self, CA, CERTIFICATE, CertificateError, ENDPOINTS, Entries, SecretUpdate};
+use crate::crd::user::UserStatus;
+use crate::crd::{ClientMode, QuorateUser};
+use crate::kubernetes::{Error, Namespace};
+use crate::layout::Layout;
+use crate::members::{Account, Credentials, Member, Obstacle};
+use crate::observe::{MemberClients, Resources, assemble};
+use crate::ownership::NameConflict;
+use crate::reconcile::Context;
+use crate::secrets;
+
+/// Keeps the object until the cluster has deleted the user.
+const FINALIZER: &str = "quorate.io/user";
+const PASSWORD: &str = "password";
+const POLL_BUSY: Duration = Duration::from_secs(3);
+/// A rotation of the CA pauses at least this long, so that these Secrets follow each step.
+pub const POLL_IDLE: Duration = Duration::from_secs(30);
+
+pub struct User {
+    namespace: Namespace,
+    name: String,
+    clients: MemberClients,
+}
+
+impl Rounds for User {
+    fn new(context: Arc<Context>, namespace: Namespace, name: String) -> Self {
+        let clients = MemberClients::new(context.network.clone());
+        Self {
+            namespace,
+            name,
+            clients,
+        }
+    }
+
+    async fn round(&mut self) -> Result<Option<Duration>, Error> {
+        let Some(user) = self.namespace.get::<QuorateUser>(&self.name).await? else {
+            return Ok(None);
+        };
+        let mut status = user.status.clone().unwrap_or_default();
+        let Some(progress) = self.advance(&user, &mut status).await.transpose() else {
+            return Ok(Some(POLL_BUSY));
+        };
+        let progress = Progress::or_refusal(progress)?;
+        let delay = if progress.is_ready() || progress.is_stalled() {
+            POLL_IDLE
+        } else {
+            POLL_BUSY
+        };
+        progress.write(&self.namespace, &user, &status).await?;
+        Ok(Some(delay))
+    }
+}
+
+impl User {
+    /// `None`: the object is released for deletion.
+    async fn advance(&mut self, user: &QuorateUser, status: &mut UserStatus) -> Result<Option<Progress>, Error> {
+        let is_deleted = user.metadata.deletion_timestamp.is_some();
+        let cluster = &user.spec.cluster;
+        let Some(set) = super::members(&self.namespace, cluster).await? else {
+            return match is_deleted {
+                true => self.set_finalizer(user, false).await.map(|()| None),
+                false => Ok(Some(Progress::working("NoCluster", super::no_cluster(cluster)))),
+            };
+        };
+        let resources = Resources::read(&self.namespace, set).await?;
+        let layout = &resources.layout;
+        let waits = |cause: &str| {
+            Ok(Some(Progress::working(
+                "WaitsForCluster",
+                format!("waits for {cluster}: {cause}"),
+            )))
+        };
+        let checked = secrets::check(&self.namespace, &secrets::SecretNames::of(layout)).await?;
+        let Some(root) = checked.credentials else {
+            return waits(&checked.fault.map(|fault| fault.to_string()).unwrap_or_default());
+        };
+        let member = self.connect(&resources, root.clone()).await;
+        if is_deleted {
+            let Some(member) = member else {
+                return waits("no quorum serves");
+            };
+            return match member.delete_user(&self.name).await {
+                Ok(()) => self.set_finalizer(user, false).await.map(|()| None),
+                Err(error) => waits(&error.to_string()),
+            };
+        }
+        let name = format!("{}-quorate", self.name);
+        let read = secrets::read(&self.namespace, &[name.clone(), format!("{cluster}-ca")]).await?;
+        let is_own = |secret: &Secret| {
+            secret
+                .owner_references()
+                .iter()
+                .any(|owner| Some(&owner.uid) == user.uid().as_ref())
+        };
+        if let Some(foreign) = read.get(&name).filter(|secret| !is_own(secret)) {
+            return Ok(Some(Progress::stalled(
+                "NameTaken",
+                NameConflict::by(foreign).to_string(),
+            )));
+        }
+        let (entries, password) = match self.entries(&name, layout, &root, &secrets::found(&read, is_own)) {
+            Ok(found) => found,
+            Err(fault) => return Ok(Some(Progress::stalled("CertificateFault", fault.to_string()))),
+        };
+        let account = Account {
+            name: self.name.clone(),
+            password,
+            permissions: user.spec.permissions.clone(),
+        };
+        // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
+        let is_new = !read.contains_key(&name);
+        if !is_new {
+            self.write(user, &name, entries.clone(), &read).await?;
+        }
+        let Some(member) = member else {
+            return waits("no quorum serves");
+        };
+        self.set_finalizer(user, true).await?;
+        Ok(Some(match member.ensure_user(&account).await {
+            Ok(None) => {
+                if is_new {
+                    self.write(user, &name, entries, &read).await?;
+                }
+                let text = format!("the Secret {name} has the endpoints and the credentials");
+                status.secret = Some(name);
+                Progress::ready("Created", text)
+            }
+            Ok(Some(Obstacle::AuthDisabled)) => Progress::stalled(
+                "AuthDisabled",
+                format!("every client of {cluster} has all rights: set its clients.requireAuth"),
+            ),
+            Ok(Some(Obstacle::UserTaken)) => {
+                let text = format!(
+                    "{cluster} has a user {} already: delete it, or choose another name",
+                    self.name
+                );
+                Progress::stalled("UserTaken", text)
+            }
+            Err(error) => return waits(&error.to_string()),
+        }))
+    }
+
+    /// A member with a quorum.
+    async fn connect(&mut self, resources: &Resources, root: Credentials) -> Option<Arc<dyn Member>> {
+        self.clients.set_credentials(root);
+        let statuses = self
+            .clients
+            .poll(&resources.layout, &assemble::addresses(resources))
+            .await
+            .ok()?;
+        self.clients.member(statuses.confirmed?.0)
+    }
+
+    /// The entries that must change, and the password.
+    fn entries(
+        &self,
+        secret: &str,
+        layout: &Layout,
+        root: &Credentials,
+        found: &certificates::Secrets,
+    ) -> Result<(Entries, String), CertificateError> {
+        let old = found.get(secret);
+        let has = |entry: &str| {
+            old.and_then(|old| old.entries.get(entry))
+                .filter(|text| !text.is_empty())
+        };
+        let password = has(PASSWORD)
+            .cloned()
+            .unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+        let mut entries = Entries::new();
+        let ca_name = format!("{}-ca", layout.name());
+        let of_root = certificate::read(&root.certificate)
+            .ok()
+            .and_then(|chain| chain.into_iter().next());
+        // With the user's own certificates, a Secret of this name may belong to something else.
+        let ca = found.get(&ca_name).filter(|ca| {
+            let trusted = ca
+                .entries
+                .get(CERTIFICATE)
+                .and_then(|text| certificate::read(text).ok());
+            let is_issuer = |ca| of_root.as_ref().is_some_and(|root| root.is_issued_by(ca));
+            layout.client_mode == ClientMode::MutualTls && trusted.iter().flatten().any(is_issuer)
+        });
+        match ca {
+            Some(ca) => {
+                let lifetime = of_root.map_or(Lifetime::YEAR.0, |root| root.lifetime());
+                entries =
+                    certificates::for_user(&self.name, secret, (&ca_name, &ca.entries), old, lifetime, utc::now())?;
+            }
+            None => drop(entries.insert(CA.to_owned(), root.trusted_ca.clone())),
+        }
+        let more = [
+            (ENDPOINTS, layout.service_url()),
+            ("username", self.name.clone()),
+            (PASSWORD, password.clone()),
+        ];
+        entries.extend(more.map(|(entry, text)| (entry.to_owned(), text)));
+        entries.retain(|entry, text| has(entry) != Some(text));
+        Ok((entries, password))
+    }
+
+    async fn write(
+        &self,
+        user: &QuorateUser,
+        name: &str,
+        entries: Entries,
+        read: &BTreeMap<String, Secret>,
+    ) -> Result<(), Error> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let metadata = ObjectMeta {
+            owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
+            ..ObjectMeta::default()
+        };
+        let secret = name.to_owned();
+        secrets::write(&self.namespace, SecretUpdate { secret, entries }, read, metadata).await
+    }
+
+    async fn set_finalizer(&self, user: &QuorateUser, is_wanted: bool) -> Result<(), Error> {
+        let mut finalizers: Vec<_> = user.finalizers().iter().map(String::as_str).collect();
+        if finalizers.contains(&FINALIZER) == is_wanted {
+            return Ok(());
+        }
+        finalizers.retain(|finalizer| *finalizer != FINALIZER);
+        finalizers.extend(is_wanted.then_some(FINALIZER));
+        let patch = json!({ "metadata": { "resourceVersion": user.resource_version(), "finalizers": finalizers } });
+        self.namespace.merge::<QuorateUser>(&self.name, &patch).await.map(drop)
+    }
+}

@@ -1,0 +1,244 @@
+//! The commands that create an object for the controller, and follow it until it has ended.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use quorate_backup::format_time;
+use serde_json::{Value, json};
+
+use super::confirm;
+use super::kubectl::Kubectl;
+use crate::{print, time_flags};
+
+const KINDS: [&str; 4] = ["quoratebackup", "quoraterestore", "quoraterecovery", "quorateuser"];
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Another replica of the controller takes over within this time.
+const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(45);
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+struct Store {
+    /// s3://BUCKET/PREFIX, gs://… or az://…
+    #[arg(long, required_unless_present_any = ["claim", "like"], conflicts_with_all = ["claim", "like"])]
+    url: Option<String>,
+    /// A PersistentVolumeClaim instead of a bucket
+    #[arg(long, value_name = "NAME", conflicts_with = "like")]
+    claim: Option<String>,
+    /// Use the store of this QuorateBackup
+    #[arg(long, value_name = "NAME")]
+    like: Option<String>,
+    /// A Secret with variables such as AWS_ACCESS_KEY_ID
+    #[arg(long, value_name = "NAME", requires = "url")]
+    credentials_secret: Option<String>,
+}
+
+impl Store {
+    fn to_json(&self, kubectl: &Kubectl) -> Result<Value> {
+        Ok(match &self.like {
+            Some(backup) => kubectl.get(&["quoratebackup", backup])?["spec"]["store"].take(),
+            None => json!({ "url": self.url, "claim": self.claim, "credentialsSecret": self.credentials_secret }),
+        })
+    }
+}
+
+/// Back up the cluster once, or from now on
+#[derive(Debug, clap::Args)]
+pub struct Backup {
+    cluster: String,
+    #[command(flatten)]
+    store: Store,
+    /// Keep the backup current
+    #[arg(long)]
+    continuous: bool,
+}
+
+impl Backup {
+    pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
+        let mode = if self.continuous { "Continuous" } else { "Once" };
+        let spec = json!({ "cluster": self.cluster, "mode": mode, "store": self.store.to_json(kubectl)? });
+        Task::create(kubectl, "QuorateBackup", spec, out)?
+            .follow(is_ready, out)
+            .map(drop)
+    }
+}
+
+/// Restore the cluster from a backup. Its present data are set aside
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    cluster: String,
+    #[command(flatten)]
+    store: Store,
+    /// The state at this time, such as 2026-01-31T08:15:00Z, or so long ago, such as 10m
+    #[arg(long, value_name = "TIME", value_parser = time_flags::time)]
+    time: Option<i64>,
+    /// The state at this revision
+    #[arg(long, conflicts_with = "time")]
+    revision: Option<i64>,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Restore {
+    pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
+        kubectl.get(&["statefulset", &self.cluster])?;
+        let backup = json!({
+            "store": self.store.to_json(kubectl)?,
+            "time": self.time.map(format_time),
+            "revision": self.revision,
+        });
+        if !self.yes {
+            confirm(&format!("Replace the data of {}?", self.cluster), out)?;
+        }
+        let spec = json!({ "cluster": self.cluster, "from": { "backup": backup }, "replaceData": true });
+        Task::create(kubectl, "QuorateRestore", spec, out)?
+            .follow(is_ready, out)
+            .map(drop)
+    }
+}
+
+/// Rebuild the cluster from one survivor after its majority is lost
+#[derive(Debug, clap::Args)]
+pub struct Recover {
+    cluster: String,
+    /// The pod to continue from. By default, the one with the longest log
+    #[arg(long, value_name = "POD")]
+    survivor: Option<String>,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Recover {
+    pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
+        let mut tasks = of_cluster(kubectl, &self.cluster).into_iter();
+        let is_resumable = |(kind, object): &(&str, Value)| {
+            let has_survivor = self.survivor.is_none() || object["spec"]["survivor"] == json!(self.survivor);
+            *kind == "quoraterecovery" && !has_ended(object) && has_survivor
+        };
+        let task = match tasks.find(is_resumable) {
+            Some((kind, object)) => Task {
+                kubectl,
+                name: format!("{kind}/{}", object["metadata"]["name"].as_str().unwrap_or_default()),
+            },
+            None => {
+                let spec = json!({ "cluster": self.cluster, "survivor": self.survivor });
+                Task::create(kubectl, "QuorateRecovery", spec, out)?
+            }
+        };
+        let needs_answer = |object: &Value| {
+            let asked = &object["status"]["confirmWith"];
+            object["status"]["phase"] == "Pending" && asked.is_string() && *asked != object["spec"]["confirm"]
+        };
+        // The controller asks again if the survivors have changed meanwhile.
+        loop {
+            let object = task.follow(|object| is_ready(object) || needs_answer(object), out)?;
+            if is_ready(&object) {
+                return Ok(());
+            }
+            if !self.yes {
+                confirm("Continue from this survivor?", out)?;
+            }
+            let patch = json!({ "spec": { "confirm": object["status"]["confirmWith"] } }).to_string();
+            kubectl.output(&["patch", &task.name, "--type=merge", "--patch", &patch], "")?;
+        }
+    }
+}
+
+struct Task<'a> {
+    kubectl: &'a Kubectl,
+    /// `KIND/NAME`
+    name: String,
+}
+
+impl<'a> Task<'a> {
+    fn create(kubectl: &'a Kubectl, kind: &str, mut spec: Value, out: &mut impl Write) -> Result<Self> {
+        remove_nulls(&mut spec);
+        let cluster = spec["cluster"].as_str().unwrap_or_default();
+        let metadata = json!({ "generateName": format!("{}-", &cluster[..cluster.floor_char_boundary(30)]) });
+        let object = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
+        let name = kubectl.output(&["create", "--filename=-", "--output=name"], &object.to_string());
+        let name = name.with_context(|| format!("create a {kind}, which needs the chart quorate-operator"))?;
+        print(
+            out,
+            &format!("created {}; it goes on if you interrupt this command\n", name.trim()),
+        )?;
+        Ok(Self {
+            kubectl,
+            name: name.trim().to_owned(),
+        })
+    }
+
+    /// Prints each new message. Fails when the object needs the user.
+    fn follow(&self, is_reached: impl Fn(&Value) -> bool, out: &mut impl Write) -> Result<Value> {
+        let (mut printed, began) = (String::new(), Instant::now());
+        loop {
+            let object = self.kubectl.get(&[&self.name])?;
+            if object["status"]["observedGeneration"] == object["metadata"]["generation"] {
+                let text = message(&object);
+                if condition(&object, "Stalled")["status"] == "True" {
+                    bail!("{}: {text}", self.name);
+                }
+                if text != printed {
+                    print(out, &format!("{text}\n"))?;
+                    printed = text.to_owned();
+                }
+                if is_reached(&object) {
+                    return Ok(object);
+                }
+            } else if began.elapsed() > FIRST_STATUS_TIMEOUT {
+                bail!(
+                    "the controller has not looked at {}: check that it runs, and manages this namespace",
+                    self.name
+                );
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+fn remove_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, field| !field.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    }
+}
+
+/// The controller's objects that name this cluster, with their kinds. None if these kinds are not installed.
+pub fn of_cluster(kubectl: &Kubectl, cluster: &str) -> Vec<(&'static str, Value)> {
+    let of_kind = |kind| {
+        kubectl
+            .list(&[kind])
+            .into_iter()
+            .flatten()
+            .map(move |object| (kind, object))
+    };
+    let all = KINDS.into_iter().flat_map(of_kind);
+    all.filter(|(_, object)| object["spec"]["cluster"] == cluster).collect()
+}
+
+fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    conditions
+        .find(|condition| condition["type"] == kind)
+        .unwrap_or(&Value::Null)
+}
+
+pub fn message(object: &Value) -> &str {
+    condition(object, "Ready")["message"]
+        .as_str()
+        .unwrap_or("no status yet")
+}
+
+fn is_ready(object: &Value) -> bool {
+    condition(object, "Ready")["status"] == "True"
+}
+
+fn has_ended(object: &Value) -> bool {
+    matches!(object["status"]["phase"].as_str(), Some("Completed" | "Failed"))
+}
+
+pub fn is_restoring(object: &Value) -> bool {
+    object["kind"] == "QuorateRestore" && !has_ended(object)
+}
