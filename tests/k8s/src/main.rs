@@ -13,6 +13,7 @@ mod diagnostics;
 mod kubectl;
 mod process;
 mod release;
+mod servers;
 mod settings;
 mod steps;
 

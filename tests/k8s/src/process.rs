@@ -4,24 +4,34 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Kills all processes whose command line satisfies `is_meant`, and returns their number. This program runs in the PID
-/// namespace of the test cluster, so it finds no others.
+/// The processes whose command line satisfies `is_target`. This program runs in the PID namespace of the test cluster,
+/// so it finds no others.
+fn find(is_target: impl Fn(&[&str]) -> bool) -> impl Iterator<Item = Pid> {
+    fs::read_dir("/proc").unwrap().flatten().filter_map(move |entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let line = fs::read_to_string(entry.path().join("cmdline")).ok()?; // it may have exited meanwhile
+        is_target(&line.split_terminator('\0').collect::<Vec<_>>()).then_some(pid)
+    })
+}
+
+/// Returns the number of processes.
 pub fn kill(is_target: impl Fn(&[&str]) -> bool) -> usize {
-    let mut killed = 0;
-    for entry in fs::read_dir("/proc").unwrap().flatten() {
-        let Some(pid) = entry
-            .file_name()
-            .to_str()
-            .and_then(|name| name.parse().ok())
-            .and_then(Pid::from_raw)
-        else {
-            continue;
-        };
-        let line = fs::read_to_string(entry.path().join("cmdline")).unwrap_or_default(); // it may have exited meanwhile
-        let args: Vec<&str> = line.split_terminator('\0').collect();
-        if is_target(&args) && kill_process(pid, Signal::KILL).is_ok() {
-            killed += 1;
-        }
-    }
-    killed
+    find(is_target)
+        .filter(|pid| kill_process(*pid, Signal::KILL).is_ok())
+        .count()
+}
+
+/// Of the largest process.
+pub fn peak_memory_mib(is_target: impl Fn(&[&str]) -> bool) -> u64 {
+    let peak = |pid: Pid| {
+        let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
+        status
+            .split_once("VmHWM:")?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
+    find(is_target).filter_map(peak).max().unwrap_or(0) >> 10
 }

@@ -2,6 +2,7 @@
 //! which they connect.
 
 mod client;
+mod tasks;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -83,6 +84,21 @@ impl Release {
         let image = ["image.repository=localhost/quorate", "image.tag=test"];
         args.extend(image.iter().chain(values).flat_map(|value| ["--set", value]));
         helm(&args)
+    }
+
+    /// Like [`Self::helm`], with flags instead of values. `command` begins with the action.
+    pub fn try_helm(&self, command: &str) -> Result<String, String> {
+        let chart = self.settings.charts.join("quorate");
+        let mut args: Vec<_> = command.split(' ').collect();
+        let mut target = vec![NAME];
+        if args[0] != "rollback" {
+            target.extend([
+                chart.to_str().unwrap(),
+                "--set=image.repository=localhost/quorate,image.tag=test",
+            ]);
+        }
+        args.splice(1..1, target);
+        attempt("helm", &[&args[..], &["--namespace", &self.namespace]].concat(), "")
     }
 
     pub fn uninstall(&self) {

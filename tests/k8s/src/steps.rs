@@ -2,15 +2,19 @@
 //! alone.
 
 mod apiserver;
+mod backup;
 mod controller_outage;
 mod custom_resource;
 mod docs;
+mod gitops;
 mod leftover_volumes;
 mod lifecycle;
+mod logins;
 mod member_loss;
 mod nodes;
 mod recovery;
 mod scaling;
+mod upkeep;
 mod without_controller;
 
 use std::panic::catch_unwind;
@@ -43,7 +47,10 @@ const STEPS: &[Step] = &[
     step("install", "helm install, and a client that uses the chart's Secret", true, lifecycle::install),
     step("reinstall", "uninstall, and install again on the old volumes", false, lifecycle::reinstall),
     step("scale", "1 → 3 → 5 → 3 → 1 → 2 → 1 members", true, scaling::scale),
-    step("upgrade", "5 members get a new image, remain 5, and the leader changes at most once", true, lifecycle::upgrade),
+    step("upgrade", "5 members get a new image and remain 5, and Helm waits for that", true, lifecycle::upgrade),
+    step("ordered", "with OnDelete, the leader changes at most once in an upgrade", false, lifecycle::ordered),
+    step("rollback", "a failed upgrade is rolled back, and both ways to scale work", false, gitops::rollback),
+    step("template", "helm template | kubectl apply, again after kubectl scale", false, gitops::template),
     step("hibernate", "0 replicas, and back", true, scaling::hibernate),
     step("pod", "the leader's pod is deleted", false, member_loss::pod),
     step("volume", "a pod is deleted with its volume", true, member_loss::volume),
@@ -60,8 +67,17 @@ const STEPS: &[Step] = &[
     step("refound", "a release is installed again without the volume of its only founder", false, leftover_volumes::refound),
     step("wake", "a QuorateCluster goes 3 → 0 → 1 → 3", false, custom_resource::wake),
     step("spread", "members spread over unevenly loaded nodes without zones", false, nodes::spread),
-    step("majority", "two of three volumes are lost, and the survivor is forced", false, recovery::majority),
-    step("restore", "all volumes are lost, and a snapshot is restored", false, recovery::restore),
+    step("majority", "two of three volumes are lost, twice in a row", false, recovery::majority),
+    step("survivors", "two of four volumes are lost, and the user chooses the survivor", false, recovery::survivors),
+    step("disaster", "a namespace is deleted under load, and restored from S3", false, backup::disaster),
+    step("in-place", "restores that fail, one to a revision, and one that takes it back", false, backup::in_place),
+    step("sources", "restores from a running etcd, a snapshot and a volume", false, backup::sources),
+    step("logins", "each client mode, with a declared user", false, logins::logins),
+    step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
+    step("space", "wrong settings are taken back; volume and quota grow", false, upkeep::space),
+    step("partition", "a member that is cut off gets no clients", false, upkeep::partition),
+    step("many", "the controller's memory with 100 clusters", false, upkeep::many),
+    step("restore", "all volumes are lost, and a snapshot is restored by hand", false, recovery::restore),
     step("limited", "a controller that can't see nodes replaces a crashing pod", false, custom_resource::limited),
     step("previous", "controller and chart of the previous release are upgraded in place", false, lifecycle::previous),
     step("readme", "the first commands of the charts' pages and notes, as written", false, docs::readme),

@@ -23,6 +23,7 @@ pub fn object(settings: &Settings) -> String {
             }
         });
     }
+    release.kubectl(&["wait", "quoratecluster", NAME, "--for=condition=Ready", "--timeout=90s"]);
     let refused = release.try_apply(&spec("1Gi")).unwrap_err();
     assert!(refused.contains("volumes can't shrink"), "{refused}");
     let load = finish(load);

@@ -18,6 +18,7 @@ pub fn install(settings: &Settings) -> String {
     release.put("greeting", "hello");
     assert_eq!(release.read("greeting").as_deref(), Some("hello"));
     refuses_untrusted_clients(&release);
+    release.exec("endpoint status").unwrap();
     format!("3 members after {:.1} s", ready.as_secs_f32())
 }
 
@@ -65,14 +66,34 @@ pub fn reinstall(settings: &Settings) -> String {
 }
 
 pub fn upgrade(settings: &Settings) -> String {
-    let release = Release::install(settings, "upgrade", &[]);
+    upgrade_with(settings, "upgrade", "RollingUpdate").1
+}
+
+pub fn ordered(settings: &Settings) -> String {
+    let (leader_changes, measured) = upgrade_with(settings, "ordered", "OnDelete");
+    assert!(leader_changes <= 1, "{measured}");
+    measured
+}
+
+/// Also returns how often the leader has changed.
+fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> (u64, String) {
+    let value = format!("updateStrategy={strategy}");
+    let release = Release::install(settings, namespace, &[&value]);
     release.wait_members(3, TIMEOUT);
     release.scale(5);
     let (members, before) = (release.ids(), release.wait_leader());
     let load = release.load();
     load.wait_acknowledged(100);
-    release.helm("upgrade", &["image.tag=next"]);
-    let time = release.wait_image("next");
+    let began = Instant::now();
+    release
+        .try_helm(&format!("upgrade --wait --set=image.tag=next,{value}"))
+        .unwrap();
+    if strategy == "RollingUpdate" {
+        let set = release.get(&["statefulset", NAME]).unwrap();
+        assert_eq!(set["status"]["updatedReplicas"], 5, "Helm has not waited");
+    }
+    release.wait_image("next");
+    let time = began.elapsed();
     let set = release.get(&["statefulset", NAME]).unwrap();
     assert_eq!(
         set["spec"]["replicas"], 5,
@@ -82,15 +103,12 @@ pub fn upgrade(settings: &Settings) -> String {
     // Each change of the leader starts a new term.
     let after = release.wait_leader();
     let changes = after.term - before.term;
-    assert!(
-        changes <= 1,
-        "the leader has changed {changes} times: {before:?}, {after:?}"
-    );
-    format!(
-        "{:.1} s, {changes} change of the leader; {}",
+    let measured = format!(
+        "{:.1} s, changes of the leader: {changes}; {}",
         time.as_secs_f32(),
         finish(load)
-    )
+    );
+    (changes, measured)
 }
 
 pub fn previous(settings: &Settings) -> String {
@@ -118,7 +136,11 @@ pub fn previous(settings: &Settings) -> String {
     let load = finish(load);
     release.assert_all_have(3, "kept", "yes");
     assert_eq!(release.ids(), members, "the members must be the same");
-    object.wait_status("SharedNode"); // which only the new controller reports
+    assert_eq!(
+        release.get(&["statefulset", NAME]).unwrap()["spec"]["updateStrategy"]["type"],
+        "RollingUpdate"
+    );
+    object.wait_status("Reconciling"); // which only the new controller reports
     assert_eq!(pods(&object), object_pods, "a new controller must restart no member");
     object.assert_all_have(1, "kept", "yes");
 

@@ -1,36 +1,64 @@
-//! The ways out of a lost majority that the chart's page describes.
+//! The ways out of a lost majority that the runbook describes.
+
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::docs;
-use crate::kubectl::{attempt, wait_for};
-use crate::release::{Release, TIMEOUT};
+use crate::controller::Actions;
+use crate::kubectl::attempt;
+use crate::release::Release;
 use crate::settings::Settings;
 
 pub fn majority(settings: &Settings) -> String {
     let release = Release::install(settings, "majority", &[]);
     release.wait_status("AsWanted");
+    let lose_two = |value| {
+        release.put("kept", value);
+        release.assert_all_have(3, "kept", value);
+        release.set_replicas(0);
+        release.wait_pods(0);
+        release.kubectl(&["delete", "pvc", "data-kv-0", "data-kv-2"]);
+        release.set_replicas(3);
+        release.wait_status("Data may be left on kv-1 (term");
+    };
+    lose_two("first");
+    let refused = release.plugin(&["recover", "kv"]).unwrap_err();
+    assert!(refused.contains("nothing was changed"), "{refused}");
+    let began = Instant::now();
+    let printed = release.plugin(&["recover", "kv", "--yes"]).unwrap();
+    let took = began.elapsed();
+    assert!(printed.contains("would continue from kv-1"), "{printed}");
+    release.assert_all_have(3, "kept", "first");
+
+    lose_two("second");
+    release.declare("QuorateRecovery", "again", json!({}));
+    let confirm = release.wait_reason("quoraterecovery/again", "AwaitsConfirmation")["confirmWith"].take();
+    let actions = Actions::from_now(settings);
+    release.declare("QuorateRecovery", "again", json!({ "confirm": confirm }));
+    let steps = release.crash_until(actions, "quoraterecovery/again", "Recovered");
+    release.assert_all_have(3, "kept", "second");
+    format!(
+        "3 members after {} s; again with a crash after each of {steps}",
+        took.as_secs()
+    )
+}
+
+/// The second survivor has data that the recovered cluster does not accept.
+pub fn survivors(settings: &Settings) -> String {
+    let release = Release::of_object(settings, "survivors", &json!({ "replicas": 4 }));
+    release.wait_status("AsWanted");
     release.put("kept", "yes");
-    release.assert_all_have(3, "kept", "yes");
+    release.assert_all_have(4, "kept", "yes");
     release.set_replicas(0);
     release.wait_pods(0);
-    release.kubectl(&["delete", "pvc", "data-kv-0", "data-kv-2"]);
-    release.set_replicas(3);
-    release.wait_status("Data may be left on kv-1");
-    let commands = docs::block(settings, "quorate", "## Lost majority", "sh");
-    docs::shell(settings, &release.namespace, &commands.replace("SURVIVOR", "kv-1"));
-    wait_for("all pods to run without the flag", 2 * TIMEOUT, || {
-        match release
-            .pods()?
-            .iter()
-            .any(|pod| pod["spec"].to_string().contains("--force-new-cluster"))
-        {
-            true => Err("one still has it".to_owned()),
-            false => Ok(()),
-        }
-    });
-    release.assert_all_have(3, "kept", "yes");
-    "3 members with the survivor's data".to_owned()
+    release.kubectl(&["delete", "pvc", "data-kv-0", "data-kv-1"]);
+    release.set_replicas(4);
+    release.wait_status("kv-3 (term");
+    release.wait_status("kv-2 (term");
+    release.plugin(&["recover", "kv", "--survivor=kv-3", "--yes"]).unwrap();
+    release.assert_all_have(4, "kept", "yes");
+    assert!(release.volume("kv-2").join("previous").exists() && !release.volume("kv-3").join("previous").exists());
+    "4 members, and the other survivor's data are kept".to_owned()
 }
 
 pub fn restore(settings: &Settings) -> String {

@@ -1,0 +1,94 @@
+//! Servers beside the test cluster, which its pods reach at the control plane's address.
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::kubectl::wait_for;
+use crate::release::TIMEOUT;
+use crate::settings::Settings;
+
+const S3: &str = "10.245.0.1:9000";
+pub const ETCD_URL: &str = "http://10.245.0.1:12379";
+
+/// Killed when it is dropped.
+pub struct Server {
+    command: Command,
+    process: Child,
+    pub dir: PathBuf,
+}
+
+impl Server {
+    /// `tool`: below target/tools, where `tests/setup` installs it.
+    fn start(settings: &Settings, tool: &str, address: &str, prepare: impl FnOnce(&mut Command, &PathBuf)) -> Self {
+        let dir = settings.dir.join(tool.rsplit('/').next().unwrap());
+        let _ = std::fs::remove_dir_all(&dir);
+        std::fs::create_dir_all(&dir).unwrap();
+        let mut command = Command::new(tool_path(settings, tool));
+        prepare(command.stdout(Stdio::null()).stderr(Stdio::null()), &dir);
+        let process = command
+            .spawn()
+            .unwrap_or_else(|error| panic!("{tool}: {error}; run tests/setup"));
+        let server = Self { command, process, dir };
+        wait_for(tool, TIMEOUT, || {
+            TcpStream::connect(address).map_err(|error| error.to_string())
+        });
+        server
+    }
+
+    pub fn kill(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+
+    pub fn restart(&mut self) {
+        self.process = self.command.spawn().unwrap();
+    }
+
+    /// MinIO with the bucket `backups`.
+    pub fn s3(settings: &Settings) -> Self {
+        Self::start(settings, "conda/bin/minio", S3, |command, dir| {
+            std::fs::create_dir(dir.join("backups")).unwrap();
+            command.args(["server", "--quiet", "--address", S3]).arg(dir);
+            command.envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", "correct-key")]);
+            command.envs([
+                ("MINIO_BROWSER", "off"),
+                ("MINIO_UPDATE", "off"),
+                ("HOME", dir.to_str().unwrap()),
+            ]);
+        })
+    }
+
+    pub fn etcd(settings: &Settings) -> Self {
+        Self::start(settings, "etcd/etcd", &ETCD_URL["http://".len()..], |command, dir| {
+            command
+                .arg("--data-dir")
+                .arg(dir)
+                .arg("--listen-peer-urls=http://127.0.0.1:12380");
+            command.args(["--listen-client-urls", ETCD_URL, "--advertise-client-urls", ETCD_URL]);
+        })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+pub fn tool_path(settings: &Settings, tool: &str) -> PathBuf {
+    settings.scripts.join("../../../target/tools").join(tool)
+}
+
+/// The entries of a Secret for [`Server::s3`].
+pub fn s3_credentials(key: &str) -> Value {
+    json!({
+        "AWS_ENDPOINT": format!("http://{S3}"),
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_REGION": "us-east-1",
+        "AWS_ACCESS_KEY_ID": "tester",
+        "AWS_SECRET_ACCESS_KEY": key,
+    })
+}

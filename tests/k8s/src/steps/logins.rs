@@ -1,0 +1,102 @@
+//! The ways in which clients connect, and declared users.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::json;
+
+use crate::kubectl::{attempt, wait_for};
+use crate::release::{Release, TIMEOUT};
+use crate::settings::Settings;
+
+/// Runs `quoratectl` as an application would, with these entries of the Secret of the user `shop`.
+fn as_shop(release: &Release, entries: &[&str], command: &str) -> Result<String, String> {
+    let secret = release.get(&["secret", "shop-quorate"])?;
+    let entry =
+        |key: &str| String::from_utf8(BASE64_STANDARD.decode(secret["data"][key].as_str().unwrap()).unwrap()).unwrap();
+    let file = |flag: &str, key: &str| {
+        let path = release.dir.join(format!("shop-{key}"));
+        std::fs::write(&path, entry(key)).unwrap();
+        format!("--{flag}={}", path.display())
+    };
+    // The steps run outside the Nodes, where only the pods' own addresses work.
+    let mut flags = vec![format!(
+        "--endpoints={}",
+        entry("endpoints").replace("kv-client", "kv-0.kv")
+    )];
+    flags.extend(entries.iter().map(|key| match *key {
+        "ca.crt" => file("cacert", key),
+        "tls.crt" => file("cert", key),
+        "tls.key" => file("key", key),
+        _ => format!("--user={}:{}", entry("username"), entry(key)),
+    }));
+    let args: Vec<_> = flags.iter().map(String::as_str).chain(command.split(' ')).collect();
+    attempt(release.settings.quoratectl.to_str().unwrap(), &args, "")
+}
+
+pub fn logins(settings: &Settings) -> String {
+    let password = json!({ "secret": "root" });
+    for (mode, entries) in [
+        ("MutualTLS", &["ca.crt", "tls.crt", "tls.key"][..]),
+        ("Password", &["ca.crt", "password"]),
+        ("Plaintext", &["password"]),
+    ] {
+        let release = Release::empty_namespace(settings, &mode.to_lowercase(), "quoratecluster");
+        release.secret("root", &json!({ "password": "sesame\n" }));
+        let has_password = entries.contains(&"password");
+        let clients = json!({ "mode": mode, "requireAuth": true, "rootPassword": has_password.then_some(&password) });
+        release.apply(&json!({ "replicas": 2, "clients": clients }));
+        release.declare(
+            "QuorateUser",
+            "shop",
+            json!({ "permissions": [{ "prefix": "/shop/" }] }),
+        );
+        release.kubectl(&[
+            "wait",
+            "quoratecluster/kv",
+            "quorateuser/shop",
+            "--for=condition=Ready",
+            "--timeout=90s",
+        ]);
+        release.wait_ready(2);
+        assert!(release.exec("auth status").unwrap().contains("true"));
+        release.exec("endpoint status").unwrap();
+        as_shop(&release, entries, "put /shop/a 1").unwrap();
+        assert!(
+            as_shop(&release, entries, "get /other")
+                .unwrap_err()
+                .contains("permission denied")
+        );
+        let without_login = &entries[..entries.len().saturating_sub(if has_password { 1 } else { 2 })];
+        as_shop(&release, without_login, "get /shop/a --command-timeout=2s").unwrap_err();
+
+        release.declare(
+            "QuorateUser",
+            "shop",
+            json!({ "permissions": [{ "prefix": "/other", "access": "Read" }] }),
+        );
+        wait_for("the new permission", TIMEOUT, || {
+            as_shop(&release, entries, "get /other")
+        });
+        wait_for("the end of the old one", TIMEOUT, || {
+            match as_shop(&release, entries, "get /shop/a") {
+                Ok(read) => Err(read),
+                Err(_) => Ok(()),
+            }
+        });
+        assert!(release.plugin(&["status", "kv"]).unwrap().contains("quorateuser/shop"));
+        let report = release.plugin(&["report", "kv"]).unwrap();
+        assert!(report.contains("=== log of kv-1") && !report.contains("sesame") && !report.contains("PRIVATE KEY"));
+        release.kubectl(&["delete", "quorateuser", "shop", "--timeout=60s"]);
+        assert_eq!(release.plugin(&["ctl", "kv", "user", "list"]).unwrap(), "root\n");
+        let events = release.kubectl(&[
+            "get",
+            "events",
+            "--field-selector=type=Warning,involvedObject.kind=QuorateCluster",
+        ]);
+        assert!(
+            events.lines().skip(1).all(|event| event.contains("EvenNumber")),
+            "{events}"
+        );
+    }
+    "certificates, passwords over TLS, and plaintext".to_owned()
+}
