@@ -531,6 +531,9 @@ fn one_command_line_never_founds_two_clusters() {
 /// Each rule against a second cluster is needed: without it, the simulation finds one.
 #[test]
 fn every_planted_bug_of_founding_is_found() {
+    if crate::skips_planted_bugs() {
+        return;
+    }
     let quorum = |plan: &mut Plan| (plan.founders, plan.loses_most) = (3, true);
     let partial = |plan: &mut Plan| (plan.founders, plan.in_dns) = (3, true);
     let grown = |plan: &mut Plan| (plan.founders, plan.grows, plan.loses_most) = (1, 2, true);
