@@ -19,6 +19,9 @@ use crate::kubernetes::{SecretsClient, entry};
 const SUFFIXES: [&str; 4] = ["ca", "server", "peer", "client"];
 
 #[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "quoratectl pki secrets --secrets=NAME --endpoints=URLS\n       --kubernetes=SERVICE.NAMESPACE [OPTIONS]"
+)]
 pub struct Arguments {
     /// The beginning of the names of the Secrets
     #[arg(long, value_name = "NAME")]
