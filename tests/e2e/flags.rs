@@ -378,7 +378,10 @@ async fn flags_take_effect_bootstrap_defrag() {
     for _ in 0..8 {
         put(&rpc, "a", vec![b'x'; 1 << 20]).await.unwrap();
     }
-    own.node.etcdctl().ok(&["compaction", "9", "--physical"]);
+    // A compaction yields to other work, so it can outlast the default timeout beside other tests.
+    own.node
+        .etcdctl()
+        .ok(&["compaction", "9", "--physical", "--command-timeout=60s"]);
     for (megabytes, text) in [(1000, "Skipping defragmentation"), (3, "finished defragment")] {
         own.node.terminate();
         own.node.config.extra = vec![threshold(megabytes)];

@@ -65,6 +65,8 @@ pub fn rotate(settings: &Settings) -> String {
             .then_some(())
             .ok_or_else(String::new)
     });
+    // The load ends with a new connection, so it needs the new files, which the kubelet would have given to a pod.
+    releases[0].endpoints().unwrap();
     let record = load.finish();
     record.check();
     assert_eq!(record.failed() + record.unknown(), 0, "no request may fail");
