@@ -33,8 +33,8 @@ use crate::store::Store;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
-/// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows 30
-/// s.
+/// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows
+/// 30 s.
 const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
 const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// A single run gives up after so many errors, so that it does not block the next scheduled one.

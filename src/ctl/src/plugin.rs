@@ -131,10 +131,7 @@ fn drop_previous(kubectl: &Kubectl, cluster: &str, yes: bool, out: &mut impl Wri
         let exec = ["exec", pod, "--container=quorate", "--", "quoratectl", "job", &flag];
         kubectl.output(&[&exec, more].concat(), "")
     };
-    let is_running = |(_, object): &(&str, serde_json::Value)| tasks::is_restoring(object);
-    if tasks::of_cluster(kubectl, cluster).iter().any(is_running) {
-        bail!("a restore of {cluster} is under way: wait until it has ended");
-    }
+    tasks::ensure_no_restore(kubectl, cluster)?;
     let mut pods = Vec::new();
     for pod in kubectl.members(cluster)? {
         let found = run(&pod, &["--dry-run"])?;
@@ -149,6 +146,8 @@ fn drop_previous(kubectl: &Kubectl, cluster: &str, yes: bool, out: &mut impl Wri
     }
     if !yes {
         confirm("Delete these data for good?", out)?;
+        // A restore may have begun while the prompt was waiting.
+        tasks::ensure_no_restore(kubectl, cluster)?;
     }
     pods.iter().try_for_each(|pod| run(pod, &[]).map(drop))?;
     Ok(writeln!(out, "deleted")?)

@@ -239,6 +239,15 @@ fn has_ended(object: &Value) -> bool {
     matches!(object["status"]["phase"].as_str(), Some("Completed" | "Failed"))
 }
 
-pub fn is_restoring(object: &Value) -> bool {
-    object["kind"] == "QuorateRestore" && !has_ended(object)
+/// Also fails if the restores can't be listed, because the caller would delete the data that one has staged.
+pub fn ensure_no_restore(kubectl: &Kubectl, cluster: &str) -> Result<()> {
+    let restores = match kubectl.list(&["quoraterestore"]) {
+        Err(error) if error.to_string().contains("doesn't have a resource type") => Vec::new(),
+        listed => listed.context("check whether a restore is under way")?,
+    };
+    let is_running = |restore: &Value| restore["spec"]["cluster"] == cluster && !has_ended(restore);
+    if restores.iter().any(is_running) {
+        bail!("a restore of {cluster} is under way: wait until it has ended");
+    }
+    Ok(())
 }

@@ -150,6 +150,8 @@ pub fn in_place(settings: &Settings) -> String {
     );
     release.wait_reason("quoraterestore/back", "Restored");
     release.assert_all_have(3, "state", "bad");
+    let refusal = release.plugin(&["drop-previous", "kv", "--yes", &without_access_to_restores(&release)]);
+    assert!(refusal.unwrap_err().contains("whether a restore is under way"));
     assert!(release.plugin(&["drop-previous", "kv"]).unwrap_err().contains("--yes"));
     assert!(
         release
@@ -159,6 +161,19 @@ pub fn in_place(settings: &Settings) -> String {
     );
     assert!(release.plugin(&["drop-previous", "kv"]).unwrap().contains("no pod has"));
     format!("with a crash after each of {steps}")
+}
+
+/// The flag for a user who may run commands in the pods, but may not list restores.
+fn without_access_to_restores(release: &Release) -> String {
+    let resources = "--resource=statefulsets,pods,pods/exec";
+    release.kubectl(&["create", "role", "exec", "--verb=get,list,create", resources]);
+    release.kubectl(&["create", "rolebinding", "exec", "--role=exec", "--user=limited"]);
+    let config = release.kubectl(&["config", "view", "--flatten", "--minify", "--output=json"]);
+    let mut config: serde_json::Value = serde_json::from_str(&config).unwrap();
+    config["users"][0]["user"]["as"] = "limited".into();
+    let path = release.dir.join("limited.kubeconfig");
+    std::fs::write(&path, config.to_string()).unwrap();
+    format!("--kubeconfig={}", path.display())
 }
 
 /// MinIO keeps each object in a directory of its name.
