@@ -94,6 +94,7 @@ impl Unfinished {
         let mut active = self.0.iter().find(|task| task.is_exclusive()).map(Task::name);
         if active.is_none() {
             recovery::clear_leftovers(cluster).await?;
+            restore::finish_switch(cluster).await?;
         }
         for task in &self.0 {
             match &active {

@@ -17,6 +17,7 @@ use crate::facts::{MemberState, Ordinal};
 use crate::kubernetes::Error;
 use crate::objects::jobs::JobPod;
 use crate::objects::{config_maps, names};
+use crate::observe::resources;
 
 const DATA_DIR: &str = "/var/lib/quorate";
 
@@ -186,6 +187,25 @@ async fn switch(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Result<Pro
         "Switching",
         format!("waits until {pod} serves the restored data"),
     ))
+}
+
+/// A restore that was deleted halfway leaves pods that serve the old data under the new binding. They would accept
+/// writes until their next restart sets those aside, so this restarts them at once.
+pub(super) async fn finish_switch(cluster: &Cluster<'_>) -> Result<(), Error> {
+    let Some(restored) = cluster_id(cluster.bound(config_maps::RESTORED_CLUSTER)) else {
+        return Ok(());
+    };
+    for (ordinal, pod) in resources::pods(cluster.resources) {
+        let report = cluster.statuses.reports.get(&ordinal);
+        let served = report
+            .filter(|report| report.is_serving())
+            .and_then(|report| cluster_id(report.cluster_id.as_deref()));
+        if served.is_some_and(|id| id != restored) && pod.metadata.deletion_timestamp.is_none() {
+            let uid = pod.uid().unwrap_or_default();
+            cluster.namespace.delete_pod_soon(&pod.name_any(), &uid).await?;
+        }
+    }
+    Ok(())
 }
 
 fn join(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Progress {

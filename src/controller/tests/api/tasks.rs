@@ -132,6 +132,31 @@ async fn a_restore_restarts_each_pod_once_despite_lost_responses() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_that_is_deleted_halfway_leaves_no_pod_with_the_old_data() {
+    let (fixture, _controller) = Fixture::serving(3).await;
+    let before = fixture.pod_uids();
+    let spec = json!({ "from": from_backup(), "replaceData": true });
+    fixture.create("QuorateRestore", "quoraterestores", "a", spec);
+    pass(60).await;
+    fixture
+        .api
+        .faults(|call| (call.is_write() && call.resource == "pods").then_some(Fault::Refused(503)));
+    fixture.end_job("a-restore", 0, r#"{"clusterId":"c2"}"#);
+    pass(60).await;
+    assert_eq!(fixture.binding()["ETCD_RESTORED_CLUSTER_ID"], "c2");
+    fixture.api.remove("quoraterestores", "a");
+    pass(60).await;
+    assert_eq!(fixture.pod_uids(), before);
+    fixture.api.faults(|_| None);
+    pass(120).await;
+    let uids = fixture.api.all("pods").into_iter();
+    assert!(
+        uids.map(|pod| pod["metadata"]["uid"].clone())
+            .all(|uid| !before.contains(&uid))
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_recovery_acts_only_on_the_loss_that_was_confirmed() {
     let (fixture, _controller) = Fixture::serving(3).await;
     fixture.create("QuorateRecovery", "quoraterecoveries", "early", json!({}));
