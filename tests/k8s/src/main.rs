@@ -10,6 +10,7 @@
 
 mod controller;
 mod diagnostics;
+mod firewall;
 mod kubectl;
 mod process;
 mod release;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::diagnostics;
+use crate::firewall::Firewall;
 use crate::kubectl::{attempt, get, helm, kubectl, wait_for};
 use crate::settings::Settings;
 
@@ -185,6 +186,28 @@ impl Release {
             if status.contains(text) { Ok(status) } else { Err(status) }
         };
         wait_for(&format!("the status {text:?}"), TIMEOUT, check).0
+    }
+
+    /// Waits until `members` serve, and the controller has nothing to do or to report.
+    pub fn wait_healthy(&self, members: usize) {
+        self.wait_members(members, 2 * TIMEOUT);
+        self.wait_status("AsWanted");
+    }
+
+    /// Changes whenever a member restarts.
+    pub fn starts(&self) -> String {
+        let fields = "-o=jsonpath={..uid} {..restartCount}";
+        self.kubectl(&["get", "pods", fields, "-l=app.kubernetes.io/name=quorate"])
+    }
+
+    pub fn delete_with_claim(&self, pod: &str) {
+        self.kubectl(&["delete", "pvc", &format!("data-{pod}"), "--wait=false"]);
+        self.kubectl(&["delete", "pod", pod]);
+    }
+
+    /// Drops the packets to a port that enter or leave the Node of `pod`.
+    pub fn block(&self, pod: &str, port: u16) -> Firewall {
+        Firewall::block(self.node_of(pod), port)
     }
 
     /// The pods of the members.

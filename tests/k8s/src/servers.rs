@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::kubectl::wait_for;
+use crate::kubectl::{kubectl, wait_for};
 use crate::release::TIMEOUT;
 use crate::settings::Settings;
 
@@ -59,6 +59,17 @@ impl Server {
                 ("HOME", dir.to_str().unwrap()),
             ]);
         })
+    }
+
+    /// Also installs its CRDs.
+    pub fn cert_manager(settings: &Settings) -> Self {
+        let dir = tool_path(settings, "cert-manager");
+        kubectl(&["apply", "--server-side", "-f", dir.join("crds").to_str().unwrap()]);
+        kubectl(&["wait", "crds", "--all", "--for=condition=Established"]);
+        let log = std::fs::File::create(settings.dir.join("log/cert-manager.log")).unwrap();
+        let mut command = Command::new(dir.join("cert-manager"));
+        let process = command.stderr(log).spawn().unwrap();
+        Self { command, process, dir }
     }
 
     pub fn etcd(settings: &Settings) -> Self {

@@ -3,9 +3,11 @@
 
 mod apiserver;
 mod backup;
+mod certificates;
 mod controller_outage;
 mod custom_resource;
 mod docs;
+mod foreign_data;
 mod gitops;
 mod leftover_volumes;
 mod lifecycle;
@@ -13,6 +15,7 @@ mod logins;
 mod member_loss;
 mod nodes;
 mod recovery;
+mod runbook;
 mod scaling;
 mod upkeep;
 mod without_controller;
@@ -74,6 +77,12 @@ const STEPS: &[Step] = &[
     step("sources", "restores from a running etcd, a snapshot and a volume", false, backup::sources),
     step("logins", "each client mode, with a declared user", false, logins::logins),
     step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
+    step("cert-manager", "cert-manager issues and renews the certificates of both forms", false, certificates::cert_manager),
+    step("lost-ca", "the Secret of the CA is lost", false, certificates::lost_ca),
+    step("advice", "the runbook's advice for the reasons of a cluster", false, runbook::cluster),
+    step("task-advice", "the runbook's advice for backups, restores and users", false, runbook::tasks),
+    step("crowded", "a quorum on one node is spread", false, runbook::crowded),
+    step("foreign", "a volume of another history, and two clusters under one name", false, foreign_data::foreign),
     step("space", "wrong settings are taken back; volume and quota grow", false, upkeep::space),
     step("partition", "a member that is cut off gets no clients", false, upkeep::partition),
     step("many", "the controller's memory with 100 clusters", false, upkeep::many),
@@ -87,7 +96,7 @@ const STEPS: &[Step] = &[
 pub fn list() {
     for Step { name, about, short, .. } in STEPS {
         println!(
-            "{name:10} {about}{}",
+            "{name:12} {about}{}",
             if *short { "" } else { " (not in the short form)" }
         );
     }
@@ -119,7 +128,7 @@ pub fn run(chosen: impl Fn(&Step) -> bool) -> ExitCode {
             Ok(measured) => ("ok", measured.as_str()),
             Err(_) => ("FAILED", "see above"),
         };
-        println!("{word:6} {name:10} {:4} s  {measured}", began.elapsed().as_secs());
+        println!("{word:6} {name:12} {:4} s  {measured}", began.elapsed().as_secs());
         *(if outcome.is_ok() { &mut passed } else { &mut failed }) += 1;
     }
     println!("{passed} passed, {failed} failed");

@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::controller::{self, Actions};
-use crate::kubectl::{attempt, kubectl, wait_for};
+use crate::kubectl::{kubectl, wait_for};
 use crate::release::{Release, TIMEOUT, is_ready, name_of};
 use crate::settings::Settings;
 
@@ -15,14 +15,8 @@ pub fn rotate(settings: &Settings) -> String {
         Release::of_object(settings, "rotate-object", &json!({})),
     ];
     let identity = |release: &Release| {
-        let pods = release.kubectl(&[
-            "get",
-            "pods",
-            "-o=jsonpath={..uid} {..restartCount}",
-            "-l=app.kubernetes.io/name=quorate",
-        ]);
         (
-            pods,
+            release.starts(),
             release.get(&["secret", "kv-client"]).unwrap()["data"]["ca.crt"].take(),
         )
     };
@@ -130,14 +124,7 @@ pub fn space(settings: &Settings) -> String {
 pub fn partition(settings: &Settings) -> String {
     let release = Release::install(settings, "partition", &[]);
     release.wait_members(3, TIMEOUT);
-    let node = release.node_of("kv-2");
-    let firewall = |action| {
-        let rule = [
-            "netns", "exec", &node, "iptables", action, "FORWARD", "-p", "tcp", "--dport", "2380", "-j", "DROP",
-        ];
-        attempt("ip", &rule, "").unwrap();
-    };
-    firewall("--insert");
+    let firewall = release.block("kv-2", 2380);
     let ready = || match release
         .pods()?
         .iter()
@@ -148,12 +135,10 @@ pub fn partition(settings: &Settings) -> String {
         ready if ready == ["kv-0", "kv-1"] => Ok(()),
         ready => Err(format!("{ready:?} are ready")),
     };
-    let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        wait_for("kv-2 to be unready", TIMEOUT, ready).1
-    }));
-    firewall("--delete");
+    let (_, waited) = wait_for("kv-2 to be unready", TIMEOUT, ready);
+    drop(firewall);
     release.wait_members(3, TIMEOUT);
-    format!("left the Service after {} s", waited.unwrap().as_secs())
+    format!("left the Service after {} s", waited.as_secs())
 }
 
 pub fn many(settings: &Settings) -> String {
