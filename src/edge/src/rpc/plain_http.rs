@@ -49,11 +49,10 @@ pub(crate) async fn serve(
             let request = request.map(|stream| RequestBody::new(ticket, Body::new(Http2Body { stream, remaining })));
             service.call(request, &conn.peer).await
         });
-        std::future::poll_fn(|cx| {
-            if let Poll::Ready(response) = future.as_mut().poll(cx) {
-                return Poll::Ready(Some(response));
-            }
-            respond.poll_reset(cx).map(|_| None)
+        // The reset comes first, so that a request that arrives together with its reset is not executed.
+        std::future::poll_fn(|cx| match respond.poll_reset(cx) {
+            Poll::Ready(_) => Poll::Ready(None),
+            Poll::Pending => future.as_mut().poll(cx).map(Some),
         })
         .await
     };

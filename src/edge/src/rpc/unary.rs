@@ -61,11 +61,13 @@ pub(crate) async fn serve<A: Api>(
         // Created only when the handler waits, because most calls have a deadline and few of them need the timer.
         let mut sleep: Pin<&mut Option<Sleep>> = pin!(None);
         std::future::poll_fn(|cx| {
-            if let Poll::Ready(result) = work.as_mut().poll(cx) {
-                return Poll::Ready(Outcome::Done(result));
-            }
+            // The reset comes first, because a request and its reset arrive together after a stall. The client may have
+            // written a newer value through another member by then.
             if respond.poll_reset(cx).is_ready() {
                 return Poll::Ready(Outcome::Abandoned);
+            }
+            if let Poll::Ready(result) = work.as_mut().poll(cx) {
+                return Poll::Ready(Outcome::Done(result));
             }
             if let Some(deadline) = call.deadline {
                 if sleep.is_none() {
@@ -85,7 +87,7 @@ pub(crate) async fn serve<A: Api>(
         Outcome::Done(Ok(reply)) => {
             // Calls that started before the client stopped reading all produce their replies. Only a read can still be
             // refused, because a write has had its effect.
-            let waits = method == Method::KvRange && conn.blocked_bytes.load(Ordering::Relaxed) > 0;
+            let waits = method.has_large_responses() && conn.blocked_bytes.load(Ordering::Relaxed) > 0;
             let _unsent = match waits.then(|| ticket.charge(held_bytes(&reply))).transpose() {
                 Ok(charge) => charge,
                 Err(refusal) => {

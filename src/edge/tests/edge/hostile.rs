@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_edge::rpc::Limits;
+use quorate_types::Code;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tokio::io::AsyncWriteExt;
@@ -65,6 +66,22 @@ async fn http2_rapid_reset_is_bounded() {
     assert!(started < 2000, "{started} handlers were started");
     until("handlers to end", || edge.seen.running.load(Ordering::SeqCst) == 0).await;
     is_alive(&edge).await;
+}
+
+/// This is what a member reads after a stall, if the client has timed out meanwhile.
+#[tokio::test]
+async fn a_call_that_arrives_with_its_reset_is_not_executed() {
+    let edge = start();
+    let mut bytes = [PREFACE, SETTINGS].concat();
+    for id in [1, 3, 5] {
+        bytes.extend(h2_frame(1, 4, id, &put_headers()));
+        bytes.extend(h2_frame(0, 1, id, &frame(b"h")));
+        bytes.extend(h2_frame(3, 0, id, &[0, 0, 0, 8]));
+    }
+    let mut socket = TcpStream::connect(edge.addr).await.unwrap();
+    socket.write_all(&bytes).await.unwrap();
+    until("the calls to end", || edge.seen.handled(Code::Canceled) == 3).await;
+    assert_eq!(edge.seen.dropped.load(Ordering::SeqCst), 0, "a handler ran");
 }
 
 /// A variant of rapid reset (CVE-2023-44487) that resets each call only after its handler has started.
