@@ -36,6 +36,8 @@ pub const PEAK_REPLICAS: &str = "quorate.io/peak-replicas";
 pub const USER_SECRETS: &str = "quorate.io/user-secrets";
 /// On the StatefulSet: `Restore` if pods without data wait for a `QuorateRestore`.
 pub const BOOTSTRAP: &str = "quorate.io/bootstrap";
+/// On the binding: a restore has changed it, and the pods that read it earlier have yet to restart.
+pub const RESTART_PENDING: &str = "quorate.io/restart-pending";
 /// On the StatefulSet or the `QuorateCluster`: each new text requests a rotation of the CA.
 pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
 /// Beside it: how long clients get to load each step, such as `10m`.

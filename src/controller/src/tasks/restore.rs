@@ -17,7 +17,6 @@ use crate::facts::{MemberState, Ordinal};
 use crate::kubernetes::Error;
 use crate::objects::jobs::JobPod;
 use crate::objects::{config_maps, names};
-use crate::observe::resources;
 
 const DATA_DIR: &str = "/var/lib/quorate";
 
@@ -173,6 +172,9 @@ async fn switch(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Result<Pro
     ];
     cluster.bind(id, &variables).await?;
     let has_restarted = cluster.restart(&mut status.old_pods, |_| true).await?;
+    if has_restarted {
+        cluster.clear_restart_pending().await?;
+    }
     let serves = cluster
         .statuses
         .confirmed
@@ -189,23 +191,15 @@ async fn switch(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Result<Pro
     ))
 }
 
-/// A restore that was deleted halfway leaves pods that serve the old data under the new binding. They would accept
-/// writes until their next restart sets those aside, so this restarts them at once.
+/// A restore that was deleted halfway leaves pods with the old binding. They would accept writes that their next restart
+/// sets aside, or wait for the old cluster forever, so this restarts them at once.
 pub(super) async fn finish_switch(cluster: &Cluster<'_>) -> Result<(), Error> {
-    let Some(restored) = cluster_id(cluster.bound(config_maps::RESTORED_CLUSTER)) else {
+    if !cluster.is_restart_pending() {
         return Ok(());
-    };
-    for (ordinal, pod) in resources::pods(cluster.resources) {
-        let report = cluster.statuses.reports.get(&ordinal);
-        let served = report
-            .filter(|report| report.is_serving())
-            .and_then(|report| cluster_id(report.cluster_id.as_deref()));
-        if served.is_some_and(|id| id != restored) && pod.metadata.deletion_timestamp.is_none() {
-            let uid = pod.uid().unwrap_or_default();
-            cluster.namespace.delete_pod_soon(&pod.name_any(), &uid).await?;
-        }
     }
-    Ok(())
+    let mut old_pods = None;
+    while !cluster.restart(&mut old_pods, |_| true).await? {}
+    cluster.clear_restart_pending().await
 }
 
 fn join(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Progress {

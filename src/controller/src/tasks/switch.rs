@@ -52,6 +52,13 @@ impl Cluster<'_> {
             self.resources.owner_reference(),
             &self.resources.claims,
         ));
+        let restores = |(name, id): &(&str, Option<&str>)| *name == config_maps::RESTORED_CLUSTER && id.is_some();
+        // In the same write as the variables, because the restore and its status can be deleted at any time.
+        let pending = variables.iter().any(restores).then_some("true");
+        if let Some(value) = pending {
+            let annotations = meta.annotations.get_or_insert_default();
+            annotations.insert(names::RESTART_PENDING.to_owned(), value.to_owned());
+        }
         let mut map = config_maps::binding(layout, cluster, meta);
         let Some(found) = binding else {
             let set = variables
@@ -68,6 +75,9 @@ impl Cluster<'_> {
             });
         }
         let mut patch = json!({ "metadata": { "resourceVersion": found.resource_version() }, "data": map.data });
+        if pending.is_some() {
+            patch["metadata"]["annotations"] = json!({ names::RESTART_PENDING: pending });
+        }
         for (name, value) in variables {
             patch["data"][name] = value.map_or(Value::Null, Value::from);
         }
@@ -75,6 +85,20 @@ impl Cluster<'_> {
             .merge::<ConfigMap>(&found.name_any(), &patch)
             .await
             .map(drop)
+    }
+
+    pub(super) fn is_restart_pending(&self) -> bool {
+        let binding = self.resources.binding.as_ref();
+        binding.is_some_and(|binding| binding.annotations().contains_key(names::RESTART_PENDING))
+    }
+
+    pub(super) async fn clear_restart_pending(&self) -> Result<(), Error> {
+        if self.is_restart_pending() {
+            let patch = json!({ "metadata": { "annotations": { names::RESTART_PENDING: null } } });
+            let name = names::binding_map(self.resources.layout.name());
+            self.namespace.merge::<ConfigMap>(&name, &patch).await?;
+        }
+        Ok(())
     }
 
     /// Restarts the chosen pods once. The first call only fills `old_pods`, which the caller has to record.

@@ -149,10 +149,16 @@ async fn a_restore_that_is_deleted_halfway_leaves_no_pod_with_the_old_data() {
     assert_eq!(fixture.pod_uids(), before);
     fixture.api.faults(|_| None);
     pass(120).await;
-    let uids = fixture.api.all("pods").into_iter();
+    let uids = || -> Vec<_> {
+        let pods = fixture.api.all("pods").into_iter();
+        pods.map(|pod| pod["metadata"]["uid"].clone()).collect()
+    };
+    let after = uids();
+    assert!(after.iter().all(|uid| !before.contains(uid)));
+    let is_pending = |map: &serde_json::Value| !map["metadata"]["annotations"]["quorate.io/restart-pending"].is_null();
     assert!(
-        uids.map(|pod| pod["metadata"]["uid"].clone())
-            .all(|uid| !before.contains(&uid))
+        !fixture.api.all("configmaps").iter().any(is_pending),
+        "the pods restart only once"
     );
 }
 
