@@ -41,6 +41,8 @@ pub const AVAILABLE: &str = "Available";
 pub const DEGRADED: &str = "Degraded";
 pub const PROGRESSING: &str = "Progressing";
 pub const CA_ROTATING: &str = "CARotating";
+/// The reason for which a requested rotation does not begin.
+pub const NOT_OWN_CA: &str = "NotOwnCA";
 /// With [`STALLED`], these two sum up the others for Helm, Flux and all else that uses kstatus.
 pub const READY: &str = "Ready";
 pub const RECONCILING: &str = "Reconciling";
@@ -72,11 +74,12 @@ impl ClusterCondition {
 
     /// Whether a person should look at it.
     pub fn is_bad(&self) -> bool {
+        if self.kind == CA_ROTATING {
+            return self.reason == NOT_OWN_CA;
+        }
         let is_meant = matches!(self.reason, "Hibernates" | "Founds" | "AwaitsRestore" | "RunsTask");
         let should_be = matches!(self.kind, AVAILABLE | CERTIFICATES);
-        !matches!(self.kind, PROGRESSING | CA_ROTATING | READY | RECONCILING)
-            && !is_meant
-            && self.is_true != Some(should_be)
+        !matches!(self.kind, PROGRESSING | READY | RECONCILING) && !is_meant && self.is_true != Some(should_be)
     }
 
     fn status(&self) -> &'static str {

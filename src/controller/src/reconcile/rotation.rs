@@ -11,7 +11,7 @@ use tracing::info;
 
 use crate::certificates::rotation::{self, State};
 use crate::certificates::{CA, CERTIFICATE, ExistingSecret, SecretUpdate, Secrets};
-use crate::conditions::{CA_ROTATING, ClusterCondition};
+use crate::conditions::{CA_ROTATING, ClusterCondition, NOT_OWN_CA};
 use crate::crd::QuorateCluster;
 use crate::facts::{Ordinal, World};
 use crate::kubernetes::Namespace;
@@ -72,7 +72,7 @@ impl Rotation {
                 true => condition(false, "Rotated", "all certificates are from the new CA"),
                 false => condition(
                     false,
-                    "NotOwnCA",
+                    NOT_OWN_CA,
                     "only a CA of the controller or of the chart's Job can be rotated",
                 ),
             };
