@@ -8,7 +8,7 @@ use std::error::Error;
 use std::path::Path;
 
 const PROTO_ROOT: &str = "../../proto";
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 10] = [
     "v3lockpb/v3lock.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
+    "inspect.proto",
     "replication.proto",
     "quorate.proto",
     "peer.proto",
@@ -30,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Only handshakes and pings carry it, so it must not enlarge every request between members.
         .boxed(".quorate.peer.Request.state")
         .boxed(".quorate.peer.Response.state")
+        .boxed(".quorate.peer.Response.body.inspect")
         .include_file("messages.rs")
         .compile_fds(descriptors)?;
     Ok(())

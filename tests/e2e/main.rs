@@ -9,6 +9,7 @@
 //! - [`etcdctl`]: Debian's etcdctl; [`crate_client`]: the `etcd-client` crate; [`libraries`]: those of other languages;
 //!   [`http`]: the HTTP endpoints;
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
+//! - [`inspect`]: usage, activity, the audit log, rate limits and quotas; [`console`]: the web console;
 //! - [`users`]: users, and what they may do;
 //! - [`malformed_requests`], [`connections`]: requests and connections that no normal client makes.
 //!
@@ -48,6 +49,7 @@ mod cluster;
 mod compaction;
 mod concurrency;
 mod connections;
+mod console;
 mod corruption;
 mod crash;
 #[cfg(feature = "etcd-client-tests")]
@@ -66,6 +68,7 @@ mod gateway_clients;
 mod handover;
 mod http;
 mod import;
+mod inspect;
 mod leases;
 mod libraries;
 mod lifecycle;

@@ -30,7 +30,7 @@ fn call(arguments: &[&str]) -> (bool, String) {
     (ended.status.success(), printed(&ended))
 }
 
-fn program(arguments: &[&str]) -> Command {
+pub fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
     command.args(arguments);
     command

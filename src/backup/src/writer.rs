@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use quorate_stream::source::Source;
 use quorate_stream::{Reporter, now_ms};
+use quorate_types::proto::inspectpb::ReportBackupRequest;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -64,6 +65,8 @@ struct Writer<'a> {
     changed: watch::Sender<()>,
 }
 
+/// How often the cluster is told the last restorable moment.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// What the store has.
 #[derive(Default)]
 struct Stored {
@@ -148,9 +151,11 @@ pub async fn run(
         error = writer.read_changes() => Err(error),
         never = writer.take_bases() => match never {},
         ended = writer.upload_segments() => ended,
+        never = writer.keep_reporting() => match never {},
         () = writer.wait_until(has_failed) => Err(anyhow!(writer.metrics.error().clone().unwrap_or_default())),
         () = has_stopped => Err(anyhow!("the store has not taken the last changes")),
     };
+    writer.report().await;
     let stored = writer.stored.borrow();
     match (ended, stored.restorable) {
         (Ok(()), Some(moment)) if stored.has_current_base() => Ok(moment),
@@ -173,6 +178,24 @@ impl Stored {
 }
 
 impl Writer<'_> {
+    async fn keep_reporting(&self) -> std::convert::Infallible {
+        loop {
+            self.report().await;
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Tells the cluster the last restorable moment, for its console. A failure is no reason to stop the backup.
+    async fn report(&self) {
+        let time_ms = self.metrics.time_ms.load(Ordering::Relaxed);
+        if let (Ok(client), 1..) = (self.source.client(), time_ms) {
+            let _ = client
+                .within(Duration::from_secs(1))
+                .send(ReportBackupRequest { time_ms })
+                .await;
+        }
+    }
+
     async fn wait_until(&self, is_reached: impl Fn() -> bool) {
         // It fails only without a sender.
         let _ = self.changed.subscribe().wait_for(|()| is_reached()).await;

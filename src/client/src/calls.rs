@@ -3,6 +3,7 @@
 
 use prost::Message;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::inspectpb as inspect;
 use quorate_types::proto::quorate::{
     FollowRequest, FollowResponse, Replicate, ReplicationStatus, ReplicationStatusRequest,
 };
@@ -51,11 +52,11 @@ impl Call for Replicate {
 }
 
 macro_rules! calls {
-    ($($service:ident { $($method:ident($request:ty) -> $response:ty $(, $idempotent:ident)?;)* })*) => {
+    ($($package:ident.$service:ident { $($method:ident($request:ty) -> $response:ty $(, $idempotent:ident)?;)* })*) => {
         $($(
             impl Call for $request {
                 type Response = $response;
-                const PATH: &'static str = concat!("/etcdserverpb.", stringify!($service), "/", stringify!($method));
+                const PATH: &'static str = concat!("/", stringify!($package), ".", stringify!($service), "/", stringify!($method));
                 const IDEMPOTENT: bool = [$(stringify!($idempotent),)? ""].len() > 1;
             }
         )*)*
@@ -63,27 +64,27 @@ macro_rules! calls {
 }
 
 calls! {
-    KV {
+    etcdserverpb.KV {
         Range(RangeRequest) -> RangeResponse, idempotent;
         Put(PutRequest) -> PutResponse;
         DeleteRange(DeleteRangeRequest) -> DeleteRangeResponse;
         Txn(TxnRequest) -> TxnResponse;
         Compact(CompactionRequest) -> CompactionResponse;
     }
-    Lease {
+    etcdserverpb.Lease {
         LeaseGrant(LeaseGrantRequest) -> LeaseGrantResponse, idempotent;
         LeaseRevoke(LeaseRevokeRequest) -> LeaseRevokeResponse, idempotent;
         LeaseTimeToLive(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse, idempotent;
         LeaseLeases(LeaseLeasesRequest) -> LeaseLeasesResponse, idempotent;
     }
-    Cluster {
+    etcdserverpb.Cluster {
         MemberAdd(MemberAddRequest) -> MemberAddResponse;
         MemberRemove(MemberRemoveRequest) -> MemberRemoveResponse;
         MemberUpdate(MemberUpdateRequest) -> MemberUpdateResponse;
         MemberList(MemberListRequest) -> MemberListResponse, idempotent;
         MemberPromote(MemberPromoteRequest) -> MemberPromoteResponse;
     }
-    Maintenance {
+    etcdserverpb.Maintenance {
         Alarm(AlarmRequest) -> AlarmResponse, idempotent;
         Status(StatusRequest) -> StatusResponse, idempotent;
         Defragment(DefragmentRequest) -> DefragmentResponse;
@@ -92,7 +93,7 @@ calls! {
         MoveLeader(MoveLeaderRequest) -> MoveLeaderResponse, idempotent;
         Downgrade(DowngradeRequest) -> DowngradeResponse;
     }
-    Auth {
+    etcdserverpb.Auth {
         AuthEnable(AuthEnableRequest) -> AuthEnableResponse;
         AuthDisable(AuthDisableRequest) -> AuthDisableResponse;
         AuthStatus(AuthStatusRequest) -> AuthStatusResponse;
@@ -110,5 +111,15 @@ calls! {
         RoleDelete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse;
         RoleGrantPermission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse;
         RoleRevokePermission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse;
+    }
+    inspectpb.Inspect {
+        Overview(inspect::OverviewRequest) -> inspect::OverviewResponse, idempotent;
+        Activity(inspect::ActivityRequest) -> inspect::ActivityResponse, idempotent;
+        Usage(inspect::UsageRequest) -> inspect::UsageResponse, idempotent;
+        List(inspect::ListRequest) -> inspect::ListResponse, idempotent;
+        History(inspect::HistoryRequest) -> inspect::HistoryResponse, idempotent;
+        Leases(inspect::LeasesRequest) -> inspect::LeasesResponse, idempotent;
+        LogLevel(inspect::LogLevelRequest) -> inspect::LogLevelResponse, idempotent;
+        ReportBackup(inspect::ReportBackupRequest) -> inspect::ReportBackupResponse, idempotent;
     }
 }

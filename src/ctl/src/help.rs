@@ -4,7 +4,7 @@ use clap::Command;
 
 use crate::terminal::help_entry;
 
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Keys", &["get", "put", "del", "txn", "watch", "lease", "lock", "elect"]),
     (
         "Cluster",
@@ -21,6 +21,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
             "bench",
         ],
     ),
+    ("Looking inside", &["console", "du", "top", "log-level"]),
     ("Users", &["auth", "user", "role"]),
     ("Configuration files", &["template"]),
     (

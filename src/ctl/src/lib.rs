@@ -5,6 +5,7 @@
 //! * [`import`] — takes over the data of another cluster; [`standby`] — keeps a read-only copy of one;
 //! * [`new_member`], [`source_flags`] and [`time_flags`] — the flags that these share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
+//! * [`inspect`] — `du`, `top` and `log-level`; [`console`] — the web console on loopback;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
 //! * [`atomic_file`] — replaces a file atomically;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
@@ -26,11 +27,13 @@ mod backup;
 mod bench;
 mod bool_flags;
 mod completion;
+mod console;
 mod error_style;
 mod etcdctl;
 mod etcdutl;
 mod help;
 mod import;
+mod inspect;
 mod job;
 mod key_copier;
 mod kubernetes;
@@ -90,6 +93,10 @@ enum Command {
     Import(Box<import::Arguments>),
     Standby(Box<standby::Arguments>),
     Status(Box<status::Arguments>),
+    Du(Box<inspect::Du>),
+    Top(Box<inspect::Top>),
+    LogLevel(Box<inspect::LogLevel>),
+    Console(Box<console::Arguments>),
     Template(Box<template::Arguments>),
     Bench(Box<bench::Arguments>),
     /// Check the data of a stopped member, or load-test a cluster
@@ -272,6 +279,10 @@ impl CommandLine {
             Some(Command::Backup(arguments)) => return arguments.run(output),
             Some(Command::Standby(arguments)) => return arguments.run(output),
             Some(Command::Status(status)) => return status.run(output),
+            Some(Command::Du(du)) => return du.run(output),
+            Some(Command::Top(top)) => return top.run(output),
+            Some(Command::LogLevel(level)) => return level.run(output),
+            Some(Command::Console(console)) => return console.run(),
             Some(Command::Template(template)) => return template.run(),
             Some(Command::Bench(bench)) => return bench.run(output),
             Some(Command::Check(check)) => return check.run(output),

@@ -2,8 +2,9 @@
 //! logging in that `kubectl` knows.
 //!
 //! * [`kubectl`] — runs `kubectl`; [`tasks`] — creates the controller's objects and follows them;
-//! * [`report`] — collects what a support request needs.
+//! * [`report`] — collects what a support request needs; [`console`] — serves the web console.
 
+mod console;
 mod kubectl;
 mod report;
 mod tasks;
@@ -44,6 +45,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         command: Vec<String>,
     },
+    Console(console::Console),
     Backup(tasks::Backup),
     Restore(tasks::Restore),
     Recover(tasks::Recover),
@@ -86,6 +88,7 @@ impl Command {
         match self {
             Self::Status { cluster } => return status(kubectl, &cluster, out),
             Self::Ctl { cluster, command } => return kubectl.quoratectl(&cluster, &command),
+            Self::Console(console) => console.run(kubectl, out)?,
             Self::Backup(backup) => backup.run(kubectl, out)?,
             Self::Restore(restore) => restore.run(kubectl, out)?,
             Self::Recover(recover) => recover.run(kubectl, out)?,

@@ -11,6 +11,12 @@ pub struct PeerInfo {
     pub tls: Option<TlsPeer>,
 }
 
+impl PeerInfo {
+    pub fn common_name(&self) -> Option<&str> {
+        self.tls.as_ref()?.common_name.as_deref()
+    }
+}
+
 /// The identity that the caller's own TLS connection proves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsPeer {

@@ -59,6 +59,11 @@ impl Levels {
         reported.is_some_and(|level| level.max(FIRST_LEVEL) < self.store.level())
     }
 
+    /// `None` if the member has not been connected since this one started.
+    pub fn of(&self, member: u64) -> Option<u32> {
+        self.reported.lock().get(&member).copied()
+    }
+
     pub fn has_reported(&self, member: u64, level: u32) -> bool {
         self.reported
             .lock()

@@ -14,6 +14,7 @@
 //!   are;
 //! * [`feature_level_raise`] — raises the cluster's feature level;
 //! * [`hash`] — hashes of members' data; [`resync`] — a copy of the leader's data for a quarantined member;
+//! * [`inspect`] — asks other members for their status and activity;
 //! * [`leases`] — renewal and remaining time of leases; [`leadership_check`] — confirms that this member still leads;
 //! * [`lease_expiry`] — revokes expired leases; [`lease_checkpoints`] — saves the remaining time of long ones;
 //! * [`v2_ticks`] — advances the clock of the v2 keys;
@@ -25,6 +26,7 @@ mod election_timer;
 mod feature_level_raise;
 mod follower_progress;
 mod hash;
+pub mod inspect;
 mod leader_tracking;
 mod leader_transfer;
 mod leadership_check;
@@ -159,6 +161,7 @@ pub(crate) struct Shared {
     pub seen: SeenIncarnations,
     /// Locked while a hash of all data is computed for a peer, so that only one is computed at a time.
     pub hashing: Arc<tokio::sync::Mutex<()>>,
+    pub inspector: std::sync::OnceLock<inspect::Inspector>,
     /// The log entries that a purge must leave.
     pub holds: PurgeHolds,
     /// This member waits for a copy of the leader's data.

@@ -20,6 +20,7 @@
 
 mod journal;
 mod layer;
+mod line_log;
 mod record;
 mod rotation;
 mod sink;
@@ -30,7 +31,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tracing::Subscriber;
@@ -39,6 +40,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 
 pub use layer::LogLayer;
+pub use line_log::LineLog;
 pub use record::Record;
 pub use rotation::{Rotation, RotationError};
 use sink::Sink;
@@ -60,24 +62,27 @@ pub enum Level {
 }
 
 impl Level {
+    const ALL: [Level; 7] = [
+        Level::Debug,
+        Level::Info,
+        Level::Warn,
+        Level::Error,
+        Level::Dpanic,
+        Level::Panic,
+        Level::Fatal,
+    ];
+
     /// Parses `--log-level`, in any case. Empty means `info`, and `warning` means `warn`.
     pub fn parse(text: &str) -> Option<Self> {
-        const ALL: [Level; 7] = [
-            Level::Debug,
-            Level::Info,
-            Level::Warn,
-            Level::Error,
-            Level::Dpanic,
-            Level::Panic,
-            Level::Fatal,
-        ];
         if text.is_empty() {
             return Some(Level::Info);
         }
         if text.eq_ignore_ascii_case("warning") {
             return Some(Level::Warn);
         }
-        ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text))
+        Self::ALL
+            .into_iter()
+            .find(|level| level.name().eq_ignore_ascii_case(text))
     }
 
     pub fn name(self) -> &'static str {
@@ -176,7 +181,8 @@ pub struct Telemetry {
 
 #[derive(Debug)]
 struct Shared {
-    level: Level,
+    /// An index into [`Level::ALL`].
+    level: AtomicU8,
     format: Format,
     sinks: Vec<Sink>,
     sampled_out: AtomicU64,
@@ -211,7 +217,7 @@ impl Telemetry {
         } = *options;
         Self {
             shared: Arc::new(Shared {
-                level,
+                level: AtomicU8::new(level as u8),
                 format,
                 sinks,
                 sampled_out: AtomicU64::new(0),
@@ -246,9 +252,18 @@ impl Telemetry {
         LogLayer::new(self.clone())
     }
 
+    pub fn level(&self) -> Level {
+        Level::ALL[usize::from(self.shared.level.load(Ordering::Relaxed))]
+    }
+
+    pub fn set_level(&self, level: Level) {
+        self.shared.level.store(level as u8, Ordering::Relaxed);
+        tracing::callsite::rebuild_interest_cache();
+    }
+
     /// Writes a record that did not come through `tracing`. It is never sampled, and may have the level `fatal`.
     pub fn record(&self, record: &Record) {
-        if record.level >= self.shared.level {
+        if record.level >= self.level() {
             self.record_always(record);
         }
     }

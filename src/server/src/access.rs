@@ -50,7 +50,7 @@ use crate::member::Member;
 pub use self::caller_admission::authenticate;
 pub use self::key_ranges::Access;
 pub use self::passwords::Secret;
-pub use self::requirements::Request;
+pub use self::requirements::{Request, only_reads};
 #[cfg(any(test, feature = "testing"))]
 pub use self::tokens::jwt_properties;
 pub use self::tokens::new_key;
@@ -119,9 +119,10 @@ fn authorize(
         return match requirement() {
             Requirement::Credentials => Ok(Principal::Unnamed),
             Requirement::Administration | Requirement::User(_) | Requirement::Role(_) => Err(Error::UserNotFound),
-            Requirement::Nothing | Requirement::Permissions(_) | Requirement::LeaseKeys(..) => {
-                Err(Error::PermissionDenied)
-            }
+            Requirement::Nothing
+            | Requirement::Permissions(_)
+            | Requirement::ReadableKeys
+            | Requirement::LeaseKeys(..) => Err(Error::PermissionDenied),
         };
     };
     let principal = || Principal::User {
@@ -135,6 +136,8 @@ fn authorize(
         Requirement::Nothing | Requirement::Credentials => true,
         // A token from before the last change says nothing about keys. As in etcd, it still names an administrator.
         Requirement::Permissions(needed) if *is_stale && !needed.is_empty() => return Err(Error::AuthOldRevision),
+        Requirement::ReadableKeys if *is_stale => return Err(Error::AuthOldRevision),
+        Requirement::ReadableKeys => true,
         Requirement::Permissions(needed) => needed.iter().all(|permission| permission.is_held(permissions)),
         Requirement::LeaseKeys(access, ids) => {
             let is_permitted = |key: &[u8]| !is_stale && access.is_permitted(permissions, key);
@@ -219,7 +222,7 @@ pub fn confirm(member: &Member, principal: &Principal) -> Result<(), Error> {
     }
 }
 
-fn is_auth_error(status: &Status) -> bool {
+pub fn is_auth_error(status: &Status) -> bool {
     let refusals = [
         Error::UserEmpty,
         Error::UserNotFound,

@@ -212,6 +212,14 @@ pub struct Config {
     pub enable_grpc_gateway: bool,
     /// `--enable-grpc-reflection`
     pub enable_grpc_reflection: bool,
+    /// `--console`
+    pub console: ConsoleMode,
+    /// `--audit-log-output` and related flags; none: no audit log
+    pub audit: Option<crate::activity::audit::Options>,
+    /// `--user-rate-limits`: names and their requests per second
+    pub user_rate_limits: Vec<(String, u32)>,
+    /// `--prefix-quotas`: prefixes and their bytes
+    pub prefix_quotas: Vec<(String, u64)>,
     /// `--serve-discovery`, or the command `discovery`
     pub serve_discovery: ServeDiscovery,
     /// `--stop-wait`; zero: a member stops at once
@@ -270,6 +278,14 @@ impl Config {
     pub fn client_urls(&self) -> impl Iterator<Item = &Url> {
         self.listen_client_urls.iter().chain(&self.listen_client_http_urls)
     }
+}
+
+/// `--console`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsoleMode {
+    On,
+    ReadOnly,
+    Off,
 }
 
 /// Whether the client ports serve the discovery service.

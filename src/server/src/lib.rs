@@ -6,12 +6,13 @@
 //! * `run` — start and stop, in order;
 //! * `member` — the state that request handlers share; `request_limits` — their settings;
 //! * `access` — authentication and authorization;
-//! * `api` — the gRPC services, the v2 API and the HTTP endpoints;
+//! * `activity` — who makes which requests: statistics, the audit log and rate limits;
+//! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `lineage` — which history of writes this member belongs to;
 //! * `member_changes` — changes of the cluster's membership;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
-//! * `quota` — refuses writes beyond the quotas of backend and memory;
+//! * `quota` — refuses writes beyond the quotas of backend, memory and prefixes;
 //! * `peer` — connections to and from other members;
 //! * `tls` — certificates and settings for listeners and outgoing connections;
 //! * `metrics` — metrics with etcd's names.
@@ -19,6 +20,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod access;
+mod activity;
 mod api;
 mod auto_compaction;
 mod bootstrap;

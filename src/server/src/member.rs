@@ -2,17 +2,21 @@
 //! every response.
 
 use crate::access::authentication::Users;
+use crate::activity::Activity;
 use crate::bootstrap::Identity;
 use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
 use crate::quota::memory::MemoryQuota;
+use crate::quota::prefixes::{Pending, PrefixQuotas};
 use crate::request_limits::RequestLimits;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
+use quorate_runtime::logging::Telemetry;
 use quorate_runtime::memory_budget::Budget;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
+use quorate_runtime::tls::ServerTls;
 use quorate_store::{Reservation, Store};
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::quorate::ClusterInit;
@@ -22,7 +26,7 @@ use quorate_store::command::{Command, Op, Outcome, Principal};
 use quorate_store::watch::Hub;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, watch};
 
@@ -50,6 +54,9 @@ const COMMAND_BYTES: usize = 1 << 10;
 /// How many long range reads run at a time. They are bound by CPU and memory bandwidth, which writes need, too.
 const LARGE_READS: usize = 4;
 
+/// Their requests share the links with heartbeats, so clients must not be able to queue many.
+const INSPECTIONS: usize = 4;
+
 /// The state that all request handlers share.
 pub struct Member {
     pub id: MemberId,
@@ -67,18 +74,35 @@ pub struct Member {
     /// How users are recognised.
     pub users: Users,
     pub counts: Arc<Counts>,
+    pub activity: Arc<Activity>,
+    pub log: Telemetry,
+    /// Those of the listeners.
+    pub certificates: Vec<Arc<ServerTls>>,
+    /// Unix time of the last restorable moment that a backup has reported. 0: none.
+    pub backup_time_ms: AtomicI64,
     /// Memory for responses that are being built.
     pub memory: Budget,
     /// Memory for writes between their arrival and their response.
     writes: Budget,
     /// Permits for long range reads, which run on the blocking pool.
     pub large_reads: Arc<Semaphore>,
+    /// Permits for calls of the service `Inspect` that ask other members.
+    pub inspections: Arc<Semaphore>,
     /// Held during a defragmentation, so that only one runs.
     pub defragmentation: Arc<Mutex<()>>,
     /// Whether the gRPC health service reports "serving".
     pub serving: watch::Sender<bool>,
     pub raising_nospace: AtomicBool,
     pub memory_quota: MemoryQuota,
+    pub prefix_quotas: PrefixQuotas,
+}
+
+/// The parts of a [`Member`] that report on it.
+pub struct Monitoring {
+    pub counts: Arc<Counts>,
+    pub activity: Arc<Activity>,
+    pub log: Telemetry,
+    pub certificates: Vec<Arc<ServerTls>>,
 }
 
 impl Member {
@@ -92,7 +116,7 @@ impl Member {
         hub: Hub,
         limits: RequestLimits,
         mut users: Users,
-        counts: Arc<Counts>,
+        monitoring: Monitoring,
         plan: &Plan,
     ) -> Self {
         users.tokens.bind_to(node.clone(), handshake.clone());
@@ -110,12 +134,18 @@ impl Member {
             data_dir,
             store,
             hub,
+            prefix_quotas: PrefixQuotas::new(&limits.prefix_quotas),
             limits,
             users,
-            counts,
+            counts: monitoring.counts,
+            activity: monitoring.activity,
+            log: monitoring.log,
+            certificates: monitoring.certificates,
+            backup_time_ms: AtomicI64::new(0),
             memory: Budget::new(plan.responses),
             writes: Budget::new(plan.writes),
             large_reads,
+            inspections: Arc::new(Semaphore::new(INSPECTIONS)),
             defragmentation: Arc::default(),
             serving,
             raising_nospace,
@@ -163,6 +193,10 @@ impl Member {
     /// Sends a command through the log and waits until this member has applied it. The principal comes from
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
+        let _pending = match self.prefix_quotas.reserve(&self.store, command) {
+            Ok(pending) => pending,
+            Err(_) => Box::pin(self.reserve_prefixes_again(command)).await?,
+        };
         let reservation = self.reserve_state(command).await?;
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
@@ -188,6 +222,15 @@ impl Member {
             }
         };
         Err(error.into())
+    }
+
+    /// The client may just have made room through another member.
+    async fn reserve_prefixes_again(&self, command: &Command) -> Result<Vec<Pending<'_>>, Status> {
+        self.linearize().await?;
+        self.prefix_quotas.reserve(&self.store, command).map_err(|prefix| {
+            self.prefix_quotas.count_refusal(prefix);
+            Error::NoSpace.into()
+        })
     }
 
     /// Reserves the memory that the state needs for a command.

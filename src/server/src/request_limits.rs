@@ -12,6 +12,8 @@ pub struct RequestLimits {
     pub txn_ops: usize,
     /// `--quota-backend-bytes`; `None`: no quota.
     pub quota_bytes: Option<u64>,
+    /// `--prefix-quotas`
+    pub prefix_quotas: Vec<(String, u64)>,
     /// `--strict-reconfig-check`
     pub strict_reconfig: bool,
     /// `--max-learners`
@@ -30,6 +32,7 @@ impl RequestLimits {
         Self {
             request_bytes: usize::try_from(config.max_request.0).unwrap_or(usize::MAX),
             txn_ops: config.max_txn_ops,
+            prefix_quotas: config.prefix_quotas.clone(),
             strict_reconfig: config.strict_reconfig_check,
             max_learners: config.max_learners,
             quota_bytes: config.quota_backend.map(|quota| quota.0),

@@ -1,6 +1,7 @@
 //! The read side of the state machine: one handle for ranges, history, images and the tables, and for the upkeep of the
 //! file. [`open`] creates it together with the [`crate::Applier`]. [`crate::state`] has what both share.
 
+mod browse;
 mod contents;
 mod defragment;
 mod feed;
@@ -12,6 +13,7 @@ mod range_result;
 mod read;
 mod restore;
 mod snapshot;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;

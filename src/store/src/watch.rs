@@ -33,6 +33,7 @@ mod index;
 mod intervals;
 mod outbox;
 mod payload;
+mod report;
 mod response;
 mod slots;
 mod stream;
@@ -42,6 +43,7 @@ mod tests;
 
 pub use history::{History, HistoryError, Replay};
 pub use hub::{Hub, Stats, Stepper};
+pub use report::Client;
 pub use response::{Header, Response, Segments};
 pub use stream::WatchStream;
 

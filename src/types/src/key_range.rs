@@ -33,6 +33,14 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
+/// The folder that holds `key` and lies directly below the key's first `parent_len` bytes. It ends with the first slash
+/// that follows another byte, so `/a/b` lies in `/a/` and not in a folder without a name.
+pub fn folder_of(key: &[u8], parent_len: usize) -> Option<&[u8]> {
+    let name = parent_len + key.get(parent_len..)?.iter().position(|byte| *byte != b'/')?;
+    let slash = name + key[name..].iter().position(|byte| *byte == b'/')?;
+    Some(&key[..=slash])
+}
+
 impl KeyRange {
     /// Reads the two fields of a request. An empty `key` means the lowest key here. Callers that must refuse it check
     /// that themselves.
@@ -51,6 +59,11 @@ impl KeyRange {
             start: key,
             end: RangeEnd::Single,
         }
+    }
+
+    /// The keys that begin with `prefix`.
+    pub fn prefix(prefix: &[u8]) -> Self {
+        Self::new(Bytes::copy_from_slice(prefix), prefix_end(prefix).into())
     }
 
     /// The range of all keys.

@@ -11,11 +11,13 @@
 //! * [`go`]: numbers and durations as Go reads and prints them;
 //! * [`txn`]: decodes deeply nested transactions;
 //! * [`schema`]: what the messages and methods look like, at run time;
+//! * [`console`]: the HTTP headers of the web console;
 //! * [`version`]: the versions that clients see.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod code;
+pub mod console;
 pub mod encoding;
 pub mod error;
 pub mod go;

@@ -40,6 +40,11 @@ fn json_gateway() {
 }
 
 #[test]
+fn usage() {
+    check_on_new_node("usage.md");
+}
+
+#[test]
 fn monitoring() {
     requires!(program("curl"));
     check_on_new_node("monitoring.md");

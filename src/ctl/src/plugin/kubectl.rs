@@ -20,7 +20,7 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = Command::new("kubectl");
         let flags = [
             ("namespace", &self.namespace),
@@ -60,11 +60,21 @@ impl Kubectl {
 
     /// The names of the members' pods.
     pub fn members(&self, cluster: &str) -> Result<Vec<String>> {
+        Ok(self.pods(cluster)?.iter().filter_map(name).collect())
+    }
+
+    /// The name of a member's pod: a ready one if there is any.
+    pub fn ready_member(&self, cluster: &str) -> Result<String> {
+        let is_ready = |pod: &&Value| pod["status"]["containerStatuses"][0]["ready"] == true;
+        let pods = self.pods(cluster)?;
+        let chosen = pods.iter().find(is_ready).or(pods.first());
+        chosen.and_then(name).with_context(|| format!("{cluster} has no pods"))
+    }
+
+    fn pods(&self, cluster: &str) -> Result<Vec<Value>> {
         self.get(&["statefulset", cluster])?;
         let selector = format!("--selector=app.kubernetes.io/name=quorate,app.kubernetes.io/instance={cluster}");
-        let pods = self.list(&["pods", &selector])?;
-        let names = pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
-        Ok(names.map(str::to_owned).collect())
+        self.list(&["pods", &selector])
     }
 
     /// Runs `quoratectl` in a member's pod, with this terminal. Returns its exit code.
@@ -83,4 +93,8 @@ impl Kubectl {
         let status = command.args(arguments).status().context("run kubectl")?;
         Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
     }
+}
+
+fn name(object: &Value) -> Option<String> {
+    object["metadata"]["name"].as_str().map(str::to_owned)
 }

@@ -53,6 +53,11 @@ pub trait Handler: Send + Sync {
 
     /// Whether a short request is served after its client has closed its side. Otherwise that cancels the request.
     fn allows_half_close(&self) -> bool;
+
+    /// Whether `--cors` applies. Otherwise no response has CORS headers, and the handler refuses foreign pages itself.
+    fn follows_cors(&self) -> bool {
+        true
+    }
 }
 
 impl HttpService {
@@ -133,7 +138,9 @@ impl HttpService {
             let text = misdirected_text(&host);
             return refused(plain_error(StatusCode::MISDIRECTED_REQUEST, text.trim_end()));
         }
+        let handler = self.handler(request.uri().path());
         let allows = match access.cors.check(&request) {
+            _ if handler.is_some_and(|handler| !handler.follows_cors()) => None,
             CorsVerdict::Forbid => {
                 return refused(plain_error(
                     StatusCode::FORBIDDEN,

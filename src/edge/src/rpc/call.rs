@@ -1,8 +1,9 @@
 //! The context of a call: the caller, its metadata and its deadline.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
@@ -20,6 +21,9 @@ pub struct CallContext {
     /// When the caller gives up. At that time the transport fails the call and drops the handler.
     pub deadline: Option<Instant>,
     metadata: HeaderMap,
+    pub(super) is_console: bool,
+    /// See [`Caller::set_user`].
+    pub(super) user: OnceLock<Bytes>,
 }
 
 impl CallContext {
@@ -28,6 +32,8 @@ impl CallContext {
             peer,
             deadline,
             metadata,
+            is_console: false,
+            user: OnceLock::new(),
         }
     }
 
@@ -35,6 +41,13 @@ impl CallContext {
     pub fn of_json(peer: Arc<PeerInfo>, mut metadata: HeaderMap, deadline: Option<Instant>) -> Self {
         metadata.insert(GATEWAY_MARK, HeaderValue::from_static(""));
         Self::new(peer, metadata, deadline)
+    }
+
+    /// Makes a JSON call one of the console. The caller has checked that no foreign page has sent it.
+    pub fn into_console(mut self) -> Self {
+        self.metadata.remove(GATEWAY_MARK);
+        self.is_console = true;
+        self
     }
 
     pub fn caller(&self) -> Caller<'_> {

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
+
 use super::CallContext;
 use super::call::GATEWAY_MARK;
 
@@ -11,6 +13,8 @@ pub enum ClientApi {
     Grpc,
     /// A gateway that translates JSON into gRPC, and calls on its client's behalf.
     JsonGateway,
+    /// The web console. A browser connects to the member itself, so its certificate names a user.
+    Console,
 }
 
 /// The caller of a request. Its methods look each attribute up when they are called, so passing it on costs nothing.
@@ -41,6 +45,7 @@ impl<'a> Caller<'a> {
     pub fn api(self) -> ClientApi {
         match self.0.metadata().contains_key(GATEWAY_MARK) {
             true => ClientApi::JsonGateway,
+            false if self.0.is_console => ClientApi::Console,
             false => ClientApi::Grpc,
         }
     }
@@ -48,14 +53,28 @@ impl<'a> Caller<'a> {
     /// Common name of the caller's own certificate. A gateway's certificate says nothing about the gateway's client.
     pub fn common_name(self) -> Option<&'a str> {
         match self.api() {
-            ClientApi::Grpc => self.0.peer.tls.as_ref()?.common_name.as_deref(),
+            ClientApi::Grpc | ClientApi::Console => self.0.peer.common_name(),
             ClientApi::JsonGateway => None,
+        }
+    }
+
+    /// Records the user that authentication has found, for [`Caller::name`].
+    pub fn set_user(self, user: &Bytes) {
+        self.0.user.get_or_init(|| user.clone());
+    }
+
+    /// The name for statistics, rate limits and the audit log: the user, else the common name of the connection's
+    /// certificate, else empty. It grants no permission.
+    pub fn name(self) -> &'a [u8] {
+        match self.0.user.get() {
+            Some(user) => user,
+            None => self.0.peer.common_name().unwrap_or_default().as_bytes(),
         }
     }
 
     /// Whether the caller has presented a verified certificate of its own, with or without a common name.
     pub fn has_certificate(self) -> bool {
-        self.api() == ClientApi::Grpc && self.0.peer.tls.as_ref().is_some_and(|tls| tls.has_certificate)
+        self.api() != ClientApi::JsonGateway && self.0.peer.tls.as_ref().is_some_and(|tls| tls.has_certificate)
     }
 
     /// The version that etcd's Go client announces, as in `3.4`.

@@ -115,6 +115,14 @@ methods! {
     ReplicationStatus = Unary, "quorate.Replication", "Status";
     ReplicationFollow = ServerStream, "quorate.Replication", "Follow";
     ReplicationReplicate = Unary, "quorate.Replication", "Replicate";
+    InspectOverview = Unary, "inspectpb.Inspect", "Overview";
+    InspectActivity = Unary, "inspectpb.Inspect", "Activity";
+    InspectUsage = Unary, "inspectpb.Inspect", "Usage";
+    InspectList = Unary, "inspectpb.Inspect", "List";
+    InspectHistory = Unary, "inspectpb.Inspect", "History";
+    InspectLeases = Unary, "inspectpb.Inspect", "Leases";
+    InspectLogLevel = Unary, "inspectpb.Inspect", "LogLevel";
+    InspectReportBackup = Unary, "inspectpb.Inspect", "ReportBackup";
     ReflectionV1 = Bidi, "grpc.reflection.v1.ServerReflection", "ServerReflectionInfo";
     ReflectionV1Alpha = Bidi, "grpc.reflection.v1alpha.ServerReflection", "ServerReflectionInfo";
 }
@@ -134,6 +142,15 @@ impl Method {
         ) || self.is_reflection()
     }
 
+    /// Whether it only reads, and a small request can get a large response.
+    pub const fn has_large_responses(self) -> bool {
+        use Method::*;
+        matches!(
+            self,
+            KvRange | InspectActivity | InspectUsage | InspectList | InspectHistory | InspectLeases
+        )
+    }
+
     /// Whether this RPC tells clients which services and messages there are.
     pub const fn is_reflection(self) -> bool {
         matches!(self, Method::ReflectionV1 | Method::ReflectionV1Alpha)
@@ -146,7 +163,7 @@ mod tests {
 
     #[test]
     fn every_method_is_found_by_its_path() {
-        assert_eq!(Method::ALL.len(), 57);
+        assert_eq!(Method::ALL.len(), 65);
         for (index, method) in Method::ALL.iter().enumerate() {
             assert_eq!(method.index(), index);
             assert_eq!(Method::from_path(method.path()), Some(*method));

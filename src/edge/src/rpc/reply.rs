@@ -32,6 +32,15 @@ impl Reply {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    /// The first bytes of the message, or all of a [`Reply::Message`].
+    pub fn head(&self) -> &[u8] {
+        match self {
+            Reply::Message(bytes) => bytes,
+            Reply::Segments(segments) => segments.first().map_or(&[], |first| first),
+            Reply::Body(body) => body.head(),
+        }
+    }
 }
 
 impl From<Bytes> for Reply {
@@ -47,6 +56,11 @@ pub trait ReplyBody: Send {
 
     fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The first bytes of the message, as far as they are ready.
+    fn head(&self) -> &[u8] {
+        &[]
     }
 
     /// Bytes that it holds in memory until it is sent, roughly. They count as waiting for the client.

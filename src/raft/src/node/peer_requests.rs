@@ -221,6 +221,7 @@ impl Service {
             }
             Request::Reach(_) => Response::Reach(self.shared.reach(from.from)),
             Request::Hash(query) => Response::Hash(self.shared.hash(query).await),
+            Request::Inspect(query) => Response::Inspect(self.shared.inspect(query).await.into()),
             Request::Leave(_) => Response::Leave(self.shared.handle_stop_request(from.from)),
             Request::Copy(_) => Response::Copy(self.shared.send_copy(from.from)),
             Request::ReadIndex(query) => {

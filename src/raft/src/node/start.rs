@@ -214,6 +214,7 @@ impl Node {
             flushed: log.flushed(),
             seen: options.seen,
             hashing: Arc::default(),
+            inspector: Default::default(),
             holds: holds.clone(),
             resync_request: Default::default(),
             stop_requests: Default::default(),

@@ -61,10 +61,10 @@ impl LogLayer {
             return own && metadata.level() <= &tracing::Level::INFO;
         }
         let level = *metadata.level();
-        if level > tracing::Level::ERROR && self.telemetry.shared.level != Level::Debug && repeats(metadata.target()) {
+        if level > tracing::Level::ERROR && self.telemetry.level() != Level::Debug && repeats(metadata.target()) {
             return false;
         }
-        match (self.telemetry.shared.level, own) {
+        match (self.telemetry.level(), own) {
             (Level::Debug, true) => level <= tracing::Level::DEBUG,
             (Level::Info, true) | (Level::Debug, false) => level <= tracing::Level::INFO,
             (Level::Warn, _) | (Level::Info, false) => level <= tracing::Level::WARN,
@@ -102,8 +102,7 @@ where
     S: Subscriber + for<'lookup> LookupSpan<'lookup>,
 {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // The level never changes at run time, so `tracing` can cache the result and a disabled call site costs one
-        // load.
+        // `tracing` caches the result until the level is changed, so a disabled call site costs one load.
         if self.wants(metadata) {
             Interest::always()
         } else {
@@ -116,7 +115,7 @@ where
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(match self.telemetry.shared.level {
+        Some(match self.telemetry.level() {
             Level::Debug => LevelFilter::DEBUG,
             // Spans have the level info, and events of any level need their fields.
             Level::Info | Level::Warn | Level::Error => LevelFilter::INFO,

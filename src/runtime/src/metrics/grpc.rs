@@ -43,7 +43,7 @@ const SERVER: &str = "server_stream";
 /// Name of a service, whether its series exist before the first call, and its methods.
 type Service = (&'static str, bool, &'static [(&'static str, &'static str)]);
 
-const SERVICES: [Service; 12] = [
+const SERVICES: [Service; 13] = [
     (
         "etcdserverpb.KV",
         true,
@@ -137,6 +137,20 @@ const SERVICES: [Service; 12] = [
         "quorate.Replication",
         false,
         &[("Status", UNARY), ("Follow", SERVER), ("Replicate", UNARY)],
+    ),
+    (
+        "inspectpb.Inspect",
+        false,
+        &[
+            ("Overview", UNARY),
+            ("Activity", UNARY),
+            ("Usage", UNARY),
+            ("List", UNARY),
+            ("History", UNARY),
+            ("Leases", UNARY),
+            ("LogLevel", UNARY),
+            ("ReportBackup", UNARY),
+        ],
     ),
     (
         "grpc.reflection.v1.ServerReflection",

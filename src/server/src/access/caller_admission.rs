@@ -31,7 +31,8 @@ fn identify(member: &Member, caller: Caller<'_>, method: Method) -> Result<(), E
         Err(Error::InvalidAuthToken) => identify_by_recovery_token(member, revision.get(), caller, method)?,
         identified => identified?.ok_or(Error::UserEmpty)?,
     };
-    identity.permissions.map(drop).ok_or(Error::PermissionDenied)
+    caller.set_user(&identity.permissions.ok_or(Error::PermissionDenied)?.user);
+    Ok(())
 }
 
 /// Recognises a caller whose token is not a regular one. With a leader the token is invalid, so clients log in again.

@@ -113,6 +113,12 @@ impl Keys for pb::TxnRequest {
     }
 }
 
+impl Keys for quorate_types::proto::inspectpb::HistoryRequest {
+    fn append_permissions(&self, permissions: &mut Vec<RangePermission>) {
+        permissions.push(range(Access::Read, &self.key, &Bytes::new()));
+    }
+}
+
 /// An empty key means the lowest one here.
 impl Keys for pb::WatchCreateRequest {
     fn append_permissions(&self, permissions: &mut Vec<RangePermission>) {

@@ -4,7 +4,7 @@ use quorate_edge::rpc::Method;
 use quorate_types::LeaseId;
 use quorate_types::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_types::proto::grpc::{health::v1 as health, reflection::v1 as reflection};
-use quorate_types::proto::{quorate as wire, v3electionpb as election, v3lockpb as lock};
+use quorate_types::proto::{inspectpb as inspect, quorate as wire, v3electionpb as election, v3lockpb as lock};
 
 use super::key_ranges::{Access, Keys, RangePermission};
 
@@ -15,6 +15,8 @@ pub enum Requirement {
     Nothing,
     /// A user with all of these permissions. Without any, every user may do this.
     Permissions(Vec<RangePermission>),
+    /// A user whose permissions are current. The handler leaves out the keys that the user may not read.
+    ReadableKeys,
     /// A user with this access to all keys of these leases.
     LeaseKeys(Access, Vec<LeaseId>),
     /// A valid token or certificate. It need not name a user, so that monitoring needs no account.
@@ -58,6 +60,12 @@ pub fn only_reads(method: Method) -> bool {
             | Method::AuthRoleList
             | Method::ElectionLeader
             | Method::ReplicationStatus
+            | Method::InspectOverview
+            | Method::InspectActivity
+            | Method::InspectUsage
+            | Method::InspectList
+            | Method::InspectHistory
+            | Method::InspectLeases
     )
 }
 
@@ -110,6 +118,13 @@ decided_by_method! {
     wire::ReplicationStatusRequest,
     wire::FollowRequest,
     wire::Replicate,
+    inspect::OverviewRequest,
+    inspect::ActivityRequest,
+    inspect::UsageRequest,
+    inspect::ListRequest,
+    inspect::LeasesRequest,
+    inspect::LogLevelRequest,
+    inspect::ReportBackupRequest,
 }
 
 macro_rules! checked_step_by_step {
@@ -153,11 +168,17 @@ impl Requirement {
             | Method::ElectionLeader
             | Method::ElectionObserve
             | Method::ElectionResign
+            | Method::InspectHistory
             | Method::LockLock
             | Method::LockUnlock => request.requirement(),
 
             Method::LeaseGrant => Requirement::Permissions(Vec::new()),
             Method::ClusterMemberList | Method::MaintenanceStatus => Requirement::Credentials,
+            Method::InspectOverview
+            | Method::InspectActivity
+            | Method::InspectUsage
+            | Method::InspectList
+            | Method::InspectLeases => Requirement::ReadableKeys,
 
             Method::KvCompact
             | Method::ClusterMemberAdd
@@ -173,6 +194,8 @@ impl Requirement {
             | Method::ReplicationStatus
             | Method::ReplicationFollow
             | Method::ReplicationReplicate
+            | Method::InspectLogLevel
+            | Method::InspectReportBackup
             | Method::AuthEnable
             | Method::AuthDisable
             | Method::AuthUserAdd

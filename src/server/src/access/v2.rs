@@ -12,12 +12,13 @@
 
 pub mod records;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU64;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -52,11 +53,20 @@ pub enum V2Requirement<'a> {
 #[derive(Clone, Copy)]
 pub struct OwnRequest;
 
+/// Marks a request of the console whose caller is this v3 user, by a token or a certificate.
+#[derive(Clone)]
+pub struct V3User(pub Bytes);
+
 /// The caller of the v2 API.
 pub struct V2Caller {
     authorization: Option<HeaderValue>,
     peer: Arc<PeerInfo>,
     is_member: bool,
+    /// The user whom a password, a certificate or the console has proven.
+    user: OnceLock<Bytes>,
+    is_v3_user: bool,
+    /// Whether the request is recursive and whether it waits, as soon as it is parsed.
+    scope: OnceLock<(bool, bool)>,
 }
 
 /// The users and roles that a request was authorized by.
@@ -104,7 +114,11 @@ impl From<Error> for Refused {
 
 impl V2Caller {
     pub fn of(head: &Parts, peer: &Arc<PeerInfo>) -> Self {
+        let v3_user = head.extensions.get::<V3User>();
         Self {
+            user: v3_user.map_or_else(OnceLock::new, |user| user.0.clone().into()),
+            is_v3_user: v3_user.is_some(),
+            scope: OnceLock::new(),
             authorization: head.headers.get(AUTHORIZATION).cloned(),
             peer: Arc::clone(peer),
             is_member: head.extensions.get::<OwnRequest>().is_some(),
@@ -178,10 +192,18 @@ impl V2Caller {
 
     /// The caller as a v3 user with the role `root`.
     async fn root(&self, member: &Member) -> Result<Principal, Error> {
-        let (user, password) = self.credentials().ok_or(Error::PermissionDenied)?;
-        let login = member.users.log_in(&member.store, self.address(), &user, password);
-        login.await.map_err(refused)?;
-        let permissions = member.store.user_permissions(user.as_bytes());
+        let user = match self.user.get().filter(|_| self.is_v3_user) {
+            Some(user) => user.clone(),
+            None => {
+                let (user, password) = self.credentials().ok_or(Error::PermissionDenied)?;
+                let login = member.users.log_in(&member.store, self.address(), &user, password);
+                login.await.map_err(refused)?;
+                let user = Bytes::from(user);
+                self.user.get_or_init(|| user.clone());
+                user
+            }
+        };
+        let permissions = member.store.user_permissions(&user);
         let permissions = permissions
             .filter(|permissions| permissions.is_root)
             .ok_or(Error::PermissionDenied)?;
@@ -233,6 +255,7 @@ impl V2Caller {
         let hash = user.as_ref().map(|user| user.password.clone().into());
         let checked = member.users.check_v2(self.address(), &name, password, hash);
         checked.await.map_err(refused)?;
+        self.user.get_or_init(|| name.into());
         Ok(user)
     }
 
@@ -246,6 +269,35 @@ impl V2Caller {
         let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
         let (user, password) = decoded.split_once(':')?;
         Some((user.to_owned(), password.to_owned().into()))
+    }
+
+    /// As [`Caller::name`](quorate_edge::rpc::Caller::name).
+    pub fn name(&self) -> &[u8] {
+        match self.user.get() {
+            Some(user) => user,
+            None => self.peer.common_name().unwrap_or_default().as_bytes(),
+        }
+    }
+
+    /// The user that the request names, whether its password is right or not.
+    pub fn claimed_user(&self) -> Option<String> {
+        Some(self.credentials()?.0)
+    }
+
+    pub fn set_scope(&self, is_recursive: bool, waits: bool) {
+        self.scope.get_or_init(|| (is_recursive, waits));
+    }
+
+    pub fn is_recursive(&self) -> bool {
+        matches!(self.scope.get(), Some((true, _)))
+    }
+
+    pub fn waits(&self) -> bool {
+        matches!(self.scope.get(), Some((_, true)))
+    }
+
+    pub fn socket_address(&self) -> Option<SocketAddr> {
+        self.peer.addr
     }
 
     pub fn address(&self) -> Option<IpAddr> {
@@ -268,11 +320,9 @@ mod tests {
     #[test]
     fn credentials_are_read_as_http_has_them() {
         let user = |authorization: &str| {
-            let caller = V2Caller {
-                authorization: Some(authorization.parse().unwrap()),
-                peer: Arc::new(PeerInfo { addr: None, tls: None }),
-                is_member: false,
-            };
+            let request = http::Request::builder().header(AUTHORIZATION, authorization);
+            let head = request.body(()).unwrap().into_parts().0;
+            let caller = V2Caller::of(&head, &Arc::new(PeerInfo { addr: None, tls: None }));
             caller.credentials().map(|(user, _)| user)
         };
         // "root:a:b"

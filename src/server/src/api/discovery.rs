@@ -50,6 +50,9 @@ const ENTRY_BYTES_MAX: usize = 16 << 10;
 const WRITES_MAX: u32 = 600;
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 
+/// The admission and the connection of a request.
+type Origin<'a> = (&'a Ticket, &'a PeerInfo);
+
 struct Service {
     keys: Arc<V2>,
     writes: Mutex<WriteRateLimiter>,
@@ -89,6 +92,7 @@ pub fn router(keys: Arc<V2>) -> Router {
 async fn new_token(
     State(service): State<Arc<Service>>,
     Extension(ticket): Extension<Ticket>,
+    Extension(peer): Extension<Arc<PeerInfo>>,
     request: Request,
 ) -> Response {
     if !matches!(*request.method(), Method::GET | Method::PUT | Method::POST) {
@@ -122,7 +126,7 @@ async fn new_token(
         (format!("/{token}?prevExist=false"), format!("dir=true&ttl={ttl}")),
         (format!("/{token}/_config/size"), format!("value={size}")),
     ] {
-        let response = service.put(&ticket, &target, form).await;
+        let response = service.put((&ticket, &peer), &target, form).await;
         if response.status() == StatusCode::INSUFFICIENT_STORAGE {
             return response;
         }
@@ -139,6 +143,7 @@ async fn new_token(
 async fn entries(
     State(service): State<Arc<Service>>,
     Extension(ticket): Extension<Ticket>,
+    Extension(peer): Extension<Arc<PeerInfo>>,
     request: Request,
 ) -> Response {
     let path = request.uri().path().trim_matches('/').to_owned();
@@ -159,7 +164,7 @@ async fn entries(
         _ => return only_methods("GET, HEAD"),
     }
     // Writes below a token that does not exist would create a directory that never expires.
-    if request.method() == Method::PUT && !service.exists(&ticket, token).await {
+    if request.method() == Method::PUT && !service.exists((&ticket, &peer), token).await {
         return plain_error(
             StatusCode::NOT_FOUND,
             "the token is unknown or has expired; get a new one at /new?size=3",
@@ -176,7 +181,7 @@ async fn entries(
         return plain_error(StatusCode::BAD_REQUEST, &text);
     }
     service
-        .forward(&ticket, request, &format!("/{token}{below}{query}"))
+        .forward((&ticket, &peer), request, &format!("/{token}{below}{query}"))
         .await
 }
 
@@ -211,31 +216,34 @@ impl Service {
         }
     }
 
-    async fn exists(&self, ticket: &Ticket, token: &str) -> bool {
+    async fn exists(&self, origin: Origin<'_>, token: &str) -> bool {
         let target = format!("/{token}/_config/size?quorum=true");
-        self.forward(ticket, Request::new(Body::empty()), &target)
+        self.forward(origin, Request::new(Body::empty()), &target)
             .await
             .status()
             == StatusCode::OK
     }
 
-    async fn put(&self, ticket: &Ticket, target: &str, form: String) -> Response {
+    async fn put(&self, origin: Origin<'_>, target: &str, form: String) -> Response {
         let mut request = Request::new(Body::from(form));
         *request.method_mut() = Method::PUT;
         let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
         request.headers_mut().insert(CONTENT_TYPE, kind);
-        self.forward(ticket, request, target).await
+        self.forward(origin, request, target).await
     }
 
     /// Sends a request to the v2 keys.
-    async fn forward(&self, ticket: &Ticket, mut request: Request, target: &str) -> Response {
+    async fn forward(&self, (ticket, peer): Origin<'_>, mut request: Request, target: &str) -> Response {
         match Uri::try_from(format!("{REGISTRY}{target}")) {
             Ok(uri) => *request.uri_mut() = uri,
             Err(_) => return plain_error(StatusCode::BAD_REQUEST, "the URL is invalid"),
         }
         // Founding members have no users here.
         request.extensions_mut().insert(OwnRequest);
-        let peer = Arc::new(PeerInfo { addr: None, tls: None });
+        let peer = Arc::new(PeerInfo {
+            addr: peer.addr,
+            tls: None,
+        });
         // So where users log in, founding members share the budget of anonymous callers.
         if self
             .keys

@@ -52,7 +52,9 @@ use super::ops::node_state::State;
 use super::v3::Services;
 use crate::member::Member;
 
-pub use self::routes::PREFIXES;
+pub use self::call::context;
+pub use self::response::refuse as refusal;
+pub use self::routes::{PREFIXES, method};
 
 /// Bytes of a message that are turned into JSON at a time. Their text may be six times as long.
 const PART_BYTES: usize = 32 << 10;
@@ -78,6 +80,9 @@ struct Shared {
     stopping: Signal,
 }
 
+/// Reads the context of a call from its headers and its connection.
+type ContextOf = fn(&http::HeaderMap, Arc<PeerInfo>) -> Result<CallContext, Status>;
+
 /// A call whose request has not been read yet.
 struct Call {
     method: Method,
@@ -87,7 +92,7 @@ struct Call {
 }
 
 impl Call {
-    fn new(head: Parts, peer: Arc<PeerInfo>, ticket: &Ticket) -> Result<Self, Status> {
+    fn new(head: Parts, peer: Arc<PeerInfo>, ticket: &Ticket, context: ContextOf) -> Result<Self, Status> {
         let method = routes::method(head.uri.path()).ok_or(Status::new(Code::NotFound, "Not Found"))?;
         if head.method != HttpMethod::POST {
             return Err(Status::new(Code::Unimplemented, "Method Not Allowed"));
@@ -95,7 +100,7 @@ impl Call {
         Ok(Self {
             method,
             of: schema::method(method.path()).ok_or(Malformed)?,
-            context: call::context(&head.headers, peer)?,
+            context: context(&head.headers, peer)?,
             ticket: ticket.clone(),
         })
     }
@@ -147,9 +152,11 @@ impl Gateway {
         let peer = Arc::clone(peer);
         if is_upgrade(&request) {
             let gateway = self.clone();
-            return websocket::accept(request, async move |request| gateway.call(request, peer).await);
+            return websocket::accept(request, async move |request| {
+                gateway.call(request, peer, call::context).await
+            });
         }
-        self.call(request, peer).await
+        self.call(request, peer, call::context).await
     }
 
     /// Whether the client may believe that it is known by the name in its certificate. As in etcd, a certificate names
@@ -159,9 +166,14 @@ impl Gateway {
         self.0.names_users && has_name && member.store.auth_revision().is_some()
     }
 
-    async fn call(&self, request: Request<RequestBody>, peer: Arc<PeerInfo>) -> Response {
+    pub fn member(&self) -> Option<&Arc<Member>> {
+        self.0.state.member()
+    }
+
+    /// Serves a request whose path is one of the gateway's.
+    pub async fn call(&self, request: Request<RequestBody>, peer: Arc<PeerInfo>, context: ContextOf) -> Response {
         let (head, body) = request.into_parts();
-        let call = match Call::new(head, peer, body.ticket()) {
+        let call = match Call::new(head, peer, body.ticket(), context) {
             Ok(call) => call,
             Err(status) => return refuse(&status),
         };

@@ -49,12 +49,21 @@ use self::form::{Plus, shown, unescape};
 use self::operation_counts::KeyCounts;
 use self::waiters::Waiters;
 use crate::access::v2::{V2Caller, V2Requirement};
+use crate::activity::v2::Tracked;
 use crate::api::ops::node_state::State;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
 
 /// All paths of the API begin with this.
 pub const PREFIX: &str = "/v2";
+
+/// Limits the listing of a directory, for the console.
+#[derive(Clone)]
+pub struct Page {
+    /// The name of the last child of the previous page.
+    pub after: Vec<u8>,
+    pub children: usize,
+}
 
 /// The service behind `/v2` on the client ports.
 pub struct V2 {
@@ -146,11 +155,14 @@ impl Handler for V2 {
                 Ok(found) => found,
                 Err(response) => return response,
             };
-            if let Some(rest) = below(&path, b"/v2/keys") {
-                return self.keys(member, &caller, rest, &head, body).await;
-            }
-            let path = path.into_owned();
-            Box::pin(self.handle_other(member, &caller, &path, Request::from_parts(head, body))).await
+            let mut tracked = Tracked::begin(&member.activity, &caller, &head, &path);
+            let response = match below(&path, b"/v2/keys") {
+                Some(rest) => self.keys(member, &caller, rest, &head, body).await,
+                None => {
+                    Box::pin(self.handle_other(member, &caller, &path, Request::from_parts(head.clone(), body))).await
+                }
+            };
+            tracked.end(response)
         })
     }
 

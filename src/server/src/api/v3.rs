@@ -7,6 +7,7 @@ mod cluster;
 mod downgrade;
 mod election;
 mod health;
+mod inspect;
 mod kv;
 mod lease;
 mod lock;
@@ -22,15 +23,18 @@ mod watch;
 
 use super::ops::node_state::State;
 use crate::access;
+use crate::activity::v3::Tracked;
 use crate::member::{Member, refuse_if_stale};
 use bytes::Bytes;
 use prost::Message;
-use quorate_edge::rpc::{self, CallContext, Caller, Incoming, Method, Outgoing, Reply};
+use quorate_edge::rpc::{self, CallContext, Caller, Incoming, Kind, Method, Outgoing, Reply};
 use quorate_store::command::{AUTH_KNOWN, Principal};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Error, Status};
 use std::sync::Arc;
+
+pub use self::inspect::serve_peers as serve_inspections;
 
 /// The services of one member. They refuse all calls until the member has started.
 #[derive(Clone)]
@@ -88,50 +92,80 @@ impl rpc::Api for Services {
         Ok(access::authenticate(member, call.caller(), method).await?)
     }
 
-    async fn unary(&self, method: Method, call: &CallContext, mut message: Bytes) -> Result<Reply, Status> {
+    async fn unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
         if self.state.member().is_none() {
             Box::pin(self.wait_until_serving(method, call)).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
-        let supports_auth = member.store.level() >= AUTH_KNOWN;
-        let mut attempts = if supports_auth { access::ATTEMPTS_MAX } else { 1 };
-        loop {
-            attempts -= 1;
-            let (authorized_at, request) = match attempts {
-                0 => (None, std::mem::take(&mut message)),
-                _ => (member.store.auth_revision(), message.clone()),
-            };
-            let result = handle(member, method, call.caller(), request).await;
-            if attempts == 0 || access::is_final(member, method, result.as_ref().err(), authorized_at).await {
-                return result;
-            }
-        }
+        let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
+        let result = match tracked.admit() {
+            Ok(()) => handle_until_final(member, method, call.caller(), message).await,
+            Err(refusal) => Err(refusal),
+        };
+        tracked.end(result.as_ref().map(Some));
+        result
     }
 
     async fn stream(
         &self,
         method: Method,
         call: CallContext,
-        incoming: Incoming,
+        mut incoming: Incoming,
         outgoing: Outgoing,
     ) -> Result<(), Status> {
         if self.state.member().is_none() {
             Box::pin(self.wait_until_serving(method, &call)).await?;
         }
         let member = self.admit(method, &call, None)?;
-        let caller = call.caller();
-        match method {
+        let mut message = Bytes::new();
+        if method.kind() == Kind::ServerStream {
+            let Some(only) = incoming.message().await? else {
+                return Ok(());
+            };
+            message = only;
+        }
+        let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
+        if matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow) {
+            tracked.announce();
+        }
+        let (caller, admitted) = (call.caller(), tracked.admit());
+        let result = match method {
+            _ if admitted.is_err() => admitted,
             Method::Watch => watch::serve(member, caller, incoming, outgoing).await,
             Method::LeaseKeepAlive => lease::keep_alive(member, caller, incoming, outgoing).await,
-            Method::KvRangeStream => range::stream(member, caller, incoming, outgoing).await,
-            Method::MaintenanceSnapshot => snapshot::send(member, caller, incoming, outgoing).await,
-            Method::ReplicationFollow => replication::follow(member, caller, incoming, outgoing).await,
-            Method::HealthWatch => health::watch(member, caller, incoming, outgoing).await,
-            Method::ElectionObserve => election::observe(member, caller, incoming, outgoing).await,
+            Method::KvRangeStream => range::stream(member, caller, message, outgoing).await,
+            Method::MaintenanceSnapshot => snapshot::send(member, caller, message, outgoing).await,
+            Method::ReplicationFollow => replication::follow(member, caller, message, outgoing).await,
+            Method::HealthWatch => health::watch(member, caller, message, outgoing).await,
+            Method::ElectionObserve => election::observe(member, caller, message, outgoing).await,
             Method::ReflectionV1 | Method::ReflectionV1Alpha => {
                 reflection::serve(member, caller, method, incoming, outgoing).await
             }
             other => Err(misrouted(other)),
+        };
+        tracked.end(result.as_ref().map(|()| None));
+        result
+    }
+}
+
+/// Runs a unary call again if users or roles have changed meanwhile.
+async fn handle_until_final(
+    member: &Arc<Member>,
+    method: Method,
+    caller: Caller<'_>,
+    mut message: Bytes,
+) -> Result<Reply, Status> {
+    let supports_auth = member.store.level() >= AUTH_KNOWN;
+    let mut attempts = if supports_auth { access::ATTEMPTS_MAX } else { 1 };
+    loop {
+        attempts -= 1;
+        let (authorized_at, request) = match attempts {
+            0 => (None, std::mem::take(&mut message)),
+            _ => (member.store.auth_revision(), message.clone()),
+        };
+        let result = handle(member, method, caller, request).await;
+        if attempts == 0 || access::is_final(member, method, result.as_ref().err(), authorized_at).await {
+            return result;
         }
     }
 }
@@ -197,6 +231,14 @@ async fn handle_other(
         Method::AuthRoleRevokePermission => auth::role_revoke_permission(member, caller, message).await,
         Method::ReplicationStatus => replication::status(member, caller, message).await,
         Method::ReplicationReplicate => replication::replicate(member, caller, message).await,
+        Method::InspectOverview => inspect::overview(member, caller, message).await,
+        Method::InspectActivity => inspect::activity(member, caller, message).await,
+        Method::InspectUsage => inspect::usage(member, caller, message).await,
+        Method::InspectList => inspect::list(member, caller, message).await,
+        Method::InspectHistory => inspect::history(member, caller, message).await,
+        Method::InspectLeases => inspect::leases(member, caller, message).await,
+        Method::InspectLogLevel => inspect::log_level(member, caller, message),
+        Method::InspectReportBackup => inspect::report_backup(member, caller, message),
         Method::HealthCheck => health::check(member, caller, message),
         Method::HealthList => health::list(member, caller, message),
         other => Err(misrouted(other)),
@@ -206,7 +248,9 @@ async fn handle_other(
 /// Whether a learner serves this call. As in etcd, it serves nothing that needs a quorum or current data.
 fn is_for_learners(method: Method, message: Option<&Bytes>) -> bool {
     match method {
-        Method::MaintenanceStatus | Method::MaintenanceSnapshot => true,
+        Method::MaintenanceStatus | Method::MaintenanceSnapshot | Method::InspectOverview | Method::InspectLogLevel => {
+            true
+        }
         // A malformed request is not a serializable range read.
         Method::KvRange => message
             .and_then(|message| pb::RangeRequest::decode(message.clone()).ok())
@@ -220,7 +264,15 @@ fn serves_data(method: Method) -> bool {
     matches!(
         method.service(),
         "etcdserverpb.KV" | "etcdserverpb.Watch" | "etcdserverpb.Lease" | "v3electionpb.Election" | "v3lockpb.Lock"
-    ) || matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow)
+    ) || matches!(
+        method,
+        Method::MaintenanceSnapshot
+            | Method::ReplicationFollow
+            | Method::InspectUsage
+            | Method::InspectList
+            | Method::InspectHistory
+            | Method::InspectLeases
+    )
 }
 
 /// The error for a stream that was called as a unary method, or the reverse. Only a bug can cause it.
@@ -312,7 +364,13 @@ mod tests {
         assert!(!serves(Method::KvRange, range(false)));
         assert!(!serves(Method::KvRange, Bytes::from_static(&[0xff])));
         for method in Method::ALL {
-            let always = matches!(method, Method::MaintenanceStatus | Method::MaintenanceSnapshot);
+            let always = matches!(
+                method,
+                Method::MaintenanceStatus
+                    | Method::MaintenanceSnapshot
+                    | Method::InspectOverview
+                    | Method::InspectLogLevel
+            );
             assert_eq!(is_for_learners(*method, None), always, "{method:?}");
             assert_eq!(
                 serves(*method, range(true)),

@@ -149,6 +149,8 @@ pub(super) static TABLE: &[Flag] = &[
 
     flag(Limits, Full, "quota-backend-bytes", Kind::Int, "0", Same, "Size of the data in bytes at which writes are refused. 0: 2 GiB. Negative: no limit."),
     flag(Limits, Full, "auto-disarm-nospace", Kind::Bool, "false", Same, "Disarm the NOSPACE alarm when less than 90 % of the quota is in use again. Quorate only."),
+    flag(Limits, Full, "prefix-quotas", Kind::List, "", Same, "Comma-separated limits for the live v3 keys and values below a prefix, as in /shop/=100MiB. Give all members the same. Quorate only."),
+    flag(Limits, Full, "user-rate-limits", Kind::List, "", Same, "Comma-separated limits for the requests per second that a user may send to this member, as in alice=100,*=1000,root=0. *: each other user, and each address of callers without a name. 0: no limit. Quorate only."),
     flag(Limits, Full, "max-txn-ops", Kind::Uint, "128", Same, "Maximum number of operations in a transaction."),
     flag(Limits, Full, "max-request-bytes", Kind::Uint, "1572864", Same, "Maximum size of a client request, in bytes."),
     flag(Limits, Full, "max-concurrent-streams", Kind::Uint32, "4294967295", Same, "Maximum number of concurrent requests on one client connection."),
@@ -162,6 +164,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Limits, Full, "serve-discovery", Kind::Bool, "false", Same, "Serve a discovery service on the client URLs, as discovery.etcd.io was. The command 'quorate discovery' with the same flags serves only that."),
     flag(Limits, Full, "enable-grpc-gateway", Kind::Bool, "true", Same, "Serve the gRPC methods as JSON over HTTP, under /v3 on the client URLs."),
     flag(Limits, Full, "enable-grpc-reflection", Kind::Bool, "false", Same, "Let gRPC clients ask which services and messages there are. Quorate only."),
+    flag(Limits, Full, "console", Kind::Text, "", Same, "The web console at /console/: on, read-only or off. Empty: on if the gateway is enabled. Quorate only."),
 
     flag(Clustering, Full, "initial-advertise-peer-urls", Kind::Urls, "http://localhost:2380", Same, "Comma-separated URLs at which other members reach this one."),
     flag(Clustering, Full, "advertise-client-urls", Kind::Urls, "http://localhost:2379", Same, "Comma-separated URLs at which clients reach this member."),
@@ -246,6 +249,9 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Logging, Full, "log-format", Kind::Text, "json", Same, "Format of the log lines: json or console."),
     flag(Logging, Full, "enable-log-rotation", Kind::Bool, "false", Same, "Start a new log file when the current one is full. --log-outputs must name exactly one file."),
     flag(Logging, Full, "log-rotation-config-json", Kind::Text, LOG_ROTATION, Same, "Settings of the log rotation. maxsize: size of a full file in MiB (0: 100). maxage: days to keep old files (0: no limit). maxbackups: number of old files to keep (0: no limit). localtime: use the local time in file names. compress: compress old files."),
+    flag(Logging, Full, "audit-log-output", Kind::Text, "", Same, "Output of the audit log: stdout, stderr or a file path. Empty: no audit log. Quorate only."),
+    flag(Logging, Full, "audit-log-reads", Kind::Bool, "true", Same, "Record reads in the audit log, too. Denied reads are always recorded. Quorate only."),
+    flag(Logging, Full, "audit-log-rotation-config-json", Kind::Text, r#"{"maxsize": 100, "maxbackups": 10}"#, Same, "Rotation of the audit log's file, with the settings of --log-rotation-config-json. Quorate only."),
     flag(Logging, Full, "warning-apply-duration", Kind::Duration, "100ms", Same, "Log a warning if applying a request takes longer."),
     flag(Logging, Full, "warning-unary-request-duration", Kind::Duration, "300ms", Same, "Log a warning if a unary request takes longer. 0: 300ms."),
 

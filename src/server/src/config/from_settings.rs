@@ -1,6 +1,7 @@
 //! Builds the [`Config`] from the settings: computes defaults, converts units, and replaces zeros that mean a default.
 
 mod cluster;
+mod limits;
 mod logging;
 
 use std::path::PathBuf;
@@ -14,11 +15,11 @@ use self::cluster::{
     check_auto, check_discovery, cluster_state, discovery, expected_cluster, initial_cluster, is_forced_by_name,
     superseded,
 };
-use self::logging::log_options;
+use self::logging::{audit_options, log_options};
 use super::settings::{Mode, Settings};
 use super::{
-    AuthToken, AutoCompaction, ByteSize, Config, Exit, MetricsLevel, REQUEST_BYTES_MAX, ServeDiscovery, TlsFiles,
-    auto_compaction_flags, validate,
+    AuthToken, AutoCompaction, ByteSize, Config, ConsoleMode, Exit, MetricsLevel, REQUEST_BYTES_MAX, ServeDiscovery,
+    TlsFiles, auto_compaction_flags, validate,
 };
 use quorate_types::Url;
 
@@ -106,6 +107,10 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         enable_v2: settings.bool("enable-v2"),
         enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
         enable_grpc_reflection: settings.bool("enable-grpc-reflection"),
+        console: console(settings)?,
+        audit: audit_options(settings)?,
+        user_rate_limits: limits::user_rate_limits(settings)?,
+        prefix_quotas: limits::prefix_quotas(settings)?,
         serve_discovery: match settings.bool("serve-discovery") {
             true => ServeDiscovery::Yes,
             false => ServeDiscovery::No,
@@ -362,5 +367,17 @@ fn root_password_file(settings: &Settings) -> Result<Option<PathBuf>, Exit> {
             "--require-auth needs --root-password-file or --client-cert-auth, because root could not log in otherwise",
         )),
         _ => Ok(file.map(PathBuf::from)),
+    }
+}
+
+fn console(settings: &Settings) -> Result<ConsoleMode, Exit> {
+    match settings.text("console").as_str() {
+        "" if settings.bool("enable-grpc-gateway") => Ok(ConsoleMode::On),
+        "on" => Ok(ConsoleMode::On),
+        "read-only" => Ok(ConsoleMode::ReadOnly),
+        "" | "off" => Ok(ConsoleMode::Off),
+        other => Err(Exit::refused(format_args!(
+            "--console is {other:?}: use on, read-only or off"
+        ))),
     }
 }

@@ -86,7 +86,7 @@ impl Kind {
 }
 
 /// Parses `64MiB`, `64 MiB` or `67108864`.
-fn parse_size(text: &str) -> Result<u64, String> {
+pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("", 0)];
     let (number, shift) = units
         .iter()

@@ -1,6 +1,7 @@
 //! Registers the metrics, and creates the observers through which the member's parts report to them.
 
 use super::stop_signals::Reporter;
+use crate::activity::Activity;
 use crate::api::ops::node_state::State;
 use crate::api::v2::operation_counts::KeyCounts;
 use crate::config::{ClusterState, Config, Gates, MetricsLevel};
@@ -22,6 +23,8 @@ pub(super) struct Observers {
     pub counts: Arc<Counts>,
     pub v2_keys: Arc<KeyCounts>,
     pub applied: Arc<Applied>,
+    pub activity: Arc<Activity>,
+    pub log: Telemetry,
 }
 
 impl Observers {
@@ -41,6 +44,8 @@ impl Observers {
         let (ranges, txns) = (counts.ranges.clone(), counts.txns.clone());
         let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
         registry.add_source(Arc::new(metrics::dropped_log_lines::Log(telemetry.clone())));
+        let activity = Arc::new(Activity::open(config)?);
+        registry.add_source(activity.clone());
         let state = Arc::new(State::new(&config.name, &registry)?);
         metrics::placeholders::register(&registry)?;
         registry.add_source(Arc::new(MemberMetrics {
@@ -57,6 +62,8 @@ impl Observers {
             counts,
             v2_keys,
             applied,
+            activity,
+            log: telemetry.clone(),
         })
     }
 }
@@ -89,6 +96,7 @@ impl Source for MemberMetrics {
         metrics::watch::write(page, member.map(|member| &member.hub));
         if let Some(member) = member {
             member.memory_quota.write_metrics(&member.store, page);
+            member.prefix_quotas.write_metrics(page);
         }
     }
 }

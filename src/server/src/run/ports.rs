@@ -1,11 +1,12 @@
 //! Binds the member's ports as the settings say, and serves them.
 
+use crate::api::console::{self, Console};
 use crate::api::discovery;
 use crate::api::gateway::{self, Gateway};
 use crate::api::ops::{self, Ops};
 use crate::api::v2::{self, V2};
 use crate::api::v3::Services;
-use crate::config::{Config, ServeDiscovery};
+use crate::config::{Config, ConsoleMode, ServeDiscovery};
 use crate::peer::incoming_state::PeerPort;
 use quorate_edge::http::{Cors, HostWhitelist, HttpService};
 use quorate_edge::listen::{self, BindError, Binding, Gate, ListenUrl, Server, Service, SocketOptions};
@@ -122,7 +123,16 @@ pub(super) fn client_http(config: &Config, ops: Ops, v2: Option<Arc<V2>>, gatewa
         _ => axum::Router::new(),
     };
     let mut http = ops::client(ops, more).with_access(cors, hosts);
-    if let Some(v2) = v2.filter(|_| config.enable_v2) {
+    let v2 = v2.filter(|_| config.enable_v2);
+    if config.console != ConsoleMode::Off {
+        let console = Console {
+            gateway: gateway.clone(),
+            v2: v2.clone(),
+            is_read_only: config.console == ConsoleMode::ReadOnly,
+        };
+        http = http.with_handler(console::PREFIX, Arc::new(console));
+    }
+    if let Some(v2) = v2 {
         http = http.with_handler(v2::PREFIX, v2);
     }
     if config.enable_grpc_gateway {

@@ -8,9 +8,10 @@ use super::{force_new_cluster, watch_hub};
 use crate::access::authentication::Users;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
+use crate::api::v3;
 use crate::bootstrap::Prepared;
 use crate::config::{ByteSize, ClusterState, Config};
-use crate::member::Member;
+use crate::member::{Member, Monitoring};
 use crate::metrics::operation_counts::Counts;
 use crate::peer::dial::Dialer;
 use crate::peer::handshake::{Handshake, Verdict};
@@ -28,6 +29,7 @@ use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
+use quorate_runtime::tls::ServerTls;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
 use quorate_store::event::EventBatch;
 use quorate_store::tables::v2::event::Change;
@@ -51,6 +53,8 @@ pub(super) struct Starting {
     pub plan: Plan,
     pub users: Users,
     pub observers: Observers,
+    /// Those of the listeners.
+    pub certificates: Vec<Arc<ServerTls>>,
     /// Receives the changes of v2 keys.
     pub keys: KeyEvents,
     pub peers: PeerPort,
@@ -122,10 +126,17 @@ impl Starting {
             hub,
             RequestLimits::new(config),
             self.users,
-            self.observers.counts,
+            Monitoring {
+                counts: self.observers.counts,
+                activity: self.observers.activity,
+                log: self.observers.log,
+                certificates: self.certificates,
+            },
             &self.plan,
         );
-        Ok(Arc::new(member))
+        let member = Arc::new(member);
+        v3::serve_inspections(&member);
+        Ok(member)
     }
 
     fn file_options(&self, data_dir: &DataDir, hub: Arc<OnceLock<Hub>>) -> open::Options {

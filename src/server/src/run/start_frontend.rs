@@ -67,7 +67,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         .collect();
     tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
     state.set_listeners(certificates.clone());
-    registry.add_source(Arc::new(metrics::tls::Certificates(certificates)));
+    registry.add_source(Arc::new(metrics::tls::Certificates(certificates.clone())));
     let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
     let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());
     tokio::spawn(changes.run(state.clone()));
@@ -108,6 +108,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         plan,
         users,
         observers,
+        certificates: certificates.into_iter().map(|(_, tls)| tls).collect(),
         keys,
         peers,
         dialer,

@@ -16,7 +16,7 @@ use quorate_types::{KeyRange, RangeEnd};
 
 use super::compaction::Compacted;
 use super::leaf::{self, Leaf};
-use super::version::{Record, Version};
+use super::version::{Record, Size, Version};
 use crate::backend::RowId;
 
 /// The start of the next slice.
@@ -43,6 +43,8 @@ pub struct Index {
     live: usize,
     /// See [`Index::heap_bytes`].
     bytes: usize,
+    /// See [`Index::prefix_bytes`].
+    tracked: Vec<(Box<[u8]>, u64)>,
 }
 
 impl Default for Index {
@@ -52,6 +54,7 @@ impl Default for Index {
             keys: 0,
             live: 0,
             bytes: slot_bytes(b""),
+            tracked: Vec::new(),
         }
     }
 }
@@ -144,6 +147,7 @@ impl Index {
             None => self.insert(key, version),
         }
         self.live += usize::from(old.is_none());
+        count_change(&mut self.tracked, key, old, Some(version));
         (version, old)
     }
 
@@ -168,12 +172,13 @@ impl Index {
     pub fn restore(&mut self, key: &[u8], version: Version) {
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
-        let lived = found.is_some_and(|at| !leaf.record(at).newest().is_tombstone());
+        let old = found.and_then(|at| leaf.record(at).newest().live());
         match found.map(|at| leaf.record_mut(at).push(version)) {
             Some(grown) => self.bytes += grown,
             None => self.insert(key, version),
         }
-        self.live = self.live + usize::from(!version.is_tombstone()) - usize::from(lived);
+        self.live = self.live + usize::from(!version.is_tombstone()) - usize::from(old.is_some());
+        count_change(&mut self.tracked, key, old, version.live());
     }
 
     /// Deletes the keys of `range` that exist, and visits at most `visits` keys. Each deletion gets the next
@@ -200,6 +205,7 @@ impl Index {
                     continue;
                 };
                 self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
+                count_change(&mut self.tracked, leaf.key(at), Some(old), None);
                 deleted(leaf.key(at), old, *id);
                 id.sub += 1;
                 self.live -= 1;
@@ -225,6 +231,67 @@ impl Index {
         visits: usize,
         mut each: impl FnMut(&[u8], Version) -> bool,
     ) -> Option<Resume> {
+        self.visit(range, from, visits, |leaf, at| {
+            let version = leaf.record(at).at(at_revision).and_then(Version::live);
+            version.is_none_or(|version| each(leaf.key(at), version))
+        })
+    }
+
+    /// Like [`Index::scan`], but passes each key that has any version, with the size of its versions.
+    pub fn scan_sizes(
+        &self,
+        range: &KeyRange,
+        from: &Resume,
+        visits: usize,
+        mut each: impl FnMut(&[u8], Size),
+    ) -> Option<Resume> {
+        self.visit(range, from, visits, |leaf, at| {
+            each(leaf.key(at), leaf.record(at).size(leaf.key(at).len()));
+            true
+        })
+    }
+
+    /// The bytes of the live keys and values below a prefix. `None` before [`Index::track`].
+    pub fn prefix_bytes(&self, prefix: &[u8]) -> Option<u64> {
+        let found = self.tracked.iter().find(|(tracked, _)| **tracked == *prefix);
+        found.map(|(_, bytes)| *bytes)
+    }
+
+    /// Counts the bytes below a prefix, and keeps that count from now on. Visits all of its keys at once.
+    pub fn track(&mut self, prefix: &[u8]) -> u64 {
+        self.prefix_bytes(prefix).unwrap_or_else(|| {
+            let mut bytes = 0;
+            self.scan(
+                &KeyRange::prefix(prefix),
+                &Resume::Start,
+                i64::MAX,
+                usize::MAX,
+                |key, version| {
+                    bytes += version.pair_bytes(key.len());
+                    true
+                },
+            );
+            self.tracked.push((prefix.into(), bytes));
+            bytes
+        })
+    }
+
+    /// The last `count` stored versions of a key before revision `before`, the newest first.
+    pub fn versions_before(&self, key: &[u8], before: i64, count: usize) -> Vec<Version> {
+        let record = self.record(key).into_iter();
+        record
+            .flat_map(|record| record.versions_before(before))
+            .take(count)
+            .collect()
+    }
+
+    fn visit(
+        &self,
+        range: &KeyRange,
+        from: &Resume,
+        visits: usize,
+        mut each: impl FnMut(&Leaf, usize) -> bool,
+    ) -> Option<Resume> {
         let start = start_of(range, from);
         let (first, _) = self.leaf_of(start)?;
         let mut left = visits;
@@ -232,9 +299,7 @@ impl Index {
             let (begin, end) = span(leaf, range, from, start);
             let stop = end.min(begin.saturating_add(left));
             for at in begin..stop {
-                if let Some(version) = leaf.record(at).at(at_revision).and_then(Version::live)
-                    && !each(leaf.key(at), version)
-                {
+                if !each(leaf, at) {
                     return Some(Resume::After(leaf.key(at).into()));
                 }
             }
@@ -333,6 +398,13 @@ impl Index {
             }
         }
         all
+    }
+}
+
+fn count_change(tracked: &mut [(Box<[u8]>, u64)], key: &[u8], old: Option<Version>, new: Option<Version>) {
+    let size = |version: Option<Version>| version.map_or(0, |version| version.pair_bytes(key.len()));
+    for (_, bytes) in tracked.iter_mut().filter(|(prefix, _)| key.starts_with(prefix)) {
+        *bytes = *bytes + size(new) - size(old);
     }
 }
 

@@ -61,9 +61,32 @@ impl Version {
         self.version == 0
     }
 
+    /// The bytes of key and value.
+    pub fn pair_bytes(&self, key_len: usize) -> u64 {
+        key_len as u64 + u64::from(self.value_len)
+    }
+
     /// None if this is a tombstone.
     pub fn live(self) -> Option<Self> {
         (!self.is_tombstone()).then_some(self)
+    }
+}
+
+/// The number and the bytes of live keys, and of the older versions and tombstones that a compaction would remove.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    pub keys: u64,
+    pub bytes: u64,
+    pub history_versions: u64,
+    pub history_bytes: u64,
+}
+
+impl std::ops::AddAssign for Size {
+    fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+        self.history_versions += other.history_versions;
+        self.history_bytes += other.history_bytes;
     }
 }
 
@@ -142,6 +165,30 @@ impl Record {
             more.older.range(first..).copied()
         });
         older.chain(Some(self.newest()).filter(|newest| newest.main >= from))
+    }
+
+    /// Versions before revision `before`, in descending order.
+    pub fn versions_before(&self, before: i64) -> impl Iterator<Item = Version> + '_ {
+        let older = self.more.iter().flat_map(move |more| {
+            let end = more.older.partition_point(|version| version.main < before);
+            more.older.range(..end).rev().copied()
+        });
+        let newest = Some(self.newest()).filter(|newest| newest.main < before);
+        newest.into_iter().chain(older)
+    }
+
+    pub fn size(&self, key_len: usize) -> Size {
+        let (newest, mut size) = (self.newest(), Size::default());
+        let bytes = newest.pair_bytes(key_len);
+        match newest.is_tombstone() {
+            true => (size.history_versions, size.history_bytes) = (1, bytes),
+            false => (size.keys, size.bytes) = (1, bytes),
+        }
+        for version in self.more.iter().flat_map(|more| &more.older) {
+            size.history_versions += 1;
+            size.history_bytes += version.pair_bytes(key_len);
+        }
+        size
     }
 
     /// The last version that the transaction of revision `main` put, if any.

@@ -18,6 +18,7 @@
 //! publishing events need no common lock.
 
 mod progress;
+mod report;
 mod requests;
 mod synced;
 mod unsynced;
@@ -28,6 +29,7 @@ use super::inbox::{StreamId, WakeReason};
 use super::index::{Index, Membership, WatcherIndex};
 use super::outbox::{Delivery, Full, Outbox, QueuePosition};
 use super::payload::Chunk;
+use super::report::Client;
 use super::response::Response;
 use super::slots::{Slots, Ticket};
 use crate::command::Principal;
@@ -70,6 +72,7 @@ pub(super) struct Dispatcher {
 struct Stream {
     outbox: Arc<Outbox>,
     principal: Principal,
+    client: Client,
     /// One of its watchers was created while authentication was disabled.
     predates_auth: bool,
     /// Ids in use: live watchers, and those that compaction ended and the client has not cancelled yet.

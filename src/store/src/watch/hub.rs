@@ -2,12 +2,15 @@
 
 use super::catch_up::Jobs;
 use super::dispatcher::Dispatcher;
-use super::inbox::{Inbox, WakeReason};
+use super::inbox::{Inbox, Request, WakeReason};
 use super::outbox::Totals;
+use super::report::ReportRequest;
 use super::{History, Options, WatchStream};
 use crate::event::{EventBatch, EventSink};
 use crate::simulation_hooks::OnWork;
+use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_types::proto::inspectpb::Watcher;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -133,6 +136,14 @@ impl Hub {
     /// read their range any more get none of it, and end.
     pub fn reauthorize_all(&self) {
         self.shared.inbox.reauthorize();
+    }
+
+    /// The most lagging watchers, of one user or of all. Blocks until the dispatcher replies, at most for `timeout`.
+    pub fn watchers(&self, user: Option<Bytes>, limit: usize, timeout: Duration) -> Vec<Watcher> {
+        let (reply, replied) = std::sync::mpsc::sync_channel(1);
+        let request = ReportRequest { user, limit, reply };
+        self.shared.inbox.request(Request::Report(request.into()));
+        replied.recv_timeout(timeout).unwrap_or_default()
     }
 
     pub fn stats(&self) -> Stats {

@@ -4,6 +4,7 @@
 
 use super::catch_up::Reply;
 use super::outbox::Outbox;
+use super::report::{Client, ReportRequest};
 use crate::command::Principal;
 use crate::event::{Event, EventBatch, EventKind};
 use crate::simulation_hooks::OnWork;
@@ -26,6 +27,9 @@ pub(super) enum Request {
     Open(StreamId, Arc<Outbox>),
     /// The user of the stream's watchers, from now on.
     SetPrincipal(StreamId, Principal),
+    /// The client of the stream, for [`Request::Report`].
+    SetClient(StreamId, Box<Client>),
+    Report(Box<ReportRequest>),
     Create(StreamId, WatchCreateRequest),
     /// A create request that was refused before it came here, for lack of permission. Its response is sent in order
     /// with the others.

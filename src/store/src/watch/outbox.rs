@@ -452,7 +452,6 @@ impl Outbox {
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 
-    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.state.lock().bytes
     }

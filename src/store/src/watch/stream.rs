@@ -56,6 +56,11 @@ impl WatchStream {
         }
     }
 
+    /// Names the client in [`Hub::watchers`](super::Hub::watchers).
+    pub fn set_client(&mut self, client: super::Client) {
+        self.shared.inbox.request(Request::SetClient(self.id, client.into()));
+    }
+
     /// The caller must have checked permissions. They are checked again for the user of
     /// [`set_principal`](Self::set_principal).
     pub fn create(&mut self, request: WatchCreateRequest) {

@@ -57,6 +57,13 @@ pub fn method(path: &str) -> Option<Method> {
         "election/resign" => Method::ElectionResign,
         "lock/lock" => Method::LockLock,
         "lock/unlock" => Method::LockUnlock,
+        "inspect/overview" => Method::InspectOverview,
+        "inspect/activity" => Method::InspectActivity,
+        "inspect/usage" => Method::InspectUsage,
+        "inspect/list" => Method::InspectList,
+        "inspect/history" => Method::InspectHistory,
+        "inspect/leases" => Method::InspectLeases,
+        "inspect/loglevel" => Method::InspectLogLevel,
         _ => return None,
     })
 }

@@ -127,6 +127,12 @@ impl From<Status> for KeyError {
                 ..Self::new(Refusal::Internal, status.message.into_owned())
             };
         }
+        if status.is(ApiError::TooManyRequests) && status.code == Code::ResourceExhausted {
+            return Self {
+                status: 429,
+                ..Self::new(Refusal::Internal, status.message.into_owned())
+            };
+        }
         // etcd's v2 API has no error for a missing leader.
         let text = match status.code {
             Code::DeadlineExceeded => ApiError::Timeout.text().to_owned(),

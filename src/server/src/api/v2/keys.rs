@@ -27,7 +27,7 @@ use super::form::Form;
 use super::request::KeyRequest;
 use super::response::{self, number};
 use super::waiters::{Ticket, WatchRequest};
-use super::{V2, with_cluster_id};
+use super::{Page, V2, with_cluster_id};
 use crate::access::v2::{AuthVersions, Granted, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Access};
 use crate::member::{Member, refuse_if_stale};
@@ -92,9 +92,11 @@ impl V2 {
         };
         // The command takes the place of the form in the reserved memory.
         let request = parse(head, path, &std::mem::take(&mut form.bytes))?;
+        caller.set_scope(request.recursive, false);
         check_escaped_length(&request.value, escaped_bytes_max)?;
         refuse_if_stale()?;
         let (mut granted, requirement) = (granted.ok_or(Refused::Credentials)?, requirement(request.recursive));
+        member.activity.admit_v2(caller)?;
         if request.recursive || granted.versions != AuthVersions::of(&member.store) {
             granted = caller.check(member, requirement).await?;
         }
@@ -117,6 +119,7 @@ impl V2 {
         admitted: &admission::Ticket,
     ) -> Result<Response, KeyError> {
         let (method, request) = (&head.method, parse(head, path, &[])?);
+        caller.set_scope(request.recursive, request.wait);
         refuse_if_stale()?;
         let requirement = V2Requirement::Keys {
             access: Access::Read,
@@ -125,6 +128,7 @@ impl V2 {
         };
         let mut granted = caller.check(member, requirement).await?;
         admitted.authenticate(Ok(()));
+        member.activity.admit_v2(caller)?;
         if request.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
         }
@@ -137,7 +141,7 @@ impl V2 {
             }
             let response = match request.wait && !(request.quorum && *method == Method::GET) {
                 true => self.wait(member, &request),
-                false => self.read(member, method, &request).await,
+                false => self.read(member, head, &request).await,
             };
             // The data may be newer than the caller's permissions.
             if granted.versions == AuthVersions::of(&member.store) {
@@ -195,8 +199,8 @@ impl V2 {
         Ok(with_headers(response, member, event.index))
     }
 
-    async fn read(&self, member: &Member, method: &Method, request: &KeyRequest) -> Result<Response, KeyError> {
-        if request.quorum && method == Method::GET {
+    async fn read(&self, member: &Member, head: &Parts, request: &KeyRequest) -> Result<Response, KeyError> {
+        if request.quorum && head.method == Method::GET {
             member.linearize().await?;
         }
         let (index, ends, found) = member.store.v2(|keys| {
@@ -210,6 +214,9 @@ impl V2 {
             time: self.time(member, ends),
             ended: false,
         };
+        if let Some(page) = head.extensions.get::<Page>() {
+            rest.listing.page(&page.after, page.children);
+        }
         let mut first = String::with_capacity(FIRST_BYTES);
         first.push_str(r#"{"action":"get","node":"#);
         rest.fill(&mut first)

@@ -121,6 +121,13 @@ impl ReplyBody for ChunkedResponse {
         self.len
     }
 
+    fn head(&self) -> &[u8] {
+        match self.parts.front() {
+            Some(Part::Bytes(bytes)) => bytes,
+            _ => &[],
+        }
+    }
+
     fn held(&self) -> usize {
         let held = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),

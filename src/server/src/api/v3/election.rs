@@ -6,7 +6,7 @@ use crate::access;
 use crate::member::Member;
 use bytes::Bytes;
 use prost::Message;
-use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
+use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_store::watch::{Header, Segments, WatchStream};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as etcd};
@@ -86,12 +86,9 @@ pub async fn leader(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
 pub async fn observe(
     member: &Arc<Member>,
     caller: Caller<'_>,
-    mut incoming: Incoming,
+    message: Bytes,
     outgoing: Outgoing,
 ) -> Result<(), Status> {
-    let Some(message) = incoming.message().await? else {
-        return Ok(());
-    };
     let request: pb::LeaderRequest = decode_streamed(member, caller, Method::ElectionObserve, message).await?;
     let queue = Queue::of(&request.name);
     tokio::select! {

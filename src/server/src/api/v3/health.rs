@@ -7,7 +7,7 @@ use crate::member::Member;
 use bytes::Bytes;
 use pb::health_check_response::ServingStatus;
 use prost::Message;
-use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
+use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_types::proto::grpc::health::v1 as pb;
 use quorate_types::{Error, Status};
 use tokio::sync::watch;
@@ -27,15 +27,7 @@ pub fn list(member: &Member, caller: Caller<'_>, message: Bytes) -> Result<Reply
 }
 
 /// Sends the current status, and then each change of it.
-pub async fn watch(
-    member: &Member,
-    caller: Caller<'_>,
-    mut incoming: Incoming,
-    mut outgoing: Outgoing,
-) -> Result<(), Status> {
-    let Some(message) = incoming.message().await? else {
-        return Ok(());
-    };
+pub async fn watch(member: &Member, caller: Caller<'_>, message: Bytes, mut outgoing: Outgoing) -> Result<(), Status> {
     let request: pb::HealthCheckRequest = decode_streamed(member, caller, Method::HealthWatch, message).await?;
     if !request.service.is_empty() {
         outgoing

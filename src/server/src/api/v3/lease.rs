@@ -99,7 +99,7 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
     reply(&response)
 }
 
-async fn remaining(member: &Member, id: i64) -> Result<Option<TimeToLive>, Status> {
+pub async fn remaining(member: &Member, id: i64) -> Result<Option<TimeToLive>, Status> {
     if !member.store.is_v3_standby() {
         return with_timeout(member, member.node.time_to_live(id)).await;
     }
@@ -155,6 +155,7 @@ async fn renew_all(
         let Some(message) = received? else { return Ok(()) };
         let request: pb::LeaseKeepAliveRequest =
             decode_streamed(member, caller, Method::LeaseKeepAlive, message).await?;
+        member.activity.streamed(caller, None, None);
         // A renewal is not in the log, so the store never checks it.
         if access::may_lag(member) {
             member.linearize().await.map_err(|error| match member.node.leader() {

@@ -7,7 +7,7 @@ use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
+use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_runtime::memory_budget::Reserved;
 use quorate_store::command::Principal;
 use quorate_store::{Piece, RangeResult, ReadPace, Selection, validate};
@@ -246,12 +246,9 @@ fn push_response_op(parts: &mut ChunkedResponse, range: RangeResult) {
 pub async fn stream(
     member: &Arc<Member>,
     caller: Caller<'_>,
-    mut incoming: Incoming,
+    message: Bytes,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
-    let Some(message) = incoming.message().await? else {
-        return Ok(());
-    };
     let request = pb::RangeRequest::decode(message).map_err(transport::bad_stream_message)?;
     let mut principal = access::admit(member, caller, Method::KvRangeStream, &request).await?;
     validate::range(&request)?;
@@ -297,6 +294,9 @@ pub async fn stream(
         let len: usize = message.iter().map(Bytes::len).sum();
         pace.keep(outgoing.send(message)).await??;
         pace.sent(len);
+        member
+            .activity
+            .sent(caller, Method::KvRangeStream, Some(&request.key), len);
         drop(held);
         if last {
             return Ok(());

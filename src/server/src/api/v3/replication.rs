@@ -5,7 +5,7 @@ use crate::access;
 use crate::member::Member;
 use bytes::Bytes;
 use prost::Message;
-use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply};
+use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_store::command::{Command, STANDBYS_KNOWN};
 use quorate_store::{FEED_PART_BYTES, Feed, FeedStart};
 use quorate_types::error::transport;
@@ -78,12 +78,9 @@ pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
 pub async fn follow(
     member: &Arc<Member>,
     caller: Caller<'_>,
-    mut incoming: Incoming,
+    message: Bytes,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
-    let Some(message) = incoming.message().await? else {
-        return Ok(());
-    };
     let request = FollowRequest::decode(message).map_err(transport::bad_stream_message)?;
     let principal = access::admit(member, caller, Method::ReplicationFollow, &request).await?;
     let _held = member.memory.reserve(HELD_BYTES).await?;

@@ -15,7 +15,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_datadir::export::{self, PIECE_BYTES, Part, Sink};
-use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
+use quorate_edge::rpc::{Caller, Method, Outgoing};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Status, version};
@@ -37,12 +37,9 @@ const HELD_BYTES: usize = (PIECES_WAITING + 2) * PIECE_BYTES;
 pub async fn send(
     member: &Arc<Member>,
     caller: Caller<'_>,
-    mut incoming: Incoming,
+    message: Bytes,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
-    let Some(message) = incoming.message().await? else {
-        return Ok(());
-    };
     let request = pb::SnapshotRequest::decode(message).map_err(transport::bad_stream_message)?;
     let principal = access::admit(member, caller, Method::MaintenanceSnapshot, &request).await?;
     let _held = member.memory.reserve(HELD_BYTES).await?;

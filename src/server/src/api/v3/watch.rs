@@ -7,19 +7,21 @@
 
 use super::require_leader;
 use crate::access;
+use crate::activity::traffic::prefix_of;
 use crate::member::Member;
 use crate::metrics::operation_counts::{StreamApi, WatchResponseKind};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing};
 use quorate_store::command::Principal;
-use quorate_store::watch::{Header, Response, Segments, WatchStream};
+use quorate_store::watch::{Client, Header, Response, Segments, WatchStream};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_types::{Code, Error, Status};
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// Responses that are ready at the same time are sent together, up to about this size.
@@ -38,20 +40,29 @@ pub async fn serve(
     }
     let predates_auth = AtomicBool::new(member.store.auth_revision().is_none());
     outgoing.send_head()?;
-    let stream = Mutex::new(member.hub.stream());
+    let mut stream = member.hub.stream();
+    stream.set_client(Client {
+        user: Bytes::copy_from_slice(caller.name()),
+        address: caller.address(),
+    });
+    let (stream, prefix) = (Mutex::new(stream), OnceLock::new());
     // Requests and responses are handled independently, so a client that does not read can still cancel.
     tokio::select! {
-        ended = requests(member, caller, &stream, &predates_auth, incoming) => ended,
-        ended = responses(member, &stream, &predates_auth, outgoing) => ended,
+        ended = requests(member, caller, &stream, &predates_auth, &prefix, incoming) => ended,
+        ended = responses(member, caller, &stream, &predates_auth, &prefix, outgoing) => ended,
         lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
+
+/// The prefix for which the statistics count a stream's events: that of its first watcher.
+type Prefix = OnceLock<Box<[u8]>>;
 
 async fn requests(
     member: &Member,
     caller: Caller<'_>,
     stream: &Mutex<WatchStream>,
     predates_auth: &AtomicBool,
+    prefix: &Prefix,
     mut incoming: Incoming,
 ) -> Result<(), Status> {
     loop {
@@ -73,9 +84,13 @@ async fn requests(
                     predates_auth.store(true, Ordering::Relaxed);
                     *principal = access::future_principal(member, caller);
                 }
+                member
+                    .activity
+                    .streamed(caller, Some(&create), authorized.as_ref().err());
                 let mut stream = stream.lock();
                 match authorized {
                     Ok(principal) => {
+                        prefix.get_or_init(|| prefix_of(&create.key).into());
                         stream.set_principal(principal);
                         stream.create(create);
                     }
@@ -91,8 +106,10 @@ async fn requests(
 
 async fn responses(
     member: &Member,
+    caller: Caller<'_>,
     stream: &Mutex<WatchStream>,
     predates_auth: &AtomicBool,
+    prefix: &Prefix,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
     let mut segments = Segments::new();
@@ -113,6 +130,9 @@ async fn responses(
             return Err(login_required());
         }
         let ready = write_ready(first, stream, &header, &mut segments, needs_login);
+        member
+            .activity
+            .sent(caller, Method::Watch, prefix.get().map(AsRef::as_ref), segments.len());
         let begun = Instant::now();
         outgoing
             .send_framed(segments.take(), ready.count)
@@ -196,7 +216,6 @@ fn write_ready(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
     use quorate_store::event::{Event, EventBatch, EventKind};
     use quorate_store::watch::{History, HistoryError, Hub, Options, Replay};
     use quorate_types::proto::mvccpb::KeyValue;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use quorate_runtime::logging::{self, Format, Level, Output, Rotation};
 
+use crate::activity::audit;
 use crate::config::flags::find;
 use crate::config::settings::{SettingSource, Settings};
 use crate::config::{Exit, validate};
@@ -61,6 +62,33 @@ pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit>
         },
         rotation,
     })
+}
+
+pub(super) fn audit_options(settings: &Settings) -> Result<Option<audit::Options>, Exit> {
+    let name = settings.text("audit-log-output");
+    let output = match name.as_str() {
+        "" => {
+            let idle = ["audit-log-reads", "audit-log-rotation-config-json"];
+            return match idle.into_iter().find(|flag| settings.is_given(flag)) {
+                Some(flag) => Err(Exit::refused(format_args!("--{flag} needs --audit-log-output"))),
+                None => Ok(None),
+            };
+        }
+        "stdout" => Output::Stdout,
+        "stderr" => Output::Stderr,
+        _ if settings.list("log-outputs").contains(&name) => {
+            return Err(Exit::refused(
+                "--audit-log-output needs a file of its own, and not one of --log-outputs",
+            ));
+        }
+        path => Output::File(path.into()),
+    };
+    let rotation = Rotation::parse(&settings.text("audit-log-rotation-config-json"));
+    Ok(Some(audit::Options {
+        output,
+        rotation: rotation.map_err(|error| Exit::refused(format_args!("--audit-log-rotation-config-json: {error}")))?,
+        has_reads: settings.bool("audit-log-reads"),
+    }))
 }
 
 /// Only a single log file can be rotated.

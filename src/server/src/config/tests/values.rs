@@ -74,6 +74,10 @@ fn defaults_are_etcds() {
         warning_unary_request_duration: Duration::from_millis(300),
         metrics: MetricsLevel::Basic,
         log: logging::Options::default(),
+        console: ConsoleMode::On,
+        audit: None,
+        user_rate_limits: vec![],
+        prefix_quotas: vec![],
     };
     assert_eq!(config, expected);
     assert_eq!(notices[0].msg, "'data-dir' was empty; using default");
@@ -352,6 +356,20 @@ fn every_supported_flag_takes_effect() {
     let logins = ["--require-auth", "--root-password-file=p"];
     assert!(config(&logins).require_auth && config(&logins).root_password_file == Some("p".into()));
     assert!(!config(&["--force-new-cluster-member=other"]).force_new_cluster);
+    let operated = [
+        "--console=read-only",
+        "--prefix-quotas=/shop/=1KiB",
+        "--user-rate-limits=alice=100,*=7",
+        "--audit-log-output=audit.log",
+        "--audit-log-reads=false",
+        r#"--audit-log-rotation-config-json={"maxbackups": 3}"#,
+    ];
+    let found = config(&operated);
+    assert_eq!(found.console, ConsoleMode::ReadOnly);
+    assert_eq!(found.prefix_quotas, [("/shop/".to_owned(), 1024)]);
+    assert_eq!(found.user_rate_limits, [("alice".to_owned(), 100), ("*".to_owned(), 7)]);
+    assert!(found.audit.as_ref().is_some_and(|audit| !audit.has_reads));
+    assert_ne!(found.audit, config(&operated[..5]).audit);
     // Every supported flag of the table must be tested here.
     for flag in TABLE.iter().filter(|flag| flag.support == Support::Full) {
         let tested = cases
@@ -367,6 +385,7 @@ fn every_supported_flag_takes_effect() {
             .chain(keys)
             .chain(superseding)
             .chain(logins)
+            .chain(operated)
             .chain(fallback);
         assert!(
             tested

@@ -71,6 +71,15 @@ pub enum Reader {
 }
 
 impl Reader {
+    /// The parts of `range` that may be read, in ascending order.
+    pub fn readable(&self, range: KeyRange) -> Result<Vec<KeyRange>, ApiError> {
+        match self {
+            Self::User(permissions) if !permissions.is_root => Ok(permissions.read.within(&range)),
+            Self::User(_) | Self::Unlimited => Ok(vec![range]),
+            Self::Refused(reason) => Err(*reason),
+        }
+    }
+
     /// The error for a range that may not be read; `None` if it may.
     pub fn refusal(&self, range: &KeyRange) -> Option<ApiError> {
         match self {

@@ -60,6 +60,19 @@ impl Ranges {
         }
     }
 
+    /// The parts of `range` that are in the set, in ascending order.
+    pub fn within(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let wanted = Span::of(range.clone());
+        let parts = self.0.iter().map(|span| {
+            let end = span.end.iter().chain(&wanted.end).min();
+            KeyRange {
+                start: (&span.start).max(&wanted.start).clone(),
+                end: end.map_or(RangeEnd::Infinity, |end| RangeEnd::Before(end.clone())),
+            }
+        });
+        parts.filter(|part| !part.is_empty()).collect()
+    }
+
     /// The range that has this key. An empty key means the lowest one.
     fn around(&self, key: &[u8]) -> Option<&Span> {
         let key = if key.is_empty() { LOWEST } else { key };

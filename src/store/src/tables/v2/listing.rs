@@ -38,6 +38,9 @@ pub(super) struct Cursor {
     open: Vec<Directory>,
     recursive: bool,
     clock: i64,
+    /// See [`Listing::page`].
+    after: Name,
+    children_left: usize,
 }
 
 #[derive(Debug)]
@@ -61,9 +64,18 @@ impl Listing {
             open: Vec::new(),
             recursive,
             clock,
+            after: Name::new(),
+            children_left: usize::MAX,
         };
         Self {
             cursor: Arc::new(Mutex::new(Some(cursor))),
+        }
+    }
+
+    /// Limits a listing that is not recursive to the first `count` children after the name `after`.
+    pub fn page(&mut self, after: &[u8], count: usize) {
+        if let Some(cursor) = self.cursor.lock().as_mut().filter(|cursor| !cursor.recursive) {
+            (cursor.after, cursor.children_left) = (Name::from_slice(after), count);
         }
     }
 
@@ -115,7 +127,7 @@ impl Cursor {
     /// Writes children until there is no more, until one has children of its own that are wanted, or until `out` is
     /// full.
     fn list(&mut self, directory: &mut Directory, out: &mut String, full: usize, time: TimeOfDay<'_>) -> Next {
-        let from = directory.last.as_deref().unwrap_or_default();
+        let from = directory.last.as_deref().unwrap_or(&self.after);
         let above = self.path.len();
         let mut last = None;
         let mut next = Next::End;
@@ -124,10 +136,14 @@ impl Cursor {
             if name.starts_with(b"_") {
                 continue;
             }
+            if self.children_left == 0 {
+                break;
+            }
             if out.len() >= full {
                 next = Next::Full;
                 break;
             }
+            self.children_left -= 1;
             match last.is_some() || directory.last.is_some() {
                 true => out.push(','),
                 false => {

@@ -24,6 +24,12 @@ impl Dispatcher {
                     open.principal = principal;
                 }
             }
+            Request::SetClient(stream, client) => {
+                if let Some(open) = self.stream_mut(stream) {
+                    open.client = *client;
+                }
+            }
+            Request::Report(request) => self.list_watchers(&request),
             Request::Create(stream, request) => {
                 self.reply_before_create(stream);
                 let range = exact_range(&request.key, &request.range_end);
@@ -69,6 +75,7 @@ impl Dispatcher {
         self.streams[at] = Some(Stream {
             outbox,
             principal: Principal::default(),
+            client: Default::default(),
             predates_auth: false,
             ids: BTreeMap::new(),
             next_id: 0,

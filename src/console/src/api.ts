@@ -1,0 +1,112 @@
+// Calls the member, with the user's login.
+
+import { type Bytes, escapeBytes, fromText, toBase64 } from "./bytes.ts";
+import type { Responses, V2Node } from "./messages.ts";
+
+const TIMEOUT_MS = 20_000;
+
+export class ApiError extends Error {
+  /** The HTTP status, or 0 without a response. */
+  status = 0;
+  /** The error code of the v2 API. */
+  v2Code?: number;
+
+  get needsLogin(): boolean {
+    return this.status === 401 || /user name is empty|revision of auth store is old/.test(this.message);
+  }
+}
+
+export const session = {
+  /** As the member has reported it. */
+  isReadOnly: false,
+  hasToken: (): boolean => sessionStorage.getItem("token") !== null,
+  logOut: (): void => sessionStorage.clear(),
+  async logIn(name: string, password: string): Promise<void> {
+    sessionStorage.removeItem("token");
+    sessionStorage.setItem("token", (await call("auth/authenticate", { name, password })).token);
+  },
+};
+
+/** The v2 API takes the password with each request, so it stays in memory and is never stored. */
+let v2Login: string | undefined;
+export function logInToV2(name: string, password: string): void {
+  v2Login = `Basic ${toBase64(fromText(`${name}:${password}`))}`;
+}
+
+/** Takes the key of `quoratectl console` out of the link, so that copied links do not have it. */
+export function adoptProxyKey(): void {
+  const key = /^#key=(\w+)$/.exec(location.hash)?.[1];
+  if (!key) return;
+  localStorage.setItem("key", key);
+  history.replaceState(null, "", "#/overview");
+}
+
+async function send(
+  path: string,
+  method: string,
+  body: string | undefined,
+  more: Record<string, string | undefined>,
+): Promise<unknown> {
+  const given = {
+    "x-quorate-console": "on",
+    "x-quorate-key": localStorage.getItem("key"),
+    "grpc-metadata-token": sessionStorage.getItem("token"),
+    ...more,
+  };
+  const headers = Object.entries(given).filter((header): header is [string, string] => typeof header[1] === "string");
+  let response: Response;
+  let text: string;
+  try {
+    response = await fetch(`api/${path}`, {
+      method,
+      body,
+      headers,
+      redirect: "error",
+      signal: AbortSignal.timeout(TIMEOUT_MS),
+    });
+    text = await response.text();
+  } catch {
+    throw new ApiError("The member does not respond.");
+  }
+  const mode = response.headers.get("x-quorate-console");
+  if (mode) session.isReadOnly = mode === "read-only";
+  if (response.ok) return JSON.parse(text);
+  const details: { message?: string; cause?: string; errorCode?: number } = text.startsWith("{")
+    ? JSON.parse(text)
+    : { message: text };
+  const message = [details.message || `HTTP status ${response.status}`, details.cause].filter(Boolean).join(": ");
+  throw Object.assign(new ApiError(message.replace(/^etcdserver: /, "")), {
+    status: response.status,
+    v2Code: details.errorCode,
+  });
+}
+
+export async function call<P extends keyof Responses>(path: P, request: object = {}): Promise<Responses[P]> {
+  return (await change(path, request)) as Responses[P];
+}
+
+/** `call` for a method whose response does not matter. */
+export const change = (path: string, request: object): Promise<unknown> =>
+  send(`v3/${path}`, "POST", JSON.stringify(request), {});
+
+/** `after`: lists one page of a directory, beginning after this name. */
+export async function callV2(
+  method: string,
+  key: Bytes,
+  fields: Record<string, string> = {},
+  after?: Bytes,
+): Promise<V2Node> {
+  // A browser would resolve these names, and so change another key or call another API.
+  if (!key.startsWith("/") || /\/\.\.?(\/|$)/.test(key))
+    throw new Error("A v2 key begins with a slash, and has no name . or .. in it.");
+  const form = new URLSearchParams(fields).toString();
+  const headers = {
+    authorization: v2Login,
+    "content-type": "application/x-www-form-urlencoded",
+    "x-quorate-after": after === undefined ? undefined : escapeBytes(after),
+  };
+  const path = `v2/keys${escapeBytes(key)}`;
+  const response =
+    method === "PUT" ? send(path, method, form, headers) : send(`${path}?${form}`, method, undefined, headers);
+  return ((await response) as { node: V2Node }).node;
+}

@@ -1,0 +1,139 @@
+// Shows and edits one value, and never overwrites a concurrent change unseen.
+
+import { useMemo, useState } from "preact/hooks";
+import type { Bytes } from "../bytes.ts";
+import { useCluster } from "../cluster.ts";
+import { useSchema } from "../kubernetes.ts";
+import { useLeaveGuard } from "../router.ts";
+import { encode, type Format, formatsOf, isSecret, prettyJson, render, syntaxError } from "../values.ts";
+import { Editor } from "./editor.tsx";
+import { Notice } from "./parts.tsx";
+
+export interface Stored {
+  value: Bytes;
+  /** The revision or index of its last change. "0": the key does not exist. */
+  version: string;
+}
+
+interface Props {
+  name: Bytes;
+  stored: Stored;
+  /** Writes only if the key still has `version`, and returns whether it had. */
+  save: (value: Bytes, version: string) => Promise<boolean>;
+  isTextOnly?: boolean;
+}
+
+export function ValueEditor({ name, stored, save, isTextOnly }: Props) {
+  const { canWrite, refresh } = useCluster();
+  const schema = useSchema(stored.value);
+  const [draft, setDraft] = useState<{ text: string; format: Format; base: string; isSaved?: boolean }>();
+  const [chosen, choose] = useState<Format>();
+  const [isRevealed, reveal] = useState(false);
+  const [problem, setProblem] = useState<{ text: string; canForce?: boolean }>();
+  const [isSaving, setSaving] = useState(false);
+  // A saved draft stays on the screen until the new version has loaded.
+  if (draft?.isSaved && draft.base !== stored.version) setDraft(undefined);
+  const isDirty = draft !== undefined && !draft.isSaved;
+  useLeaveGuard(isDirty);
+
+  const hasSecret = useMemo(() => isSecret(name, stored.value), [name, stored.value]);
+  const isMasked = hasSecret && !isRevealed && !draft;
+  const formats = useMemo(
+    () => formatsOf(name, stored.value).filter((one) => !isTextOnly || one !== "Hex"),
+    [name, stored.value, isTextOnly],
+  );
+  const format = draft?.format ?? (chosen && formats.includes(chosen) && !isMasked ? chosen : (formats[0] ?? "Text"));
+  const storedText = useMemo(
+    () => render(name, stored.value, format, schema, isMasked),
+    [name, stored.value, format, schema, isMasked],
+  );
+  const text = draft?.text ?? storedText;
+  const isEditable = canWrite && format !== "Kubernetes" && !isMasked;
+  const hasConflict = isDirty && !isSaving && draft.base !== stored.version;
+
+  const edit = (edited: string): void => {
+    setProblem(undefined);
+    setDraft(edited === storedText ? undefined : { text: edited, format, base: isDirty ? draft.base : stored.version });
+  };
+  const write = async (base: string, isForced: boolean): Promise<void> => {
+    const invalid = isForced ? undefined : syntaxError(text, format);
+    if (invalid) return setProblem({ text: invalid, canForce: true });
+    setSaving(true);
+    try {
+      const isSaved = await save(encode(text, format), base);
+      setDraft((now) => now && { ...now, base, isSaved: isSaved && now.text === text });
+      setProblem(undefined);
+    } catch (error) {
+      setProblem({ text: (error as Error).message });
+    }
+    setSaving(false);
+    refresh();
+  };
+  // A key without a value can be created, too.
+  const canSave = isEditable && !isSaving && !hasConflict && (isDirty || (stored.version === "0" && !draft));
+  const base = draft?.base ?? stored.version;
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key !== "s" || !(event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    if (canSave) void write(base, false);
+  };
+  const discard = (): void => {
+    setDraft(undefined);
+    setProblem(undefined);
+  };
+
+  return (
+    <div onKeyDown={onKeyDown}>
+      <div class="toolbar">
+        <div class="segments" role="group" aria-label="Format">
+          {formats.map((one) => (
+            <button
+              key={one}
+              aria-pressed={one === format}
+              disabled={(isDirty || isMasked) && one !== format}
+              onClick={() => choose(one)}
+            >
+              {one}
+            </button>
+          ))}
+        </div>
+        <div class="actions">
+          {hasSecret && !draft && (
+            <button onClick={() => reveal(!isRevealed)}>{isRevealed ? "Mask secret" : "Reveal secret"}</button>
+          )}
+          {isEditable && format === "JSON" && <button onClick={() => edit(prettyJson(text))}>Indent</button>}
+          {isDirty && <button onClick={discard}>Discard</button>}
+          {isEditable && (
+            <button class="primary" disabled={!canSave} onClick={() => write(base, false)}>
+              Save
+            </button>
+          )}
+        </div>
+      </div>
+      {problem && (
+        <Notice kind="bad">
+          <span>{problem.text}</span>
+          {problem.canForce && (
+            <button onClick={() => write(hasConflict ? stored.version : base, true)}>Save anyway</button>
+          )}
+        </Notice>
+      )}
+      {hasConflict && (
+        <Notice kind="warn">
+          <span>
+            Another client has {stored.version === "0" ? "deleted" : "changed"} this key while you were editing. Below
+            you see how your text differs from the stored one.
+          </span>
+          <button onClick={() => write(stored.version, false)}>Overwrite</button>
+        </Notice>
+      )}
+      <Editor
+        label="Value"
+        text={text}
+        format={format}
+        original={hasConflict ? storedText : undefined}
+        onChange={isEditable ? edit : undefined}
+      />
+    </div>
+  );
+}

@@ -1,0 +1,109 @@
+// Who loads the cluster: users, clients, prefixes, keys, slow requests and watchers.
+
+import type { ComponentChildren } from "preact";
+import { call } from "../api.ts";
+import { fromBase64, shortKey, showRange } from "../bytes.ts";
+import { useCluster, useLoad } from "../cluster.ts";
+import { Card, Heading, KeyLink, Meter, Notice, Show, Table } from "../components/parts.tsx";
+import { count, duration, latency, num, plural, rate, size } from "../format.ts";
+import type { Activity, Traffic } from "../messages.ts";
+import { link } from "../router.ts";
+
+const plain = (name: string | undefined, none: string): ComponentChildren =>
+  name ? <span class="key">{shortKey(fromBase64(name))}</span> : <span class="muted">{none}</span>;
+
+function keyName({ name, is_v2 }: Traffic, isFolder: boolean): ComponentChildren {
+  const key = fromBase64(name);
+  if (is_v2) {
+    return (
+      <>
+        <a class="key" href={link("v2", isFolder ? { prefix: key } : { key })}>
+          {shortKey(key || "/")}
+        </a>{" "}
+        <span class="badge">v2</span>
+      </>
+    );
+  }
+  return key ? <KeyLink name={key} isFolder={isFolder || key.endsWith("/")} /> : <span class="muted">top level</span>;
+}
+
+function Tables({ activity, isRoot }: { activity: Activity; isRoot?: boolean }) {
+  const secs = num(activity.window_ms) / 1000 || 1;
+  const traffic = (title: string, column: string, rows: Traffic[] = [], name: (row: Traffic) => ComponentChildren) => (
+    <Card title={title}>
+      <Table
+        head={[column, "#Requests/s", "#Writes/s", "#In/s", "#Out/s", "#Mean", "#Failed"]}
+        empty="No requests."
+        rows={rows.map((row) => [
+          name(row),
+          <Meter key="rate" share={num(row.requests) / Math.max(...rows.map((other) => num(other.requests)))}>
+            {rate(num(row.requests) / secs)}
+          </Meter>,
+          rate(num(row.writes) / secs),
+          size(num(row.received_bytes) / secs),
+          size(num(row.sent_bytes) / secs),
+          latency(num(row.latency_us) / (num(row.requests) || 1)),
+          count(row.errors),
+        ])}
+      />
+    </Card>
+  );
+  return (
+    <>
+      {activity.missing_members && (
+        <Notice kind="warn">The requests of {activity.missing_members.join(", ")} are missing.</Notice>
+      )}
+      <div class="pairs">
+        {traffic("Users", "User or certificate", activity.users, (row) => plain(row.name, "anonymous"))}
+        {isRoot && traffic("Clients", "Address", activity.clients, (row) => plain(row.name, "unix socket"))}
+        {traffic("Prefixes", "Prefix", activity.prefixes, (row) => keyName(row, true))}
+        {traffic("Hottest keys", "Key", activity.keys, (row) => keyName(row, false))}
+      </div>
+      <Card title="Slowest requests">
+        <Table
+          head={["Request", "Key", "User", "Client", "Member", "#Ago", "#Latency"]}
+          rows={(activity.slowest ?? []).map((slow) => [
+            slow.operation,
+            plain(slow.key, ""),
+            plain(slow.user, "anonymous"),
+            slow.address,
+            slow.member,
+            duration(Math.max(0, Date.now() - num(slow.time_ms)) / 1000),
+            latency(num(slow.latency_us)),
+          ])}
+        />
+      </Card>
+      <Card title="Watchers" actions={<span class="muted">The most lagging first</span>}>
+        <Table
+          head={["Keys", "User", "Client", "Member", "#Revisions behind", "#Queued"]}
+          rows={(activity.watchers ?? []).map((watcher) => [
+            <span key="keys" class="key">
+              {showRange(fromBase64(watcher.key), fromBase64(watcher.range_end))}
+            </span>,
+            plain(watcher.user, "anonymous"),
+            watcher.address,
+            watcher.member,
+            <span key="lag" class={watcher.lag_revisions ? "warn" : undefined}>
+              {count(watcher.lag_revisions)}
+            </span>,
+            size(watcher.queued_bytes),
+          ])}
+        />
+      </Card>
+    </>
+  );
+}
+
+export function ActivityView() {
+  const { tick, overview } = useCluster();
+  const loaded = useLoad("", Math.floor(tick / 2), () => call("inspect/activity", { limit: 10 }));
+  const note =
+    loaded.data &&
+    `${plural(loaded.data.total?.requests, "request")} in the last ${duration(num(loaded.data.window_ms) / 1000)}, on all members`;
+  return (
+    <>
+      <Heading title="Activity" note={note} />
+      <Show of={loaded}>{(activity) => <Tables activity={activity} isRoot={overview.is_root} />}</Show>
+    </>
+  );
+}

@@ -1,0 +1,52 @@
+//! Carries the requests of the service `inspectpb.Inspect` between members. The server provides their responses.
+
+use quorate_store::command::STANDBYS_KNOWN;
+use quorate_types::proto::quorate::peer::{InspectRequest, InspectResponse};
+
+use super::{Node, Shared};
+use crate::peer::{BoxFuture, Lane, Request, Response};
+
+pub(crate) type Inspector = Box<dyn Fn(InspectRequest) -> BoxFuture<InspectResponse> + Send + Sync>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InspectError {
+    #[error("runs an older version")]
+    OlderVersion,
+    #[error("does not respond")]
+    Unreachable,
+}
+
+impl Node {
+    /// Sets the handler of the other members' requests. Only the first call counts.
+    pub fn on_inspect(&self, inspector: impl Fn(InspectRequest) -> BoxFuture<InspectResponse> + Send + Sync + 'static) {
+        self.shared.inspector.get_or_init(|| Box::new(inspector));
+    }
+
+    /// The caller sets the time limit.
+    pub async fn inspect(&self, member: u64, request: InspectRequest) -> Result<InspectResponse, InspectError> {
+        // An older member would close the link over a request that it does not know.
+        match self.shared.levels.of(member) {
+            None => return Err(InspectError::Unreachable),
+            Some(level) if level < STANDBYS_KNOWN => return Err(InspectError::OlderVersion),
+            Some(_) => {}
+        }
+        match self
+            .shared
+            .network
+            .call(member, Lane::Control, Request::Inspect(request))
+            .await
+        {
+            Ok(Ok(Response::Inspect(response))) => Ok(*response),
+            _ => Err(InspectError::Unreachable),
+        }
+    }
+}
+
+impl Shared {
+    pub(super) async fn inspect(&self, request: InspectRequest) -> InspectResponse {
+        match self.inspector.get() {
+            Some(inspector) => inspector(request).await,
+            None => InspectResponse::default(),
+        }
+    }
+}

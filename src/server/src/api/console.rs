@@ -1,0 +1,160 @@
+//! The web console: its files, and the API that its script calls. `src/console` has the source of the files.
+//!
+//! ```text
+//! /console/…          the files, without a login
+//! /console/api/v3/…   the unary methods of the gateway ─┐ with their own admission and authorization
+//! /console/api/v2/…   the keys of the v2 API ───────────┘
+//! ```
+//!
+//! Unlike at the gateway, a client certificate names a user here. A browser sends its certificate with the requests of
+//! any page. So each call needs [`HEADER`], which a foreign page can't send, because no response has CORS headers.
+
+mod files;
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::response::Response;
+use http::{HeaderValue, Method as HttpMethod, StatusCode, Uri};
+use quorate_edge::PeerInfo;
+use quorate_edge::admission::Refusal;
+use quorate_edge::http::RequestBody;
+use quorate_edge::http::response::plain_error;
+use quorate_edge::http::service::{Handler, ResponseFuture};
+use quorate_edge::rpc::{CallContext, Kind, Method};
+use quorate_store::command::Principal;
+use quorate_types::console::{HEADER, READ_ONLY, SECURITY_HEADERS};
+use quorate_types::proto::inspectpb::OverviewRequest;
+use quorate_types::{Code, Status};
+
+use super::gateway::{self, Gateway, refusal};
+use super::v2::{Page, V2};
+use crate::access::{self, v2::V3User};
+
+pub const PREFIX: &str = "/console";
+const API: &str = "/console/api";
+/// Asks for a page of a v2 directory. The value is the escaped name of the last child of the previous page.
+const PAGE_HEADER: &str = "x-quorate-after";
+/// One more than the console shows, so that it knows whether another page follows.
+const PAGE_CHILDREN: usize = 101;
+
+pub struct Console {
+    pub gateway: Gateway,
+    pub v2: Option<Arc<V2>>,
+    pub is_read_only: bool,
+}
+
+impl Console {
+    async fn route(&self, mut request: Request<RequestBody>, peer: &Arc<PeerInfo>) -> Response {
+        let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+        let Some(inner) = target.strip_prefix(API).and_then(|inner| Uri::try_from(inner).ok()) else {
+            return files::serve(&request);
+        };
+        let headers = request.headers();
+        let is_foreign = headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin");
+        let Some(mode) = headers.get(HEADER).filter(|_| !is_foreign) else {
+            return denied("only the console's own page may call this API");
+        };
+        let is_read_only = self.is_read_only || mode == READ_ONLY;
+        *request.uri_mut() = inner;
+        let mut response = match request.uri().path().starts_with("/v2/keys/") {
+            true => self.call_v2(request, peer, is_read_only).await,
+            false => self.call_v3(request, peer, is_read_only).await,
+        };
+        let mode = HeaderValue::from_static(if is_read_only { READ_ONLY } else { "on" });
+        response.headers_mut().insert(HEADER, mode);
+        response
+            .headers_mut()
+            .insert("cache-control", HeaderValue::from_static("no-store"));
+        // A browser would show its own login dialog.
+        response.headers_mut().remove("www-authenticate");
+        response
+    }
+
+    async fn call_v3(&self, request: Request<RequestBody>, peer: &Arc<PeerInfo>, is_read_only: bool) -> Response {
+        let method = gateway::method(request.uri().path()).filter(|method| method.kind() == Kind::Unary);
+        match method {
+            None => refusal(&Status::new(Code::NotFound, "Not Found")),
+            Some(method) if is_read_only && !access::only_reads(method) && method != Method::AuthAuthenticate => {
+                denied("the console is read-only")
+            }
+            Some(_) => self.gateway.call(request, peer.clone(), context).await,
+        }
+    }
+
+    async fn call_v2(&self, mut request: Request<RequestBody>, peer: &Arc<PeerInfo>, is_read_only: bool) -> Response {
+        let Some(v2) = &self.v2 else {
+            return refusal(&Status::new(
+                Code::Unimplemented,
+                "this member does not serve the v2 API",
+            ));
+        };
+        if is_read_only && request.method() != HttpMethod::GET {
+            return denied("the console is read-only");
+        }
+        if let Some(after) = request.headers().get(PAGE_HEADER) {
+            let page = Page {
+                after: percent_encoding::percent_decode(after.as_bytes()).collect(),
+                children: PAGE_CHILDREN,
+            };
+            request.extensions_mut().insert(page);
+        }
+        if let Some(user) = self.v3_user(request.headers(), peer).await {
+            request.extensions_mut().insert(user);
+        }
+        v2.handle(request, peer).await
+    }
+
+    /// The v3 user of a request that has no v2 login.
+    async fn v3_user(&self, headers: &http::HeaderMap, peer: &Arc<PeerInfo>) -> Option<V3User> {
+        let member = self
+            .gateway
+            .member()
+            .filter(|_| !headers.contains_key("authorization"))?;
+        let call = context(headers, peer.clone()).ok()?;
+        match access::admit(member, call.caller(), Method::InspectOverview, &OverviewRequest {}).await {
+            Ok(Principal::User { name, .. }) => Some(V3User(name)),
+            _ => None,
+        }
+    }
+}
+
+impl Handler for Console {
+    fn handle<'a>(&'a self, request: Request<RequestBody>, peer: &'a Arc<PeerInfo>) -> ResponseFuture<'a> {
+        Box::pin(async move {
+            let mut response = self.route(request, peer).await;
+            for (name, value) in SECURITY_HEADERS {
+                response.headers_mut().insert(name, HeaderValue::from_static(value));
+            }
+            response
+        })
+    }
+
+    fn refuse(&self, refusal: Refusal) -> Response {
+        self.gateway.refuse(refusal)
+    }
+
+    fn allows_half_close(&self) -> bool {
+        false
+    }
+
+    fn follows_cors(&self) -> bool {
+        false
+    }
+}
+
+/// The certificate of a reverse proxy says nothing about the proxy's client, so such a call stays one of the gateway.
+fn context(headers: &http::HeaderMap, peer: Arc<PeerInfo>) -> Result<CallContext, Status> {
+    let call = gateway::context(headers, peer)?;
+    let proxy_headers = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+    let is_proxied = proxy_headers.iter().any(|name| headers.contains_key(*name));
+    Ok(if is_proxied { call } else { call.into_console() })
+}
+
+fn denied(text: &'static str) -> Response {
+    refusal(&Status::new(Code::PermissionDenied, text))
+}
+
+fn not_found() -> Response {
+    plain_error(StatusCode::NOT_FOUND, "404 page not found")
+}

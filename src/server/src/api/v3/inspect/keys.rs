@@ -1,0 +1,65 @@
+//! Usage, folders and the history of a key. They are linearizable, and read only the index.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_edge::rpc::{Caller, Method, Reply};
+use quorate_types::proto::inspectpb as pb;
+use quorate_types::{Code, KeyRange, Status};
+
+use super::super::range::run_blocking;
+use super::super::{decode, decode_command, reply};
+use super::limit;
+use crate::member::Member;
+
+/// A search costs the length of this text for each byte of each key.
+const SEARCH_BYTES_MAX: usize = 256;
+
+pub async fn usage(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+    let (request, principal): (pb::UsageRequest, _) = decode_command(member, caller, Method::InspectUsage, message)?;
+    member.linearize().await?;
+    let ranges = member
+        .store
+        .reader(&principal)
+        .readable(KeyRange::prefix(&request.prefix))?;
+    let (depth, limit) = (limit(request.depth, 1), limit(request.limit, 100));
+    let header = Some(member.header_now());
+    let (usage, _slot) = run_blocking(member, move |store| {
+        Ok(store.usage(&request.prefix, &ranges, depth, limit))
+    })
+    .await?;
+    reply(&pb::UsageResponse { header, ..usage })
+}
+
+pub async fn list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+    let (request, principal): (pb::ListRequest, _) = decode_command(member, caller, Method::InspectList, message)?;
+    if request.contains.len() > SEARCH_BYTES_MAX {
+        let text = format!("the text to search for may have at most {SEARCH_BYTES_MAX} bytes");
+        return Err(Status::new(Code::InvalidArgument, text));
+    }
+    member.linearize().await?;
+    let ranges = member
+        .store
+        .reader(&principal)
+        .readable(KeyRange::prefix(&request.prefix))?;
+    let (header, limit) = (Some(member.header_now()), limit(request.limit, 100));
+    let (page, _slot) = run_blocking(member, move |store| Ok(store.list(&request, &ranges, limit))).await?;
+    reply(&pb::ListResponse { header, ..page })
+}
+
+pub async fn history(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
+    let request: pb::HistoryRequest = decode(member, caller, Method::InspectHistory, message)?;
+    member.linearize().await?;
+    let header = member.header_now();
+    // The index may have versions of a revision that can't be read yet.
+    let before = match request.before {
+        ..=0 => header.revision + 1,
+        before => before.min(header.revision + 1),
+    };
+    reply(&pb::HistoryResponse {
+        header: Some(header),
+        ..member
+            .store
+            .key_history(&request.key, before, limit(request.limit, 100))
+    })
+}

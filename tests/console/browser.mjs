@@ -1,0 +1,72 @@
+// Starts Chromium, and fails a test on any error or policy violation in a page.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+
+/** @typedef {import("playwright-core").Page} Page */
+
+/** @type {import("playwright-core")} */
+const { chromium } = createRequire(new URL("../../src/console/", import.meta.url))("playwright-core");
+
+const TIMEOUT_MS = 45_000;
+
+export const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu"] });
+
+/**
+ * Runs `act` in a page of a new profile.
+ * @param {string} url
+ * @param {(page: Page) => Promise<void>} act
+ */
+export async function inPage(url, act) {
+  const context = await browser.newContext({ viewport: { width: 1360, height: 860 } });
+  const page = await context.newPage();
+  page.setDefaultTimeout(TIMEOUT_MS);
+  /** @type {string[]} */
+  const problems = [];
+  page.on("pageerror", (error) => problems.push(String(error.stack)));
+  page.on("console", (line) => /Content Security|Trusted/.test(line.text()) && problems.push(line.text()));
+  page.on(
+    "request",
+    (request) => new URL(request.url()).origin === new URL(url).origin || problems.push(request.url()),
+  );
+  try {
+    await page.goto(url);
+    await act(page);
+  } catch (error) {
+    problems.push(String(error.stack), `The page has: ${(await page.locator("body").innerText()).slice(0, 1500)}`);
+  }
+  await context.close();
+  if (problems.length > 0) assert.fail(problems.join("\n"));
+}
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+export const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
+
+/** Presses a button of the open dialog. @type {(page: Page, name: string) => Promise<void>} */
+export const submit = (page, name) => page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
+
+/** @type {(page: Page, name: string) => Promise<void>} */
+export const follow = (page, name) => page.getByRole("link", { name }).first().click();
+
+/** Waits for a text, within the region of that name if one is given. @type {(page: Page, text: string | RegExp, region?: string) => Promise<void>} */
+export const see = (page, text, region) =>
+  (region ? page.getByRole("region", { name: region, exact: true }) : page).getByText(text).first().waitFor();
+
+/**
+ * Saves the page in both themes and at the width of a phone, if QUORATE_SCREENSHOTS names a directory. In any case it
+ * checks that the page fits a phone.
+ * @param {Page} page
+ * @param {string} name
+ */
+export async function look(page, name) {
+  const [directory, desktop] = [process.env.QUORATE_SCREENSHOTS, page.viewportSize()];
+  for (const colorScheme of directory ? ["dark", "light"] : []) {
+    await page.emulateMedia({ colorScheme });
+    await page.waitForTimeout(1200);
+    await page.screenshot({ path: `${directory}/${name}-${colorScheme}.png` });
+  }
+  await page.setViewportSize({ width: 390, height: 844 });
+  await page.waitForFunction(() => document.documentElement.scrollWidth <= 390);
+  if (directory) await page.screenshot({ path: `${directory}/${name}-phone.png`, fullPage: true });
+  await page.setViewportSize(desktop);
+}
