@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// The processes whose command line satisfies `is_target`. This program runs in the PID namespace of the test cluster,
 /// so it finds no others.
-fn find(is_target: impl Fn(&[&str]) -> bool) -> impl Iterator<Item = Pid> {
+pub fn find(is_target: impl Fn(&[&str]) -> bool) -> impl Iterator<Item = Pid> {
     fs::read_dir("/proc").unwrap().flatten().filter_map(move |entry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let line = fs::read_to_string(entry.path().join("cmdline")).ok()?; // it may have exited meanwhile

@@ -188,6 +188,14 @@ impl Release {
         wait_for(&format!("the status {text:?}"), TIMEOUT, check).0
     }
 
+    /// Waits for a warning event, because a StatefulSet's annotation has only the most important condition.
+    pub fn wait_warning(&self, reason: &str) {
+        wait_for(&format!("the warning {reason}"), TIMEOUT, || {
+            let events = self.kubectl(&["get", "events", "--field-selector=type=Warning"]);
+            events.contains(reason).then_some(()).ok_or(events)
+        });
+    }
+
     /// Waits until `members` serve, and the controller has nothing to do or to report.
     pub fn wait_healthy(&self, members: usize) {
         self.wait_members(members, 2 * TIMEOUT);

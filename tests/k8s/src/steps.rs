@@ -4,6 +4,7 @@
 mod apiserver;
 mod backup;
 mod certificates;
+mod console;
 mod controller_outage;
 mod custom_resource;
 mod docs;
@@ -76,6 +77,7 @@ const STEPS: &[Step] = &[
     step("in-place", "restores that fail, one to a revision, and one that takes it back", false, backup::in_place),
     step("sources", "restores from a running etcd, a snapshot and a volume", false, backup::sources),
     step("logins", "each client mode, with a declared user", false, logins::logins),
+    step("console", "kubectl quorate console", false, console::console),
     step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
     step("cert-manager", "cert-manager issues and renews the certificates of both forms", false, certificates::cert_manager),
     step("lost-ca", "the Secret of the CA is lost", false, certificates::lost_ca),

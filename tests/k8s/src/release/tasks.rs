@@ -1,6 +1,7 @@
 //! The objects that name a release, and the plugin of `kubectl`.
 
 use std::os::unix::fs::symlink;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -64,13 +65,22 @@ impl Release {
 
     /// Runs `kubectl quorate`.
     pub fn plugin(&self, args: &[&str]) -> Result<String, String> {
+        let output = self.plugin_command(args).output().unwrap();
+        match output.status.success() {
+            true => Ok(String::from_utf8(output.stdout).unwrap()),
+            false => Err(format!("{args:?}: {}", String::from_utf8_lossy(&output.stderr))),
+        }
+    }
+
+    pub fn plugin_command(&self, args: &[&str]) -> Command {
         let _ = symlink(&self.settings.quoratectl, self.dir.join("kubectl-quorate"));
-        let path = format!("PATH={}:{}", self.dir.display(), std::env::var("PATH").unwrap());
-        attempt(
-            "env",
-            &[&[&path, "kubectl", "quorate", "--namespace", &self.namespace], args].concat(),
-            "",
-        )
+        let mut command = Command::new("kubectl");
+        command.env(
+            "PATH",
+            format!("{}:{}", self.dir.display(), std::env::var("PATH").unwrap()),
+        );
+        command.args(["quorate", "--namespace", &self.namespace]).args(args);
+        command
     }
 
     /// Runs `etcdctl` in the first pod.

@@ -39,7 +39,7 @@ pub fn cert_manager(settings: &Settings) -> String {
         assert_eq!(record.failed() + record.unknown(), 0, "no request may fail");
         assert_eq!(release.starts(), starts, "no member may restart");
         release.kubectl(&["annotate", "statefulset", "kv", "quorate.io/rotate-ca=now"]);
-        release.wait_status("NotOwnCA");
+        release.wait_warning("NotOwnCA");
     }
     drop(releases);
 

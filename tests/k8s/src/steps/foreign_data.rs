@@ -44,10 +44,11 @@ pub fn foreign(settings: &Settings) -> String {
     release.wait_healthy(3);
     release.assert_all_have(3, "history", "second");
 
-    // One member continues alone, although the others have a quorum.
+    // One member continues alone, although the others have a quorum. It would refuse if it could reach them.
     let force = r#"{"data":{"ETCD_FORCE_NEW_CLUSTER_MEMBER":"kv-2"}}"#;
     crate::controller::stop();
     release.kubectl(&["patch", "configmap", "kv-cluster", "--patch", force]);
+    let firewall = release.block("kv-2", 2380);
     release.kubectl(&["delete", "pod", "kv-2"]);
     release.wait_ready(3);
     release.ctl(2, &["put", "history", "third"]);
@@ -59,6 +60,7 @@ pub fn foreign(settings: &Settings) -> String {
     }
     release.uninstall();
     release.wait_pods(0);
+    drop(firewall);
     release.kubectl(&["delete", "configmap/kv-cluster", "pvc/data-kv-2"]);
     release.helm("install", &[]);
     release.wait_healthy(3);

@@ -58,7 +58,7 @@ pub fn crowded(settings: &Settings) -> String {
     let placed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| release.wait_members(3, TIMEOUT)));
     kubectl(&["uncordon", "node2", "node3"]);
     placed.unwrap();
-    release.wait_status("QuorumOnOneNode");
+    release.wait_warning("QuorumOnOneNode");
     release.put("kept", "yes");
     for pod in ["kv-2", "kv-1"] {
         let old = release.ids()[pod];
