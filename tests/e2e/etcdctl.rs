@@ -439,9 +439,12 @@ fn the_quota_alarm_ends_by_itself_if_the_flag_says_so() {
             .flag("--auto-disarm-nospace")
     });
     let ctl = own.node.etcdctl();
-    let value = "v".repeat(1 << 20);
-    let full = (0..32).any(|key| !ctl.call_with_input(&["put", &format!("big/{key}")], &value).ok);
-    assert!(full && ctl.ok(&["alarm", "list"]).contains("NOSPACE"));
+    // Less than a tenth of the quota, because the alarm ends by itself while that much is free.
+    let value = "v".repeat(500_000);
+    assert!((0..32).any(|key| !ctl.call_with_input(&["put", &format!("big/{key}")], &value).ok));
+    quorate_kit::wait::until("the alarm", Duration::from_secs(30), || {
+        ctl.ok(&["alarm", "list"]).contains("NOSPACE").then_some(())
+    });
     ctl.ok(&["del", "--prefix", "big/"]);
     let revision = ctl.json(&["get", "none"])["header"]["revision"].to_string();
     ctl.ok(&["compaction", "--physical", &revision]);

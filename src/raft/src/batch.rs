@@ -31,7 +31,7 @@ const NEWER_HEAD: usize = 1 + STAMPED + ORIGIN;
 const STAMPED: usize = 1 + 2 * 8;
 
 /// A batch's buffer may have this much unused room.
-const SPARE_BYTES_MAX: usize = 4 << 10;
+const SPARE_BYTES_MAX: usize = 128;
 
 pub type Membership = openraft::Membership<u64, EmptyNode>;
 pub type Payload = EntryPayload<Batch, u64, EmptyNode>;

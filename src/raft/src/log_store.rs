@@ -8,6 +8,7 @@ mod pending_syncs;
 mod voted_term;
 
 use crate::batch;
+use crate::runtime::blocking;
 use crate::sole_voter::SoleVoter;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use crate::vote_latencies::ElectionTimings;
@@ -134,12 +135,12 @@ impl LogStore {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        self.wal
-            .read(position(range.start)..position(range.end), max_bytes)
-            .map_err(other)?
-            .into_iter()
-            .map(to_entry)
-            .collect()
+        let read = || self.wal.read(position(range.start)..position(range.end), max_bytes);
+        let entries = match self.wal.is_cached(position(range.start)) {
+            true => read(),
+            false => blocking(read),
+        };
+        entries.map_err(other)?.into_iter().map(to_entry).collect()
     }
 
     /// The part of `range` that the log has. openraft allows a read to leave out entries that were purged at its start,

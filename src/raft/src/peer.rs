@@ -79,6 +79,11 @@ pub trait Network: Send + Sync + 'static {
     /// Sends a request. The requests on one lane to one peer arrive in the order of the calls, or not at all.
     fn call(&self, to: u64, lane: Lane, request: Request) -> Reply;
 
+    /// Like [`Network::call`], for a request that needs no response.
+    fn notify(&self, to: u64, lane: Lane, request: Request) {
+        drop(self.call(to, lane, request));
+    }
+
     /// Sends a snapshot and waits until the peer has installed or refused it. Returns the peer's vote. Dropping the
     /// future ends the transfer.
     fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>>;

@@ -35,12 +35,6 @@ use quorum::{Quorum, ReadIndexResult};
 /// round trips. A broken link or a change of the leader ends the request at once.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Callers that are released together tend to send their next reads together. So a round waits until it has as many
-/// reads as the last one, because it costs as much for one read as for a hundred. It waits no longer than the last
-/// round took, within these bounds.
-const LINGER_MIN: Duration = Duration::from_millis(1);
-const LINGER_MAX: Duration = Duration::from_millis(10);
-
 /// A leader that could not respond is queried again after this time, or earlier if another leader is known.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -66,8 +60,6 @@ struct PendingReads {
     index: Vec<Waiter>,
     /// Callers that also wait until this member has applied the entries up to it.
     applied: Vec<oneshot::Sender<()>>,
-    /// The caller that brings the number of waiting reads to this value wakes [`Barrier::rounds`]. 0: no caller does.
-    wake_at: usize,
 }
 
 impl PendingReads {
@@ -176,44 +168,28 @@ impl Barrier {
     }
 
     fn join(&self, join: impl FnOnce(&mut PendingReads)) -> Result<(), BarrierError> {
-        let is_enough = {
+        let is_first = {
             let mut waiting = self.waiting.lock();
             if self.stopped.load(Ordering::Acquire) {
                 return Err(BarrierError::Stopped);
             }
             join(&mut waiting);
-            waiting.len() == waiting.wake_at
+            waiting.len() == 1
         };
-        if is_enough {
+        if is_first {
             self.wake.notify_one();
         }
         Ok(())
     }
 
-    /// Whether at least `wake_at` reads wait. If not, the caller that completes that number wakes [`Barrier::rounds`].
-    fn has_reads(&self, wake_at: usize) -> bool {
-        let mut waiting = self.waiting.lock();
-        waiting.wake_at = wake_at;
-        waiting.len() >= wake_at || self.stopped.load(Ordering::Acquire)
-    }
-
-    /// Returns when a read waits. Soon after a round with several reads it waits for as many again, for a limited time.
-    async fn linger(&self, last: Round) {
-        while !self.has_reads(1) {
+    /// Returns when a read waits or the barrier is closed.
+    async fn wait_for_reads(&self) {
+        while self.waiting.lock().is_empty() && !self.stopped.load(Ordering::Acquire) {
             self.wake.notified().await;
         }
-        if last.reads > 1 && last.ended.elapsed() < LINGER_MAX {
-            let more = async {
-                while !self.has_reads(last.reads) {
-                    self.wake.notified().await;
-                }
-            };
-            let _ = tokio::time::timeout(last.took.clamp(LINGER_MIN, LINGER_MAX), more).await;
-        }
     }
 
-    /// Takes the waiting reads. Later reads form the next round, and wake no task until [`Barrier::has_reads`] is
-    /// called again.
+    /// Takes the waiting reads. Later reads form the next round.
     fn take(&self) -> PendingReads {
         std::mem::take(&mut *self.waiting.lock())
     }
@@ -253,15 +229,10 @@ impl Barrier {
         applied: &watch::Receiver<u64>,
         behind: mpsc::UnboundedSender<AwaitingApply>,
     ) {
-        let mut last = Round {
-            reads: 0,
-            took: Duration::ZERO,
-            ended: Instant::now(),
-        };
         // The start of the first round that the waiting callers got no response from.
         let mut failing_since: Option<Instant> = None;
         while !self.stopped.load(Ordering::Acquire) {
-            self.linger(last).await;
+            self.wait_for_reads().await;
             let mut round = self.take();
             round.drop_abandoned();
             let has_given_up = |since: &Instant| round.is_empty() || since.elapsed() > self.slow_after;
@@ -271,7 +242,7 @@ impl Barrier {
             if round.is_empty() {
                 continue;
             }
-            let (reads, began) = (round.len(), Instant::now());
+            let began = Instant::now();
             let leadership = *links.leadership.borrow_and_update();
             if leadership.leader.is_some_and(|leader| leader != links.quorum.member) {
                 // Callers of `index` need this member's confirmation as the leader, so they get an error if another one
@@ -314,21 +285,8 @@ impl Barrier {
                 }
                 ReadIndexResult::Stopped => return,
             }
-            last = Round {
-                reads,
-                took: began.elapsed(),
-                ended: Instant::now(),
-            };
         }
     }
-}
-
-/// Size and duration of the last round. They decide how long the next one waits for more reads.
-#[derive(Clone, Copy)]
-struct Round {
-    reads: usize,
-    took: Duration,
-    ended: Instant,
 }
 
 impl RaftLinks {

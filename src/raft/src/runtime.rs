@@ -13,6 +13,8 @@ mod simulated;
 #[cfg(feature = "testing")]
 pub mod watch;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 pub use extended_timeouts::Runtime;
 #[cfg(feature = "testing")]
 pub use process::Process;
@@ -35,6 +37,16 @@ type Rng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
 #[cfg(not(feature = "testing"))]
 fn rng() -> Rng {
     TokioRuntime::thread_rng()
+}
+
+/// Runs `work`, which may wait for the disk or take long. Another thread runs the other tasks meanwhile, so that
+/// heartbeats continue. That handover costs about as much CPU as a whole put.
+pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        // A simulation has one thread, and its time stands still meanwhile.
+        _ => work(),
+    }
 }
 
 /// A random duration from zero to `span`.

@@ -9,7 +9,7 @@ use crate::log_space::LogSpace;
 use crate::log_store::{Flushed, LogStore};
 use crate::observer::Observer;
 use crate::proposer::{Proposer, ProposerId, QUEUED_BYTES};
-use crate::runtime::watch;
+use crate::runtime::{blocking, watch};
 use crate::snapshot::{
     SnapshotBuilder, SnapshotData, copy, decode_stored, durable_snapshot, encode_stored, meta_of, spawn_blocking,
 };
@@ -20,7 +20,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftLogStorage, RaftStateMachine};
 use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftLogReader};
-use quorate_store::command::{Command, Op, Outcome, Reply};
+use quorate_store::command::{Command, Commands, Op, Outcome, Reply, is_quick};
 use quorate_store::{Applied, Applier, Store};
 use quorate_types::proto::quorate::LeaseRemainder;
 use std::io;
@@ -28,6 +28,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::error;
+
+/// Apply lets the other tasks of its thread run after about this many commands or bytes, which take a millisecond.
+const TURN_COMMANDS: usize = 256;
+const TURN_BYTES: usize = 1 << 20;
 
 /// The parts of the node that apply notifies.
 pub struct Listeners {
@@ -102,19 +106,31 @@ impl StateMachine {
         self.apply(pin!(entries.map_ok(|entry| (entry, None)))).await
     }
 
-    fn apply_batch(&mut self, at: Applied, batch: &batch::Batch) -> io::Result<()> {
+    /// Runs one step of apply. It stays on the thread of consensus if it is `quick` and the store will not make it wait.
+    fn run<T>(&mut self, quick: bool, step: impl FnOnce(&mut Self) -> T) -> T {
+        match quick && self.applier.is_ready() {
+            true => step(self),
+            false => blocking(|| step(self)),
+        }
+    }
+
+    fn apply_blank(&mut self, at: Applied) -> io::Result<()> {
+        self.applier.apply_empty(at, None).map_err(io::Error::other)?;
+        self.listeners.applied.send_replace(at.index);
+        Ok(())
+    }
+
+    fn apply_batch(&mut self, at: Applied, batch: &batch::Batch, commands: Commands) -> io::Result<()> {
         let stamp = batch.stamp();
         if batch.needs_time() && stamp.is_none_or(|stamp| stamp.term != at.term) {
             // The leader has changed twice between stamp and append. This is so rare that the callers may get an error.
-            self.applier.apply_empty(at, None).map_err(io::Error::other)?;
-            self.listeners.applied.send_replace(at.index);
+            self.apply_blank(at)?;
             self.listeners.proposer.already_applied(batch.origin());
             return Ok(());
         }
         if let Some(stamp) = stamp {
             self.listeners.v2_clock.applied(stamp.time);
         }
-        let commands = batch.commands().map_err(|error| invalid(at, &error))?;
         let leases = commands.iter().map(LeaseChange::of).collect::<Vec<_>>();
         let ops = commands.iter().map(Op::of).collect::<Vec<_>>();
         self.outcomes.clear();
@@ -187,6 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let (mut turn_commands, mut turn_bytes) = (0, 0);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let at = Applied {
@@ -196,15 +213,28 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.listeners.flushed.wait(at.index).await?;
             match entry.payload {
                 _ if self.awaits_restart => {}
-                EntryPayload::Normal(batch) => self.apply_batch(at, &batch)?,
-                EntryPayload::Membership(membership) => self.apply_membership(at, entry.log_id, membership)?,
-                EntryPayload::Blank => {
-                    self.applier.apply_empty(at, None).map_err(io::Error::other)?;
-                    self.listeners.applied.send_replace(at.index);
+                EntryPayload::Normal(batch) => {
+                    let commands = batch.commands().map_err(|error| invalid(at, &error))?;
+                    turn_commands += commands.len();
+                    turn_bytes += batch.len();
+                    // A batch without commands advances the clock of the v2 keys, and any number of them may expire.
+                    let quick = (1..=TURN_COMMANDS).contains(&commands.len())
+                        && batch.len() <= TURN_BYTES
+                        && commands.iter().all(is_quick);
+                    self.run(quick, |machine| machine.apply_batch(at, &batch, commands))?;
                 }
+                EntryPayload::Membership(membership) => {
+                    self.run(true, |machine| machine.apply_membership(at, entry.log_id, membership))?;
+                }
+                EntryPayload::Blank => self.run(true, |machine| machine.apply_blank(at))?,
             }
             if let Some(responder) = responder {
                 responder.send(());
+            }
+            // A member that catches up finds each entry ready, and would never wait.
+            if turn_commands >= TURN_COMMANDS || turn_bytes >= TURN_BYTES {
+                (turn_commands, turn_bytes) = (0, 0);
+                tokio::task::yield_now().await;
             }
         }
         Ok(())
@@ -238,7 +268,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         let index = received.applied().index;
         self.awaits_restart = !received.is_loaded();
-        self.applier.install(received).map_err(io::Error::other)?;
+        blocking(|| self.applier.install(received)).map_err(io::Error::other)?;
         if self.awaits_restart {
             // No error, because the leader would send another snapshot.
             return Ok(());

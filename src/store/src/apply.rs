@@ -36,7 +36,7 @@ use crate::state::compaction_progress::Progress;
 use crate::state::journal::Position;
 use crate::state::load::{RAFT_MEMBERSHIP_RECORD, Restored};
 use crate::state::receive_snapshot::Received;
-use crate::state::{Root, Shared};
+use crate::state::{Root, Shared, hash_kv};
 use crate::tables::batch_dedup::Origin;
 
 /// The single writer. Its owner applies entries in order, each once. After an error it refuses further entries; the
@@ -94,6 +94,13 @@ impl Applier {
     /// The raft membership that was last stored with [`Applier::apply_empty`].
     pub fn raft_membership(&self) -> Option<Bytes> {
         self.writer.lock().membership.clone()
+    }
+
+    /// Whether an entry of up to 1 MiB can be applied now without waiting for a commit or a slice of compaction.
+    pub fn is_ready(&self) -> bool {
+        self.writer
+            .try_lock()
+            .is_some_and(|writer| writer.shared.backend.is_far_from_blocking())
     }
 
     /// Applies one entry: runs its commands in order and appends one outcome for each. When it returns, the effects can
@@ -313,7 +320,9 @@ impl Writer {
             for Compaction { revision, previous } in done.compactions {
                 // Nothing has been removed for this compaction yet, because removing needs the writer's lock, which is
                 // held here.
-                shared.hashes.schedule(revision, previous, shared.reads.pin(previous));
+                if hash_kv::is_due(revision, previous, shared.backend.in_use_bytes()) {
+                    shared.hashes.schedule(revision, previous, shared.reads.pin(previous));
+                }
             }
             shared.compaction.begin();
         }

@@ -73,7 +73,13 @@ impl Options {
     /// Whether so much is queued that the commit must not wait. Half of what may be pending is enough, because the
     /// other half gathers during the commit.
     fn fills_commit(&self, control: &Control) -> bool {
-        control.queued_share >= self.commit_bytes || control.queued_bytes >= self.pending_bytes_max / 2
+        control.queued_share >= self.full_commit(control) || control.queued_bytes >= self.pending_bytes_max / 2
+    }
+
+    /// The size of a full commit. Each commit writes redb's allocator state, a quarter of a MiB for each 4 GiB of the
+    /// file. So commits grow with the file, or each write would cost more the larger the store is.
+    fn full_commit(&self, control: &Control) -> usize {
+        self.commit_bytes.saturating_mul((control.in_use >> 32).max(1) as usize)
     }
 }
 
@@ -348,6 +354,11 @@ impl Backend {
                 }
             }
         }
+    }
+
+    /// Whether so little is queued that [`Backend::push`] will not wait for a commit.
+    pub fn is_far_from_blocking(&self) -> bool {
+        self.shared.control.lock().queued_bytes <= self.options.pending_bytes_max / 4
     }
 
     /// Makes the change readable at once and queues it for the file. Must be called by one thread, in apply order, and

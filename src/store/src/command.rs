@@ -3,6 +3,7 @@
 
 mod class;
 mod principal;
+mod quick;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ pub use self::class::{
     STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
 };
 pub use self::principal::Principal;
+pub use self::quick::is_quick;
 use crate::tables::v2;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;

@@ -204,7 +204,7 @@ impl Log {
         }
     }
 
-    fn cached_from(&self) -> u64 {
+    pub(crate) fn cached_from(&self) -> u64 {
         self.next() - self.cache.len() as u64
     }
 

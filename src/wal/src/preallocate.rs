@@ -27,6 +27,9 @@ use crate::{Error, Options};
 /// A new segment is filled in steps of this many bytes. Each is synced, so that the writer's syncs never wait for one
 /// huge flush.
 const FILL_BYTES: u64 = 1 << 20;
+/// Size of each write of such a step. Linux caches a write in a folio of its size, and each later append and sync walks
+/// all blocks of its folio. Writes of 1 MiB would add a fifth to the CPU time of a sync.
+const FILL_WRITE_BYTES: u64 = 32 << 10;
 /// Size of a log's first segment.
 const FIRST_BYTES: u64 = 4 << 20;
 /// A disk with less free space than this counts as full. A prepared segment must hold several batches of maximum size
@@ -442,13 +445,16 @@ impl Preparer {
             other => other,
         }
         .map_err(failed)?;
-        let zeros = vec![0; FILL_BYTES.min(bytes) as usize];
+        let zeros = vec![0; FILL_WRITE_BYTES as usize];
         let mut at = HEADER as u64;
         while at < bytes {
-            let step = (bytes - at).min(zeros.len() as u64);
-            file.write_at(&zeros[..step as usize], at).map_err(failed)?;
+            let end = (at + 1).next_multiple_of(FILL_WRITE_BYTES).min(bytes);
+            file.write_at(&zeros[..(end - at) as usize], at).map_err(failed)?;
+            at = end;
+            if at < bytes && !at.is_multiple_of(FILL_BYTES) {
+                continue;
+            }
             file.sync().map_err(failed)?;
-            at += step;
             if self.background && self.state.lock().stop {
                 return Err(Error::Closed);
             }

@@ -304,6 +304,11 @@ impl Wal {
         Ok(entries)
     }
 
+    /// Whether the entries from `index` on are in memory, so that reading them does not wait for the disk.
+    pub fn is_cached(&self, index: u64) -> bool {
+        index >= self.0.shared.core.lock().log.cached_from()
+    }
+
     fn find(&self, range: Range<u64>, max_bytes: usize) -> (Vec<EntryRead>, Vec<Entry>) {
         let core = self.0.shared.core.lock();
         let (mut requested, mut recent) = (Vec::new(), Vec::new());

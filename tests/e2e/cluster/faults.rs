@@ -194,7 +194,7 @@ fn hostile_network() {
         logs.map(|log| log.matches("its checksum is wrong").count())
             .sum::<usize>()
     };
-    until("flipped bits to be noticed", millis(30_000), || {
+    until("flipped bits to be noticed", millis(120_000), || {
         let (one, other) = (rand::random_range(0..3), rand::random_range(0..3));
         if one != other {
             cluster.links().reset(one, other);

@@ -24,8 +24,9 @@ impl Shared {
     pub(crate) async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
+        is_awaited: bool,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let is_heartbeat = request.entries.is_empty();
+        let is_heartbeat = is_awaited && request.entries.is_empty();
         let (vote, known) = (request.vote, request.prev_log_id);
         let mut response = pin!(self.raft.append_entries(request));
         if !is_heartbeat {

@@ -9,6 +9,7 @@ use crate::handle::RaftHandle;
 use crate::leadership::Leadership;
 use crate::lessor::StoredLease;
 use crate::proposer::ProposeError;
+use crate::runtime::blocking;
 use crate::types::{TypeConfig, position};
 use openraft::async_runtime::{Instant as _, WatchReceiver};
 use openraft::error::Fatal;
@@ -51,6 +52,13 @@ pub(super) async fn run(
             (vote.leader_id.term, vote.committed.then_some(vote.leader_id.voted_for))
         };
         let own = shared.identity.member;
+        // openraft's timer fires five times per heartbeat interval, and only a leader with peers has a use for it.
+        let has_peers = metrics
+            .borrow_watched()
+            .membership_config
+            .nodes()
+            .any(|(id, _)| *id != own);
+        shared.raft.runtime_config().tick(leader == Some(own) && has_peers);
         let leader = leader.filter(|leader| *leader != own || term > found);
         if leader != Some(own) {
             shared.lessor.follow();
@@ -186,7 +194,7 @@ impl Shared {
             return std::future::pending().await;
         }
         let known = || StoredLease::expiring_in(&self.store);
-        self.lessor.lead(term, self.election_timeout, known);
+        blocking(|| self.lessor.lead(term, self.election_timeout, known));
         self.v2_clock.lead(term, self.store.v2(Tree::clock));
     }
 }

@@ -145,6 +145,15 @@ impl Service {
     /// Handles a request. An append enters openraft's queue when the future is first polled. So the caller must first
     /// poll the futures in the order of the requests.
     pub async fn handle(&self, from: &pb::Hello, request: Request) -> Response {
+        self.respond(from, request, true).await
+    }
+
+    /// Like [`Service::handle`], for a request whose sender does not wait for the response.
+    pub async fn handle_notice(&self, from: &pb::Hello, request: Request) -> Response {
+        self.respond(from, request, false).await
+    }
+
+    async fn respond(&self, from: &pb::Hello, request: Request, is_awaited: bool) -> Response {
         let inside = self.shared.request_gate.try_read();
         // Check `stopping` as well: if a request in progress never ends, the stopping node gives up its write lock, and
         // consensus ends all the same.
@@ -155,13 +164,13 @@ impl Service {
             return Response::Refused(refused);
         }
         self.shared.levels.report(from.from, from.level);
-        match self.dispatch(from, request).await {
+        match self.dispatch(from, request, is_awaited).await {
             Ok(response) => response,
             Err(refused) => Response::Refused(refused),
         }
     }
 
-    async fn dispatch(&self, from: &pb::Hello, request: Request) -> Result<Response, Refusal> {
+    async fn dispatch(&self, from: &pb::Hello, request: Request, is_awaited: bool) -> Result<Response, Refusal> {
         let raft = &self.shared.raft;
         let ended = |_| refusal(Reason::NotReady, "consensus has ended here");
         Ok(match request {
@@ -174,7 +183,7 @@ impl Service {
                 // leader first, and take it for one that this member has had no contact with.
                 self.shared
                     .record_leader_contact(request.vote.leader_id.term, from.from);
-                let response = self.shared.append(request).await.map_err(ended)?;
+                let response = self.shared.append(request, is_awaited).await.map_err(ended)?;
                 Response::Append(message::put_append_response(&response))
             }
             Request::Vote(request) => {

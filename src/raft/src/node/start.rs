@@ -31,8 +31,10 @@ use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::RwLock;
 
-/// Worker threads for openraft, apply and the connections to peers.
-const THREADS: usize = 2;
+/// Worker threads for openraft, apply and the connections to peers. An entry passes through about ten tasks. With a
+/// second worker, most of these steps wake the other thread, which costs more CPU than the steps. Work that may take
+/// long leaves the worker's tasks to another thread meanwhile, see [`runtime::blocking`].
+const THREADS: usize = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -19,7 +19,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, EmptyNode, OptionalSend};
-use std::future::Future;
+use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -211,7 +211,19 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let at = MatchIndex::unknown();
         let (begun, purges) = (at.clone(), self.holds.purges());
         let timed = (self.lane == Lane::Control).then(|| self.timings.clone());
+        let (network, mut is_first) = (self.network.clone(), true);
         let responses = input
+            .filter_map(move |request| {
+                // An append without entries only reports a commit, and its response would tell nothing new. The first
+                // request of a stream is different, because openraft may be probing the follower's log with it. If the
+                // report is lost, the next append or heartbeat repeats it.
+                let is_notice = !std::mem::take(&mut is_first) && is_log && request.entries.is_empty();
+                if is_notice {
+                    network.notify(target, Lane::Log, Request::Append(message::put_append(request)));
+                    return ready(None);
+                }
+                ready(Some(request))
+            })
             .map(move |request| {
                 // Send here, not when the future is first polled, to keep the order.
                 let (sent, reply) = match self.follower_has(&request) {
@@ -243,7 +255,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             true => Box::pin(unless_lagging(Box::pin(responses), at, purges, target)),
             false => Box::pin(responses),
         };
-        Box::pin(std::future::ready(Ok(responses)))
+        Box::pin(ready(Ok(responses)))
     }
 
     async fn vote(

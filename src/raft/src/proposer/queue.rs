@@ -18,8 +18,8 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Commands wait that long only while no leader is known.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// Buffer size of the first batch. Later buffers start at the size of the last batch.
-const BATCH_BYTES_MIN: usize = 4 << 10;
+/// Buffer size of the first batch. Later buffers start a little larger than the last batch.
+const BATCH_BYTES_MIN: usize = 512;
 
 /// Batches that may be in flight at once: one is written while the one before is applied.
 pub const BATCHES_IN_FLIGHT: usize = 2;
@@ -39,6 +39,9 @@ const LINGER: Duration = Duration::from_millis(2);
 /// Batches that usually have fewer commands don't linger, because that would delay more than it saves.
 const LINGER_MIN_COMMANDS: usize = 16;
 
+/// Batches linger only after this many large ones. A single burst makes fewer, so the write after it does not wait.
+const LINGER_AFTER_BATCHES: u32 = 16;
+
 #[derive(Default)]
 pub struct Queue {
     pub batches: VecDeque<OpenBatch>,
@@ -50,6 +53,8 @@ pub struct Queue {
     last: usize,
     /// Commands of the last batches: those of the last one, or half of what this was before.
     usual_commands: usize,
+    /// Counts the batches while `usual_commands` is large. Each other batch halves it.
+    large_batches: u32,
 }
 
 pub struct OpenBatch {
@@ -84,7 +89,7 @@ impl Queue {
             |open: &OpenBatch| Batch::commands_len(&open.buffer) >= BATCH_BYTES || now - open.queued_at > BATCH_AGE_MAX;
         if self.batches.back().is_none_or(is_closed) {
             self.batches.push_back(OpenBatch {
-                buffer: Batch::buffer(self.last.clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
+                buffer: Batch::buffer((self.last + self.last / 4).clamp(BATCH_BYTES_MIN, BATCH_BYTES)),
                 waiters: Vec::new(),
                 queued_at: now,
                 grows_store: false,
@@ -122,12 +127,11 @@ impl Queue {
     /// The fill of the next batch. `None`: there is none.
     pub fn fill(&self) -> Option<Fill> {
         let next = self.batches.front()?;
-        Some(
-            match self.usual_commands >= LINGER_MIN_COMMANDS && 2 * next.waiters.len() < self.usual_commands {
-                true => Fill::Low,
-                false => Fill::Enough,
-            },
-        )
+        let is_busy = self.large_batches >= LINGER_AFTER_BATCHES && self.usual_commands >= LINGER_MIN_COMMANDS;
+        Some(match is_busy && 2 * next.waiters.len() < self.usual_commands {
+            true => Fill::Low,
+            false => Fill::Enough,
+        })
     }
 
     /// Takes the next batch, which counts as in flight from now on.
@@ -139,6 +143,10 @@ impl Queue {
         self.in_flight_bytes += bytes;
         self.last = bytes;
         self.usual_commands = open.waiters.len().max(self.usual_commands / 2);
+        self.large_batches = match self.usual_commands >= LINGER_MIN_COMMANDS {
+            true => (self.large_batches + 1).min(16 * LINGER_AFTER_BATCHES),
+            false => self.large_batches / 2,
+        };
         Some(open)
     }
 }
@@ -256,8 +264,14 @@ pub(super) mod tests {
         };
         let wakes =
             |queue: &mut Queue| queue.push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now());
-        assert_eq!(push(&mut queue, 100), Some(Fill::Enough));
+        push(&mut queue, 100);
         queue.pop().unwrap();
+        assert_eq!(push(&mut queue, 1), Some(Fill::Enough), "after a single burst");
+        queue.pop().unwrap();
+        for _ in 0..LINGER_AFTER_BATCHES {
+            assert_eq!(push(&mut queue, 100), Some(Fill::Enough));
+            queue.pop().unwrap();
+        }
         assert_eq!(queue.fill(), None);
         assert_eq!(push(&mut queue, 1), Some(Fill::Low));
         // A single small batch is no sign that fewer clients write.

@@ -105,11 +105,8 @@ impl Links {
             lanes: [control_task, log_task],
         }
     }
-}
 
-impl Network for Links {
-    fn call(&self, to: u64, lane: peer::Lane, request: Request) -> Reply {
-        let (reply, response) = oneshot::channel();
+    fn send(&self, to: u64, lane: peer::Lane, call: Call) {
         let peer = self.peers.lock().get(&to).map(|peer| {
             let sender = match lane {
                 peer::Lane::Control => &peer.control,
@@ -119,23 +116,32 @@ impl Network for Links {
         });
         match peer {
             Some((sender, metrics)) => {
-                if let (peer::Lane::Log, Request::Append(append)) = (lane, &request) {
+                if let (peer::Lane::Log, Request::Append(append)) = (lane, &call.request) {
                     self.metrics.sent.record(append);
                 }
-                if let (peer::Lane::Control, Request::Append(heartbeat)) = (lane, &request) {
+                if let (peer::Lane::Control, Request::Append(heartbeat)) = (lane, &call.request) {
                     let term = heartbeat.vote.as_ref().map_or(0, |vote| vote.term);
                     metrics.heartbeat(term, std::time::Instant::now());
                 }
-                if !sender.call(to, Call { request, reply }) {
+                if !sender.call(to, call) {
                     metrics.send_failed(1);
                 }
             }
-            None => {
-                let reason = "its peer URLs are unknown".to_owned();
-                let _ = reply.send(Err(PeerError::Unreachable { to, reason }));
-            }
+            None => call.refuse(to, "its peer URLs are unknown".to_owned()),
         }
+    }
+}
+
+impl Network for Links {
+    fn call(&self, to: u64, lane: peer::Lane, request: Request) -> Reply {
+        let (reply, response) = oneshot::channel();
+        let reply = Some(reply);
+        self.send(to, lane, Call { request, reply });
         response
+    }
+
+    fn notify(&self, to: u64, lane: peer::Lane, request: Request) {
+        self.send(to, lane, Call { request, reply: None });
     }
 
     fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {

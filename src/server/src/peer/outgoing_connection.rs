@@ -4,7 +4,7 @@ use super::dial::{NO_HTTP2, PeerStream};
 use super::frames::{self, Reader};
 use super::handshake::Handshake;
 use super::local_member::LocalMember;
-use super::protocol::{LINK_PATH, PING_INTERVAL, open_call};
+use super::protocol::{LINK_PATH, NO_RESPONSE, PING_INTERVAL, open_call};
 use super::reverse_requests;
 use super::reverse_streams::Offered;
 use crate::metrics::peers::Peer;
@@ -37,7 +37,17 @@ const WRITE_BYTES: usize = 256 << 10;
 /// A request and the channel for its response.
 pub struct Call {
     pub request: Request,
-    pub reply: oneshot::Sender<Result<Response, PeerError>>,
+    /// `None`: the request needs no response.
+    pub reply: Option<oneshot::Sender<Result<Response, PeerError>>>,
+}
+
+impl Call {
+    /// Tells the caller that the request was not sent.
+    pub fn refuse(self, to: u64, reason: String) {
+        if let Some(reply) = self.reply {
+            let _ = reply.send(Err(PeerError::Unreachable { to, reason }));
+        }
+    }
 }
 
 /// The settings that a session takes from its lane.
@@ -201,13 +211,17 @@ impl Session {
 
     fn queue_request(&mut self, request: Request) -> u64 {
         self.number += 1;
+        self.queue_numbered(self.number, request);
+        self.number
+    }
+
+    fn queue_numbered(&mut self, number: u64, request: Request) {
         let request = pb::Request {
-            number: self.number,
+            number,
             state: matches!(request, Request::Hello(_)).then(|| self.handshake.state_for(self.to)),
             body: Some(request),
         };
         frames::put(&mut self.out, &request);
-        self.number
     }
 
     /// Sends the hello, and waits for its response.
@@ -291,8 +305,7 @@ impl Session {
         calls.close();
         while let Ok(call) = calls.try_recv() {
             failed += 1;
-            let (to, reason) = (self.to, ended.to_string());
-            let _ = call.reply.send(Err(PeerError::Unreachable { to, reason }));
+            call.refuse(self.to, ended.to_string());
         }
         self.metrics.send_failed(failed);
         if !matches!(ended, SessionEnd::Refused(_) | SessionEnd::Closed) {
@@ -308,8 +321,13 @@ impl Session {
                 && let Poll::Ready(Some(call)) = calls.poll_recv(cx)
             {
                 progressed = true;
-                let number = self.queue_request(call.request);
-                self.waiting.insert(number, call.reply);
+                match call.reply {
+                    Some(reply) => {
+                        let number = self.queue_request(call.request);
+                        self.waiting.insert(number, reply);
+                    }
+                    None => self.queue_numbered(NO_RESPONSE, call.request),
+                }
             }
             while self.pings.poll_tick(cx).is_ready() {
                 progressed = true;

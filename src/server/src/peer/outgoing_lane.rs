@@ -15,7 +15,7 @@ use super::local_member::LocalMember;
 use super::outgoing_connection::{Call, Session, SessionEnd, SessionOptions};
 use crate::metrics::peers::Peer;
 use parking_lot::Mutex;
-use quorate_raft::peer::{self, PeerError, Reason, Response};
+use quorate_raft::peer::{self, Reason, Response};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
 use quorate_types::Url;
@@ -70,7 +70,7 @@ impl CallSender {
             Err(reason) => (call, reason.clone()),
         };
         let (call, reason) = unsent;
-        let _ = call.reply.send(Err(PeerError::Unreachable { to, reason }));
+        call.refuse(to, reason);
         false
     }
 

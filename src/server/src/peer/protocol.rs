@@ -10,6 +10,9 @@ use std::time::Duration;
 pub const LINK_PATH: &str = "/quorate.peer.Peer/Link";
 pub const SNAPSHOT_PATH: &str = "/quorate.peer.Peer/Snapshot";
 
+/// The number of a request that needs no response.
+pub(super) const NO_RESPONSE: u64 = 0;
+
 /// Interval of the pings that check whether the peer is alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(500);
 

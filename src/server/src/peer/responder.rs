@@ -1,11 +1,11 @@
 //! Responds to the requests of a peer on one stream.
 //!
 //! One task reads the requests, passes them to consensus in order, and writes the responses as they become ready,
-//! several in one write.
+//! several in one write. A response that the peer does not wait for is written with the next one.
 
 use super::frames::{self, Reader};
 use super::incoming_state::PeerPort;
-use super::protocol::{PING_INTERVAL, head, trailers};
+use super::protocol::{NO_RESPONSE, PING_INTERVAL, head, trailers};
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -14,6 +14,7 @@ use h2::server::SendResponse;
 use prost::Message;
 use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
 use quorate_types::proto::quorate::peer as pb;
+use quorate_types::proto::quorate::peer::forward_response::ForwardStatus;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -23,6 +24,9 @@ use tracing::{debug, warn};
 /// flow-control window.
 const REQUESTS_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 64 << 20;
+
+/// Deferred responses are written once they take this many bytes, or with the next pong.
+const DEFERRED_BYTES_MAX: usize = 1 << 10;
 
 /// Responds to the requests of one stream until it ends.
 pub(super) async fn run(port: PeerPort, requests: RecvStream, responses: h2::SendStream<Bytes>) {
@@ -57,6 +61,8 @@ pub(super) struct Responder {
     in_flight: FuturesUnordered<BoxFuture<(usize, pb::Response)>>,
     in_flight_bytes: usize,
     out: BytesMut,
+    /// The bytes of `out` that are deferred responses.
+    deferred_bytes: usize,
     ending: bool,
     /// When the peer is told that this member is alive, while the limits keep its pings unread.
     keepalives: Interval,
@@ -80,6 +86,7 @@ impl Responder {
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
             out: BytesMut::new(),
+            deferred_bytes: 0,
             ending: false,
             keepalives,
         }
@@ -100,7 +107,7 @@ impl Responder {
 
     /// Closes the stream gracefully, so that the peer sees no failure.
     pub(super) fn end(mut self) {
-        let _ = self.responses.send_data(Bytes::new(), true);
+        let _ = self.responses.send_data(self.out.freeze(), true);
     }
 
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
@@ -142,7 +149,9 @@ impl Responder {
             progressed = true;
             self.send_keepalive();
         }
-        if !self.out.is_empty() {
+        let may_defer = if self.ending { 0 } else { DEFERRED_BYTES_MAX };
+        if self.out.len() > self.deferred_bytes.min(may_defer) {
+            self.deferred_bytes = 0;
             if let Some(peer) = &self.peer {
                 peer.sent(self.out.len());
             }
@@ -172,12 +181,20 @@ impl Responder {
     }
 
     fn queue_response(&mut self, response: &pb::Response) {
-        if let Some(Response::Refused(refused)) = &response.body
-            && !matches!(refused.reason(), Reason::NotReady | Reason::Malformed)
-        {
-            self.ending = true;
+        let before = self.out.len();
+        match &response.body {
+            Some(Response::Refused(refused)) => {
+                self.ending |= !matches!(refused.reason(), Reason::NotReady | Reason::Malformed);
+                frames::put(&mut self.out, response);
+            }
+            _ if response.number == NO_RESPONSE => {}
+            // The follower completes its batch when it applies the entry itself.
+            Some(Response::Forward(forward)) if forward.status() == ForwardStatus::Applied => {
+                frames::put(&mut self.out, response);
+                self.deferred_bytes += self.out.len() - before;
+            }
+            _ => frames::put(&mut self.out, response),
         }
-        frames::put(&mut self.out, response);
     }
 
     fn handle_request(&mut self, request: pb::Request) {
@@ -193,6 +210,7 @@ impl Responder {
                 self.in_flight_bytes += bytes;
                 self.in_flight.push(Box::pin(async move {
                     let body = match port.service() {
+                        Ok(service) if number == NO_RESPONSE => service.handle_notice(&hello, request).await,
                         Ok(service) => service.handle(&hello, request).await,
                         Err(refused) => Response::Refused(refused),
                     };

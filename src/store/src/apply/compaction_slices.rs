@@ -126,14 +126,10 @@ fn run(writer: &Mutex<Writer>) {
     while compaction.wait_for_work() {
         loop {
             let shared = writer.lock().shared.clone();
-            // Hashing comes first, because versions can't be removed before they are hashed. Entries applied meanwhile
-            // may have added another hash.
-            loop {
-                let begun = Instant::now();
-                if !shared.hash_step() || compaction.pause(begun.elapsed()) {
-                    break;
-                }
-            }
+            // Versions can't be removed before they are hashed. Hashes and removals take turns all the same, because
+            // nothing would ever be removed if compactions came faster than their hashes.
+            let begun = Instant::now();
+            let hashes = shared.hash_step() && !compaction.pause(begun.elapsed());
             drop(shared);
             let mut guard = writer.lock();
             let progress = guard.run(|writer| writer.compact_slice(SLICE_KEYS));
@@ -147,6 +143,7 @@ fn run(writer: &Mutex<Writer>) {
             match progress {
                 Ok(Progress::More) if compaction.is_stopped() => break,
                 Ok(Progress::More) => {}
+                Ok(_) if hashes => {}
                 Ok(progress) => {
                     compaction.mark_idle(progress);
                     break;

@@ -160,7 +160,7 @@ impl Committer {
         })
     }
 
-    /// Takes changes from the queue for one commit: at least one, and together at most `commit_bytes`.
+    /// Takes changes from the queue for one commit: at least one, and together at most a full commit.
     fn take(&self, control: &mut Control) -> Vec<Queued> {
         let mut share = 0;
         let mut count = 0;
@@ -170,7 +170,7 @@ impl Committer {
             if count > 0 && crate::planted_bugs::is(crate::planted_bugs::Bug::AppliedOutsideCommit) {
                 break;
             }
-            if count > 0 && share > self.options.commit_bytes {
+            if count > 0 && share > self.options.full_commit(control) {
                 break;
             }
             count += 1;
@@ -202,6 +202,7 @@ impl Committer {
             self.shared
                 .queued
                 .fetch_sub(total(|cost| cost.added) as u64, Ordering::Relaxed);
+            control.in_use = metadata.in_use;
             control.applied = metadata.applied;
             control.applied_before = metadata.applied_before;
         }

@@ -288,19 +288,46 @@ const REMOVED_AT_ONCE: usize = 64;
 type Rows<'t> = Table<'t, RowId, &'static [u8]>;
 
 fn remove_from(meta: &mut Rows<'_>, values: &mut Rows<'_>, removed: &[RowId], size: &mut Size) -> Result<(), Error> {
-    for run in removed.chunk_by(|a, b| b.main - a.main <= RUN_GAP_MAX) {
-        remove_run(meta, run, size)?;
-        remove_run(values, run, size)?;
+    for run in removed.chunk_by(|a, b| distance(*a, *b) <= RUN_GAP_MAX) {
+        let mut kept_bytes = 0;
+        remove_run(meta, run, size, |id, stored| {
+            // A corrupt row is reported by the read that needs it.
+            kept_bytes += format::decode_meta(id, stored).map_or(0, |row| row.value_len);
+        })?;
+        // A walk reads the values that stay, too. If they are large, a search for each row reads less.
+        let at_once = if kept_bytes > SEARCH_BYTES * run.len() as u64 {
+            1
+        } else {
+            run.len()
+        };
+        for part in run.chunks(at_once) {
+            remove_run(values, part, size, |_, _| {})?;
+        }
     }
     Ok(())
 }
 
-/// Rows whose revisions are at most this far apart are removed in one walk over the leaves that they share. That costs
-/// a fraction of one search per row.
+/// Rows that are at most this far apart are removed in one walk over the leaves that they share. That costs a fraction
+/// of one search per row.
 const RUN_GAP_MAX: i64 = 32;
+/// A search costs about as much as a walk over this many bytes.
+const SEARCH_BYTES: u64 = 8 << 10;
 
-/// Removes the rows of one ascending run.
-fn remove_run(table: &mut Rows<'_>, run: &[RowId], size: &mut Size) -> Result<(), Error> {
+/// About how many rows lie from `a` to `b`. Their positions within their transactions hint at the size of those between.
+fn distance(a: RowId, b: RowId) -> i64 {
+    match b.main - a.main {
+        0 => i64::from(b.sub - a.sub),
+        revisions => revisions.saturating_mul(i64::from(a.sub.max(b.sub)) + 1),
+    }
+}
+
+/// Removes the rows of one ascending run, and passes those between them to `kept`.
+fn remove_run(
+    table: &mut Rows<'_>,
+    run: &[RowId],
+    size: &mut Size,
+    mut kept: impl FnMut(RowId, &[u8]),
+) -> Result<(), Error> {
     let (Some(first), Some(last)) = (run.first(), run.last()) else {
         return Ok(());
     };
@@ -316,8 +343,9 @@ fn remove_run(table: &mut Rows<'_>, run: &[RowId], size: &mut Size) -> Result<()
             left = &left[1..];
         }
         let goes = left.first() == Some(&id);
-        if goes {
-            size.subtract_row(stored.len());
+        match goes {
+            true => size.subtract_row(stored.len()),
+            false => kept(id, stored),
         }
         !goes
     };
@@ -448,6 +476,41 @@ mod tests {
         write.commit().unwrap();
         drop(db);
         assert_eq!(open(disk, 1 << 20).unwrap().metadata, metadata);
+    }
+
+    /// Compaction removes a few old versions from among many rows that stay, in single puts or in transactions.
+    #[test]
+    fn scattered_removals_do_not_read_the_values_between() {
+        for (puts, every) in [(1, 30), (64, 100)] {
+            let memory = Arc::new(MemDisk::default());
+            let disk = WaitingDisk::new(memory.clone(), 0);
+            let Opened { db, metadata, .. } = open(disk, 64 << 10).unwrap();
+            let id = |at: u32| RowId {
+                main: i64::from(at / puts) + 1,
+                sub: at % puts,
+            };
+            let rows = (0..3_000).map(|at| Row {
+                id: id(at),
+                ..row(1, 3_000)
+            });
+            let change = |rows, removed| Queued {
+                applied: Applied { index: 9, term: 1 },
+                revision: 3_000,
+                compacted: -1,
+                rows,
+                removed,
+                system: Vec::new(),
+                origin: None,
+                cost: Cost::default(),
+            };
+            let written = change(Some(Pending::default().push(rows.collect())), Vec::new());
+            let full = commit(&db, metadata, &[written]).unwrap();
+            let (before, removed) = (memory.bytes_read(), (0..3_000).step_by(every).map(id).collect());
+            let rest = commit(&db, full, &[change(None, removed)]).unwrap();
+            assert!(rest.in_use < full.in_use);
+            let read = memory.bytes_read() - before;
+            assert!(read < full.in_use / 3, "{read} of {} bytes", full.in_use);
+        }
     }
 
     /// If corruption makes redb take a file for an empty one, opening must fail instead of creating tables and serving

@@ -154,12 +154,11 @@ impl Index {
     /// Inserts a key that is not in the index yet.
     fn insert(&mut self, key: &[u8], version: Version) {
         let leaf = self.leaf_of_mut(key);
-        let at = leaf.lower_bound(key);
-        let (before, record) = (leaf.own_bytes(), Record::new(version));
-        let record_bytes = record.heap_bytes();
-        leaf.insert(at, key, record);
-        let right = leaf.split(at);
-        let after = leaf.own_bytes() + record_bytes;
+        let inserted = Inserted::new(leaf, leaf.lower_bound(key), key, version);
+        self.account(inserted);
+    }
+
+    fn account(&mut self, Inserted { before, after, right }: Inserted) {
         self.bytes = self.bytes + after - before;
         if let Some(right) = right {
             self.bytes += slot_bytes(right.key(0)) + right.own_bytes();
@@ -170,6 +169,15 @@ impl Index {
 
     /// Adds a stored version when the index is rebuilt at a start. The versions of a key must come in ascending order.
     pub fn restore(&mut self, key: &[u8], version: Version) {
+        // The keys mostly come in ascending order, and then need no search.
+        if let Some(leaf) = self.leaves.values_mut().next_back()
+            && leaf.len().checked_sub(1).is_some_and(|last| leaf.key(last) < key)
+        {
+            let inserted = Inserted::new(leaf, leaf.len(), key, version);
+            self.account(inserted);
+            self.live += usize::from(!version.is_tombstone());
+            return count_change(&mut self.tracked, key, None, version.live());
+        }
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
         let old = found.and_then(|at| leaf.record(at).newest().live());
@@ -398,6 +406,24 @@ impl Index {
             }
         }
         all
+    }
+}
+
+/// The effects of a new key on its leaf: the leaf's bytes before and after, and the part that was split off.
+struct Inserted {
+    before: usize,
+    after: usize,
+    right: Option<Leaf>,
+}
+
+impl Inserted {
+    fn new(leaf: &mut Leaf, at: usize, key: &[u8], version: Version) -> Self {
+        let (before, record) = (leaf.own_bytes(), Record::new(version));
+        let record_bytes = record.heap_bytes();
+        leaf.insert(at, key, record);
+        let right = leaf.split(at);
+        let after = leaf.own_bytes() + record_bytes;
+        Self { before, after, right }
     }
 }
 

@@ -1,6 +1,9 @@
 //! A cache of recently written or read values with a fixed budget. A version never changes, so a cached value is always
 //! right and needs no invalidation.
 //!
+//! The cache begins with an eighth of its budget, and grows with each value that had to be read from the file. So a
+//! member whose clients only write, such as most followers, does not keep values that are never read.
+//!
 //! Eviction uses the clock algorithm: first in, first out, but a value that was read since its last turn gets another
 //! one. A read only sets a flag, so readers share the lock. Superseded values may use only an eighth of the budget,
 //! because `prev_kv` in responses and events needs them within moments after the change or not at all.
@@ -31,6 +34,8 @@ struct Shard {
     entries: HashMap<RowId, Entry, BuildHasherDefault<IdHasher>>,
     queue: VecDeque<RowId>,
     bytes: usize,
+    /// What the shard may hold now.
+    limit: usize,
     /// In the order in which they were superseded.
     superseded: VecDeque<RowId>,
     superseded_bytes: usize,
@@ -73,9 +78,14 @@ impl Hasher for IdHasher {
 
 impl ValueCache {
     pub fn new(bytes_max: usize) -> Self {
+        let shard_bytes_max = bytes_max / SHARDS;
+        let shard = || Shard {
+            limit: shard_bytes_max / 8,
+            ..Shard::default()
+        };
         Self {
-            shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
-            shard_bytes_max: bytes_max / SHARDS,
+            shards: (0..SHARDS).map(|_| RwLock::new(shard())).collect(),
+            shard_bytes_max,
         }
     }
 
@@ -108,9 +118,22 @@ impl ValueCache {
             Some(before) => shard.forget(&before),
             None => shard.queue.push_back(id),
         }
-        while shard.bytes > self.shard_bytes_max {
+        while shard.bytes > shard.limit {
             shard.evict();
         }
+    }
+
+    /// Records that a value of `len` bytes was read from the file. Returns whether it would fit without an eviction.
+    pub fn missed(&self, id: RowId, len: usize) -> bool {
+        let cost = len + OVERHEAD;
+        let shard = self.shard(id).read();
+        if shard.limit == self.shard_bytes_max {
+            return shard.bytes + cost <= shard.limit;
+        }
+        drop(shard);
+        let mut shard = self.shard(id).write();
+        shard.limit = (shard.limit + 2 * cost).min(self.shard_bytes_max);
+        shard.bytes + cost <= shard.limit
     }
 
     /// Marks a version as overwritten or deleted.
@@ -193,9 +216,28 @@ mod tests {
         RowId { main, sub: 0 }
     }
 
+    fn grown(bytes_max: usize) -> ValueCache {
+        let values = ValueCache::new(bytes_max);
+        for main in 0..SHARDS as i64 {
+            values.missed(id(main), bytes_max);
+        }
+        values
+    }
+
+    #[test]
+    fn only_misses_make_it_grow() {
+        let values = ValueCache::new(1 << 20);
+        let write = |main| values.insert(id(main), Bytes::from(vec![0; 100]), 0);
+        (0..10_000).for_each(write);
+        assert!(values.bytes() <= (1 << 20) / 8, "{}", values.bytes());
+        (0..10_000).filter(|main| values.missed(id(*main), 100)).for_each(write);
+        assert!((1_000_000..=1 << 20).contains(&values.bytes()), "{}", values.bytes());
+        assert!(!values.missed(id(0), 1_000));
+    }
+
     #[test]
     fn the_budget_holds_and_what_is_read_stays() {
-        let values = ValueCache::new(16 * 4096);
+        let values = grown(16 * 4096);
         values.insert(id(1), Bytes::from_static(b"hot"), 0);
         for main in 2..10_000 {
             values.insert(id(main), Bytes::from(vec![0; 100]), 0);
@@ -210,7 +252,7 @@ mod tests {
     /// there.
     #[test]
     fn superseded_ones_stay_for_a_while() {
-        let values = ValueCache::new(16 * 4096);
+        let values = grown(16 * 4096);
         values.insert(id(0), Bytes::from_static(b"cold"), 0);
         for main in 1..10_000 {
             values.insert(id(main), Bytes::from(vec![0; 100]), 0);

@@ -3,7 +3,7 @@
 //! Members compact at the same revisions, but not at the same time. So each compaction hashes the data up to its
 //! revision before it removes anything, and the last ten of these hashes are kept. Members can then be compared long
 //! after the compaction. The hashes are only in memory. After a restart they are computed again for the compactions
-//! that the log replays.
+//! that the log replays. In a large store only some compactions hash, see [`is_due`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -28,6 +28,18 @@ const SLICE_BYTES: usize = 1 << 20;
 
 /// How many hashes of compactions are kept.
 const KEPT: usize = 10;
+
+/// Up to this size, the most that etcd advises, each compaction hashes the store, as in etcd.
+const ALWAYS_BYTES: u64 = 8 << 30;
+
+/// Whether a compaction from `previous` to `revision` hashes a store of `in_use` bytes. A hash reads the whole file,
+/// which in a large store takes longer than the five minutes between the compactions of Kubernetes. So such a store is
+/// hashed about once in as many revisions as it has KiB. That number is rounded to a power of two, so that members whose
+/// sizes differ a little choose the same compactions.
+pub(crate) fn is_due(revision: i64, previous: i64, in_use: u64) -> bool {
+    let period = 1_i64 << (in_use >> 10).max(1).ilog2();
+    in_use <= ALWAYS_BYTES || revision / period != previous / period
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
@@ -299,4 +311,20 @@ struct Slice {
     rows: Vec<(Bytes, Version)>,
     /// The first row of the next slice.
     next: Option<RowId>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_store_hashes_at_few_compactions() {
+        let hashed = |in_use| -> Vec<i64> {
+            let is_hashed = |nth: &i64| is_due(nth * 4_000_000, (nth - 1) * 4_000_000, in_use);
+            (1..=20).filter(is_hashed).collect()
+        };
+        assert_eq!(hashed(8 << 30).len(), 20);
+        assert_eq!(hashed(33 << 30), [9, 17]);
+        assert_eq!(hashed(34 << 30), [9, 17]);
+    }
 }

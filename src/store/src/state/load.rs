@@ -1,7 +1,10 @@
 //! Loads the state of a file: the index from the rows without their values, leases and members from their records.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
+use std::sync::mpsc::sync_channel;
+use std::thread;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -11,7 +14,7 @@ use super::compaction_progress::Compaction;
 use super::footprint::Gauges;
 use super::hash_kv::Hashes;
 use super::{Mvcc, Options, Shared};
-use crate::backend::{Applied, Backend, Recovered, SystemTable, View};
+use crate::backend::{self, Applied, Backend, Recovered, SystemTable, View};
 use crate::error::Error;
 use crate::mvcc::index::Index;
 use crate::mvcc::index_builder::IndexBuilder;
@@ -121,8 +124,31 @@ pub(super) fn expected_bytes(view: &View, index: &Index) -> Result<usize, Error>
     Ok(bytes)
 }
 
+/// One thread reads the rows, which mostly waits for the disk, while another sorts them.
 fn restore_index(view: &View, options: &Options) -> Result<Index, Error> {
     let mut index = IndexBuilder::new(options.state_bytes);
-    view.scan_meta(|row| index.add(&row))?;
-    Ok(index.finish())
+    let mut batch = index.new_batch();
+    let (sender, batches) = sync_channel(1);
+    thread::scope(|scope| {
+        let sort = move || {
+            batches.into_iter().for_each(|batch| index.add_batch(batch));
+            index
+        };
+        let sorter = thread::Builder::new().name("index".into()).spawn_scoped(scope, sort);
+        let sorter = sorter.map_err(|source| backend::Error::Disk {
+            doing: "start a thread",
+            source: Arc::new(source),
+        })?;
+        // Sending fails only if the sorter has panicked, which `join` reports.
+        let scanned = view.scan_meta(|row| {
+            if let Some(full) = batch.add(&row) {
+                let _ = sender.send(full);
+            }
+        });
+        let _ = sender.send(batch);
+        drop(sender);
+        let index = sorter.join().unwrap_or_else(|panic| resume_unwind(panic));
+        scanned?;
+        Ok(index.finish())
+    })
 }

@@ -33,7 +33,7 @@ impl IndexThread {
             let mut worker = self.0.lock();
             let worker = match &mut *worker {
                 Some(worker) => worker,
-                none => none.insert(Worker::start(IndexBuilder::new(state_bytes), room)?),
+                none => none.insert(Worker::start(IndexBuilder::incremental(state_bytes), room)?),
             };
             // Sending fails only if the worker has given up or failed. `finish` reports that.
             let _ = worker.rows.send(rows);

@@ -18,8 +18,8 @@ use crate::mvcc::range_scan::{Item, Items, RangeScan};
 use crate::mvcc::version::Version;
 use crate::state::Shared;
 
-/// Only a piece of up to this many pairs adds the values that it reads from the file to the cache, because a large scan
-/// would evict everything else.
+/// Only a piece of up to this many pairs evicts cached values for those that it reads from the file, because a large
+/// scan would evict everything else.
 const CACHE_PAIRS_MAX: usize = 16;
 
 /// Keeps the data available that a response has yet to read.
@@ -295,7 +295,7 @@ impl RangeResult {
                 &fresh
             }
         };
-        let keep = list.len() <= CACHE_PAIRS_MAX;
+        let may_evict = list.len() <= CACHE_PAIRS_MAX;
         let mut odd: Option<RowId> = None;
         view.values(&ids, |nth, value| {
             let (id, at) = piece.missing[nth];
@@ -303,7 +303,7 @@ impl RangeResult {
                 odd = Some(id);
                 return;
             }
-            if keep {
+            if self.shared.values.missed(id, value.len()) || may_evict {
                 self.shared.values.insert(id, Bytes::copy_from_slice(value), 0);
             }
             take(at, value);

@@ -218,6 +218,7 @@ impl Shared {
             (None, Some(fresh)) => fresh,
             (None, none) => none.insert(self.backend.view()?),
         };
+        self.values.missed(version.row(), version.value_len as usize);
         Ok(view.value(version.row())?)
     }
 }
