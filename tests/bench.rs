@@ -84,6 +84,27 @@ fn compare_moves_the_leader_and_adds_a_member() {
 }
 
 #[test]
+fn compare_measures_everyday_load() {
+    let workloads = ["idle", "floor", "paced-put", "after-burst"];
+    compare(&quorate(), None, &workloads, &format!("--everyday {STABLE_CLUSTER}"));
+}
+
+#[test]
+fn compare_restarts_and_disturbs_a_large_store() {
+    compare(&quorate(), None, &["large-store"], "");
+    compare(&quorate(), None, &["large-busy"], STABLE_CLUSTER);
+}
+
+#[test]
+fn compare_runs_an_api_server() {
+    let Some(program) = require(tools::KUBE_APISERVER) else {
+        return;
+    };
+    let flags = format!("--tls --apiserver={}", program.display());
+    compare(&quorate(), None, &["apiserver"], &flags);
+}
+
+#[test]
 fn compare_sends_wrong_passwords() {
     compare(&quorate(), None, &["login-flood"], "--ours-arg=--bcrypt-cost=4");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_load::closed_loop::Limit;
 
-use crate::catalogue;
+use crate::catalogue::{self, Workload};
 use crate::cluster::Via;
 use crate::data_sizes::{FULL, QUICK};
 use crate::options::Options;
@@ -17,6 +17,7 @@ const PEER: &str = "QUORATE_PEER";
 pub const USAGE: &str = "\
 compare: etcd and Quorate in turn, under the same clients
 
+  --everyday          three members with mutual TLS, as the chart runs them: idle, at low rates, with 1 to 100 clients
   --etcd PATH         an etcd to compare with; repeatable (default /usr/bin/etcd, and $QUORATE_PEER if set)
   --alone             measure our server only
   --ours PATH         our server (default target/release/quorate)
@@ -29,6 +30,7 @@ compare: etcd and Quorate in turn, under the same clients
   --workloads LIST    comma-separated names or groups (default `default`); see --list
   --list              print workloads and groups
   --clients LIST      logical clients (default 1,100,1000)
+  --rates LIST        operations per second of the `paced-*` workloads (default: see --list)
   --conns N           connections that they share (default clients/100, at least 1)
   --threads N         threads that run the clients (default 1)
   --rounds N          alternating rounds; the table shows medians (default 3)
@@ -40,6 +42,10 @@ compare: etcd and Quorate in turn, under the same clients
   --join-mib N        MiB of data in `join` and `defrag` (default 1024)
   --join-value N      bytes of each value of it (default 1024)
   --join-rate N       puts per second during `join` and `defrag` (default 100)
+  --large-mib N       MiB of data in the `large-*` scenarios (default 3277)
+  --large-keys N      keys that hold it (default 1000000)
+  --large-rate N      updates per second in `large-busy` (default 13000)
+  --apiserver PATH    the kube-apiserver of the `apiserver` scenario
   --targets           run the workloads that have targets, and print which targets are met
   --tls               TLS between clients and server, with client certificates
   --peer-tls          TLS between members, mutual
@@ -48,8 +54,12 @@ compare: etcd and Quorate in turn, under the same clients
   --dir PATH          parent of the data directories (default target/compare)
   --markdown          print the table as markdown
   --json FILE         write every single measurement to FILE
+  --plot FILE         draw the latency of a paced workload over its rates, as SVG
   --help
 ";
+
+/// The workloads of `--everyday`.
+const EVERYDAY: &str = "idle,floor,paced,put-256,after-burst";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -90,6 +100,13 @@ pub fn parse(words: impl Iterator<Item = String>) -> Result<Option<Options>, Bad
             "--round-trip-ms" => flags.round_trip_ms = Some(positive(&flag, &value()?)? as u64),
             "--workloads" => flags.workloads = Some(value()?),
             "--clients" => flags.clients = Some(list(&flag, &value()?)?),
+            "--rates" => flags.rates = Some(list(&flag, &value()?)?),
+            "--everyday" => flags.everyday = true,
+            "--large-mib" => flags.large_mib = Some(positive(&flag, &value()?)? as u64),
+            "--large-keys" => flags.large_keys = Some(positive(&flag, &value()?)? as u64),
+            "--large-rate" => flags.large_rate = Some(positive(&flag, &value()?)? as u64),
+            "--apiserver" => flags.apiserver = Some(value()?.into()),
+            "--plot" => flags.plot = Some(value()?.into()),
             "--conns" => flags.conns = Some(positive(&flag, &value()?)?),
             "--threads" => flags.threads = Some(positive(&flag, &value()?)?),
             "--rounds" => flags.rounds = Some(positive(&flag, &value()?)?),
@@ -148,10 +165,23 @@ struct Flags {
     dir: Option<PathBuf>,
     markdown: bool,
     json: Option<PathBuf>,
+    everyday: bool,
+    rates: Option<Vec<usize>>,
+    large_mib: Option<u64>,
+    large_keys: Option<u64>,
+    large_rate: Option<u64>,
+    apiserver: Option<PathBuf>,
+    plot: Option<PathBuf>,
 }
 
 impl Flags {
-    fn with_defaults(self) -> Result<Options, BadArgument> {
+    fn with_defaults(mut self) -> Result<Options, BadArgument> {
+        if self.everyday {
+            (self.tls, self.peer_tls) = (true, true);
+            self.members.get_or_insert(3);
+            self.clients.get_or_insert_with(|| vec![1, 10, 100]);
+            self.workloads.get_or_insert_with(|| EVERYDAY.to_owned());
+        }
         let quick = self.quick;
         let mut sizes = if quick { QUICK } else { FULL };
         sizes.memory_keys = self.memory_keys.unwrap_or(sizes.memory_keys);
@@ -160,6 +190,9 @@ impl Flags {
         sizes.join_bytes = self.join_mib.map_or(sizes.join_bytes, |mib| mib << 20);
         sizes.join_value_bytes = self.join_value.unwrap_or(sizes.join_value_bytes);
         sizes.join_rate = self.join_rate.unwrap_or(sizes.join_rate);
+        sizes.large_bytes = self.large_mib.map_or(sizes.large_bytes, |mib| mib << 20);
+        sizes.large_keys = self.large_keys.unwrap_or(sizes.large_keys);
+        sizes.large_rate = self.large_rate.unwrap_or(sizes.large_rate);
         let etcds = match (self.alone, self.etcds.is_empty()) {
             (true, true) => Vec::new(),
             (true, false) => return Err(BadArgument("--alone excludes --etcd".into())),
@@ -186,7 +219,16 @@ impl Flags {
             None if self.targets => targets::workloads(members),
             None => catalogue::default_set(quick, members),
         };
+        if workloads.contains(&Workload::ApiServer) && self.apiserver.is_none() {
+            return Err(BadArgument("the workload apiserver needs --apiserver PATH".into()));
+        }
+        if self.plot.is_some() && workloads.iter().all(|workload| workload.rates().is_empty()) {
+            return Err(BadArgument("--plot needs the workload paced-put or paced-kube".into()));
+        }
         Ok(Options {
+            rates: self.rates,
+            apiserver: self.apiserver,
+            plot: self.plot,
             etcds,
             ours: self.ours.unwrap_or_else(|| "target/release/quorate".into()),
             etcd_args: self.etcd_args,
@@ -198,6 +240,7 @@ impl Flags {
             workloads,
             clients: self.clients.unwrap_or_else(|| match quick && !self.targets {
                 true => vec![100],
+                false if self.targets && members > 1 => vec![1, 10, 100, 1000],
                 false => vec![1, 100, 1000],
             }),
             conns: self.conns,
@@ -249,7 +292,6 @@ fn seconds(flag: &str, value: &str) -> Result<Duration, BadArgument> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalogue::Workload;
 
     fn parse(line: &str) -> Result<Option<Options>, BadArgument> {
         super::parse(line.split_whitespace().map(str::to_owned))

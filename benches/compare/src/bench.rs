@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use quorate_load::closed_loop::{Limit, Step, Worker, drive};
+use quorate_load::closed_loop::{Limit, Outcome, Step, Worker, drive};
 use quorate_load::data::{Random, Values, scattered};
 use quorate_load::grpc::{Caller, Pool, Rpc};
+use quorate_load::paced;
 use quorate_types::proto::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 
 use crate::catalogue::Workload;
@@ -25,7 +26,7 @@ const TRICKLE_PAUSE: Duration = Duration::from_millis(150);
 #[derive(Clone, Debug)]
 pub struct Sample {
     pub workload: Workload,
-    /// `None` if the workload itself sets the number of clients.
+    /// The rate for a paced workload. `None` if the workload itself sets the number of clients.
     pub clients: Option<usize>,
     pub metrics: Metrics,
 }
@@ -36,6 +37,8 @@ pub struct Bench<'a> {
     pub values: Values,
     pub cluster: Cluster,
     pub workload: Workload,
+    /// Operations per second of all clients together. `None`: the clients run in a closed loop.
+    pub rate: Option<usize>,
     pub samples: Vec<Sample>,
 }
 
@@ -47,6 +50,21 @@ impl Bench<'_> {
             clients: None,
             metrics,
         });
+    }
+
+    /// The numbers of clients to measure with. At a fixed rate there are enough to keep it while responses take 100 ms.
+    pub fn clients(&self) -> Vec<usize> {
+        match self.rate {
+            Some(rate) => vec![(rate / 10).clamp(3, 1_000)],
+            None => self.options.clients.clone(),
+        }
+    }
+
+    async fn drive<T: Worker>(&self, workers: Vec<T>, limit: Limit) -> anyhow::Result<Outcome<T>> {
+        match self.rate {
+            Some(rate) => paced::drive(workers, limit, rate as f64).await,
+            None => drive(workers, limit).await,
+        }
     }
 
     pub async fn pool(&self, clients: usize) -> anyhow::Result<Pool> {
@@ -62,7 +80,8 @@ impl Bench<'_> {
 
     /// Runs the warm-up and the measured window. Returns the clients and the number of operations in both.
     pub async fn measure<T: Worker>(&mut self, workers: Vec<T>) -> anyhow::Result<(Vec<T>, u64)> {
-        let warm = drive(workers, Limit::Time(self.options.sizes.warm_up))
+        let warm = self
+            .drive(workers, Limit::Time(self.options.sizes.warm_up))
             .await
             .context("warm-up")?;
         let warm_ops = warm.ops();
@@ -72,10 +91,10 @@ impl Bench<'_> {
 
     /// Runs the measured window without a warm-up.
     pub async fn window<T: Worker>(&mut self, workers: Vec<T>, limit: Limit) -> anyhow::Result<(Vec<T>, u64)> {
-        let clients = workers.len();
+        let clients = self.rate.unwrap_or(workers.len());
         let before = self.cluster.leadership().await?;
         let meter = Meter::open(self.cluster.pids()).await?;
-        let outcome = drive(workers, limit).await?;
+        let outcome = self.drive(workers, limit).await?;
         let ops = outcome.ops();
         let mut metrics = meter.close(outcome.latencies, outcome.elapsed).await?;
         let after = self.cluster.leadership().await?;

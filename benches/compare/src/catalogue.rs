@@ -11,6 +11,11 @@ pub const LIST_CLIENTS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
+    Idle,
+    Floor,
+    PacedPut,
+    PacedKube,
+    AfterBurst,
     Put256,
     Put1k,
     GetLinearizable,
@@ -42,10 +47,30 @@ pub enum Workload {
     Join,
     Defrag,
     CompactDefrag,
+    LargeStore,
+    LargeBusy,
+    ApiServer,
 }
 
 /// All workloads, with name and description.
-const ALL: [(Workload, &str, &str); 31] = [
+const ALL: [(Workload, &str, &str); 39] = [
+    (W::Idle, "idle", "scenario: no client; CPU and memory"),
+    (
+        W::Floor,
+        "floor",
+        "scenario: the syncs and messages of a put with three members, without any server",
+    ),
+    (W::PacedPut, "paced-put", "put-256 at 200 per second, or at --rates"),
+    (
+        W::PacedKube,
+        "paced-kube",
+        "kube at 300 and 2,000 per second, or at --rates",
+    ),
+    (
+        W::AfterBurst,
+        "after-burst",
+        "scenario: the first get after 4 parallel ones, and the first put after 100",
+    ),
     (W::Put256, "put-256", "put, 256 B values, over 100,000 keys of 16-64 B"),
     (W::Put1k, "put-1k", "put, 1 KB values, over the same keys"),
     (
@@ -161,6 +186,21 @@ const ALL: [(Workload, &str, &str); 31] = [
         "compact-defrag",
         "scenario: defrag, with the compaction requested immediately before; time for both, puts meanwhile",
     ),
+    (
+        W::LargeStore,
+        "large-store",
+        "scenario: --large-mib of data in --large-keys keys; memory, reads, restart after a kill",
+    ),
+    (
+        W::LargeBusy,
+        "large-busy",
+        "scenario: that data under 13,000 updates a second, with a compaction, a backup and a new member",
+    ),
+    (
+        W::ApiServer,
+        "apiserver",
+        "scenario: a real kube-apiserver (--apiserver) with churn and lists; its latency, the store's usage",
+    ),
 ];
 
 impl Workload {
@@ -173,7 +213,16 @@ impl Workload {
     pub fn is_scenario(self) -> bool {
         matches!(
             self,
-            W::Memory | W::Watchers | W::LoginFlood | W::Defrag | W::CompactDefrag
+            W::Idle
+                | W::Floor
+                | W::AfterBurst
+                | W::Memory
+                | W::Watchers
+                | W::LoginFlood
+                | W::Defrag
+                | W::CompactDefrag
+                | W::LargeStore
+                | W::ApiServer
         ) || self.needs_cluster() && self != W::GetFollower
     }
 
@@ -181,7 +230,7 @@ impl Workload {
     pub fn needs_cluster(self) -> bool {
         matches!(
             self,
-            W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join
+            W::GetFollower | W::LeaderKill | W::LeaderStop | W::LeaderMove | W::Rolling | W::Join | W::LargeBusy
         )
     }
 
@@ -192,6 +241,15 @@ impl Workload {
     /// Whether the workload runs with at most [`LIST_CLIENTS_MAX`] clients.
     pub fn caps_clients(self) -> bool {
         matches!(self, W::ListResident | W::ListCold | W::ListColdDisk | W::ListStream)
+    }
+
+    /// The operations per second that the workload runs at without `--rates`. Empty for closed-loop clients.
+    pub fn rates(self) -> &'static [usize] {
+        match self {
+            W::PacedPut => &[200],
+            W::PacedKube => &[300, 2_000],
+            _ => &[],
+        }
     }
 
     /// Whether the workload uses etcd's v2 API.
@@ -208,11 +266,13 @@ impl Workload {
     }
 }
 
-/// The workloads that run without `--workloads`: all except the scenarios, or with `--quick` all.
+/// The workloads that run without `--workloads`: all except the scenarios, or with `--quick` all that need no
+/// further program.
 pub fn default_set(quick: bool, members: usize) -> Vec<Workload> {
     ALL.iter()
         .map(|(workload, ..)| *workload)
         .filter(|workload| workload.fits(members) && (quick || !workload.is_scenario()))
+        .filter(|workload| *workload != W::ApiServer)
         .collect()
 }
 
@@ -235,7 +295,7 @@ pub fn select(names: &str, members: usize) -> Result<Vec<Workload>, SelectError>
             .filter(|(workload, full, _)| match name {
                 "all" => true,
                 "default" => !workload.is_scenario(),
-                "cluster" => workload.needs_cluster(),
+                "cluster" => workload.needs_cluster() && *workload != W::LargeBusy,
                 _ => *full == name || full.starts_with(&group),
             })
             .map(|(workload, ..)| *workload)
@@ -260,7 +320,7 @@ pub fn listing() -> String {
         .iter()
         .map(|(_, name, about)| format!("{name:16} {about}\n"))
         .collect();
-    out.push_str("\ngroups: put, get, list, cas, watch, lease, v2, leader, cluster (workloads that need --members 3 or more),\n        default (all but the scenarios), all\n");
+    out.push_str("\ngroups: paced, large, put, get, list, cas, watch, lease, v2, leader, cluster (workloads that need --members 3 or more),\n        default (all but the scenarios), all\n");
     out
 }
 

@@ -7,13 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use http::HeaderValue;
+use prost::Message;
 use quorate_client::{Client, ClientTlsOptions, Config, Credentials};
-use quorate_load::grpc::{CallError, Caller, Endpoint, Rpc};
+use quorate_load::grpc::{CallError, Caller, Endpoint, Rpc, frame};
 use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
 use crate::node::{ClusterSettings, InitialCluster, Node, NodeLayout, Stop};
 use crate::program::Program;
+use crate::tls::TlsMaterial;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -66,8 +68,8 @@ pub struct Cluster {
     program: Program,
     settings: ClusterSettings,
     parent: PathBuf,
-    /// The value of `--initial-cluster` for a member that starts now.
-    members: String,
+    /// The number of members so far, including removed ones.
+    started: usize,
     nodes: Vec<Node>,
 }
 
@@ -98,7 +100,7 @@ impl Cluster {
             program: program.clone(),
             settings: settings.clone(),
             parent: parent.to_owned(),
-            members: initial_cluster.members,
+            started: members,
             nodes,
         };
         for node in &mut cluster.nodes {
@@ -266,7 +268,7 @@ impl Cluster {
         let began = Instant::now();
         loop {
             self.nodes[at].check_alive()?;
-            // Ignore members that don't response in time, and retry.
+            // Ignore members that don't respond in time, and retry.
             let goal = self.nodes[leader].own_revision().await;
             let own = self.nodes[at].own_revision().await;
             if let (Ok(goal), Ok(own)) = (&goal, &own)
@@ -286,34 +288,61 @@ impl Cluster {
     /// successful call began. The member does not serve yet.
     pub async fn add_member(&mut self) -> anyhow::Result<(usize, Instant)> {
         let leader = self.leadership().await?.leader;
-        let layout = NodeLayout::prepare(&self.parent, format!("m{}", self.nodes.len()), &self.settings)?;
+        let layout = NodeLayout::prepare(&self.parent, format!("m{}", self.started), &self.settings)?;
         let request = MemberAddRequest {
             peer_ur_ls: vec![layout.peer_url(&self.settings)],
             ..Default::default()
         };
+        let began = self.change_members(leader, Rpc::MemberAdd, &request).await?;
+        self.started += 1;
+        let mut members: Vec<_> = self.nodes.iter().map(Node::initial_cluster_entry).collect();
+        members.push(layout.initial_cluster_entry(&self.settings));
+        let initial_cluster = InitialCluster {
+            members: members.join(","),
+            existing: true,
+        };
+        self.nodes
+            .push(Node::spawn(&self.program, &self.settings, layout, initial_cluster)?);
+        Ok((self.nodes.len() - 1, began))
+    }
+
+    /// Removes the member `at` from the cluster, and deletes its data. The indexes of later members fall by one.
+    pub async fn remove_member(&mut self, at: usize) -> anyhow::Result<()> {
+        let leader = self.leadership().await?.leader;
+        let header = self.nodes[at].status().await?.header;
+        let request = MemberRemoveRequest {
+            id: header.context("a status without a header")?.member_id,
+        };
+        self.change_members(leader, Rpc::MemberRemove, &request).await?;
+        let mut node = self.nodes.remove(at);
+        node.stop(Stop::Kill).await?;
+        // Deleting gigabytes takes seconds, in which the clients must go on.
+        tokio::task::spawn_blocking(move || drop(node)).await?;
+        Ok(())
+    }
+
+    /// Returns the time when the successful call began.
+    async fn change_members(&self, leader: usize, rpc: Rpc, request: &impl Message) -> anyhow::Result<Instant> {
         let mut caller = Caller::connect(&self.nodes[leader].endpoint()).await?;
         let first_attempt = Instant::now();
-        let began = loop {
+        loop {
             let began = Instant::now();
-            match caller.try_unary::<MemberAddResponse>(Rpc::MemberAdd, &request).await {
-                Ok(_) => break began,
+            match caller.unary_raw(rpc, frame(request)).await {
+                Ok(_) => return Ok(began),
                 // A new cluster refuses this until its members have been connected for 5 s.
                 Err(CallError::Status { message, .. })
                     if message == UNHEALTHY && first_attempt.elapsed() < HEALTHY_TIMEOUT =>
                 {
                     tokio::time::sleep(HEALTHY_PAUSE).await;
                 }
-                Err(error) => return Err(error).context("member add"),
+                Err(error) => return Err(error.into()),
             }
-        };
-        self.members = format!("{},{}", self.members, layout.initial_cluster_entry(&self.settings));
-        let initial_cluster = InitialCluster {
-            members: self.members.clone(),
-            existing: true,
-        };
-        self.nodes
-            .push(Node::spawn(&self.program, &self.settings, layout, initial_cluster)?);
-        Ok((self.nodes.len() - 1, began))
+        }
+    }
+
+    /// The certificates of the client ports, if they use TLS.
+    pub fn client_tls(&self) -> Option<&TlsMaterial> {
+        self.settings.clients.as_ref()
     }
 
     /// Fails with the end of the member's log if a member has exited by itself.

@@ -26,6 +26,13 @@ pub struct DataSizes {
     pub join_value_bytes: u64,
     /// Puts per second during `join` and `defrag`.
     pub join_rate: u64,
+    /// Size of the data in the `large-*` scenarios, in bytes of keys and values.
+    pub large_bytes: u64,
+    pub large_keys: u64,
+    /// Updates per second in `large-busy`. Each object is updated every ten seconds.
+    pub large_rate: u64,
+    /// Objects that the API server holds.
+    pub apiserver_objects: u64,
     /// Wrong passwords per second in `login-flood`.
     pub login_rate: u32,
     /// Length of the warm-up before each window.
@@ -45,6 +52,10 @@ pub const FULL: DataSizes = DataSizes {
     join_bytes: 1 << 30,
     join_value_bytes: 1024,
     join_rate: 100,
+    large_bytes: 3_277 << 20,
+    large_keys: 1_000_000,
+    large_rate: 13_000,
+    apiserver_objects: 5_000,
     login_rate: 1_000,
     warm_up: Duration::from_secs(1),
 };
@@ -62,6 +73,10 @@ pub const QUICK: DataSizes = DataSizes {
     join_bytes: 4 << 20,
     join_value_bytes: 1024,
     join_rate: 100,
+    large_bytes: 2 << 20,
+    large_keys: 2_000,
+    large_rate: 50,
+    apiserver_objects: 100,
     login_rate: 20,
     warm_up: Duration::from_millis(100),
 };

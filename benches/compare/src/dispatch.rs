@@ -9,6 +9,14 @@ use crate::workload::{cas, kube, kv, lease, list, v2, watch};
 /// Runs the workload with each number of clients.
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     match bench.workload {
+        W::Idle => scenario::idle::run(bench).await,
+        W::Floor => scenario::floor::run(bench),
+        W::PacedPut => at_each_rate(bench, async |bench| kv::put(bench, 256).await).await,
+        W::PacedKube => at_each_rate(bench, async |bench| kube::mix(bench).await).await,
+        W::AfterBurst => scenario::after_burst::run(bench).await,
+        W::LargeStore => scenario::large::store::run(bench).await,
+        W::LargeBusy => scenario::large::busy::run(bench).await,
+        W::ApiServer => scenario::apiserver::run(bench).await,
         W::Put256 => kv::put(bench, 256).await,
         W::Put1k => kv::put(bench, 1024).await,
         W::GetLinearizable => kv::get(bench, bench.options.via, false).await,
@@ -41,4 +49,15 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         W::Defrag => scenario::defrag::run(bench, false).await,
         W::CompactDefrag => scenario::defrag::run(bench, true).await,
     }
+}
+
+async fn at_each_rate<'a>(
+    bench: &mut Bench<'a>,
+    workload: impl AsyncFn(&mut Bench<'a>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    for &rate in bench.options.rates.as_deref().unwrap_or(bench.workload.rates()) {
+        bench.rate = Some(rate);
+        workload(bench).await?;
+    }
+    Ok(())
 }

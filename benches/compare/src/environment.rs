@@ -35,7 +35,7 @@ impl Environment {
                 format!("{conns} connections")
             });
         lines.push(format!(
-            "medians of {} round(s), order reversed every other round; {window}; closed-loop clients on {conns}, {} client thread(s); TLS {}",
+            "medians of {} round(s), order reversed every other round; {window}; clients on {conns}, {} client thread(s); TLS {}",
             options.rounds,
             options.threads,
             if options.tls { "on, with client certificates" } else { "off" },
@@ -46,7 +46,7 @@ impl Environment {
                 .to_owned(),
         );
         lines.push(
-            "same for all: fresh data directory per workload, quota 8 GiB, default snapshot-count, fsync on, loopback, \
+            "same for all: fresh data directory per workload, quota 128 GiB, default snapshot-count, fsync on, loopback, \
              static bootstrap"
                 .to_owned(),
         );

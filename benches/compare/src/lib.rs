@@ -3,7 +3,7 @@
 //! Each layer imports only from those below it:
 //!
 //! 1. [`args`] parses the command line; [`suite`] orders rounds, workloads and servers; [`dispatch`] starts a workload.
-//! 2. [`targets`], [`report`], [`environment`] and [`table`] produce the output.
+//! 2. [`targets`], [`report`], [`plot`], [`environment`] and [`table`] produce the output.
 //! 3. [`workload`] has the measurements with closed-loop clients, and [`scenario`] all others.
 //! 4. [`mod@bench`] has their shared steps; [`meter`] measures a window; [`response_scan`] checks large responses.
 //! 5. [`options`], [`catalogue`] and [`data_sizes`] describe a run.
@@ -24,6 +24,7 @@ pub mod environment;
 pub mod meter;
 pub mod node;
 pub mod options;
+pub mod plot;
 pub mod ports;
 pub mod process;
 pub mod program;

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A member counts as idle if it uses at most this much CPU time, two clock ticks, between two checks.
+/// A member counts as idle if it uses at most this much CPU time between two checks.
 const IDLE_CPU_MAX: Duration = Duration::from_millis(20);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -22,14 +22,14 @@ pub const P50: &str = "p50 µs";
 pub const P99: &str = "p99 µs";
 pub const CPU: &str = "CPU µs/op";
 pub const PEAK: &str = "peak MiB";
+pub const PEAK_ANON: &str = "peak anon MiB";
 /// The sum of the members' peaks. [`PEAK`] is that of the member with the largest.
 pub const PEAK_SUM: &str = "Σ peak MiB";
 pub const CLIENT_CPU: &str = "client µs/op";
-pub const PERFORMANCE: [&str; 7] = [OPS_PER_SECOND, P50, P99, CPU, PEAK, PEAK_SUM, CLIENT_CPU];
+pub const PERFORMANCE: [&str; 8] = [OPS_PER_SECOND, P50, P99, CPU, PEAK_ANON, PEAK, PEAK_SUM, CLIENT_CPU];
 /// Values that are written to the JSON file only.
 pub const OPS: &str = "ops";
 pub const SECONDS: &str = "seconds";
-pub const PEAK_ANON: &str = "peak anon MiB";
 pub const PEAK_FILE: &str = "peak file MiB";
 /// How many cores the clients used. If this is close to `--threads`, the clients were the bottleneck.
 pub const CLIENT_CORES: &str = "client cores";

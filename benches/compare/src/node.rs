@@ -19,7 +19,7 @@ use crate::program::Program;
 use crate::tls::TlsMaterial;
 
 /// How long a server may take to respond after its start. It reads a large file completely first.
-const START_TIMEOUT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(1800);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of one readiness probe. Servers accept connections before they serve, so a probe may hang.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -143,6 +143,11 @@ impl Node {
             tls: self.settings.clients.as_ref().map(|tls| Arc::clone(&tls.client)),
             token: self.token.clone(),
         }
+    }
+
+    /// The member's entry in `--initial-cluster`.
+    pub fn initial_cluster_entry(&self) -> String {
+        self.layout.initial_cluster_entry(&self.settings)
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -312,7 +317,7 @@ fn command(
         ),
         format!("--initial-advertise-peer-urls={peer}"),
         format!("--initial-cluster={}", initial_cluster.members),
-        format!("--quota-backend-bytes={}", 8_u64 << 30),
+        format!("--quota-backend-bytes={}", 128_u64 << 30),
     ] {
         words.push(flag.into());
     }
@@ -369,7 +374,7 @@ mod tests {
     fn every_server_gets_the_flags_that_matter() {
         let words = words(&ClusterSettings::default(), false);
         let value = |flag: &str| words.iter().find_map(|word| word.strip_prefix(flag)).unwrap();
-        assert_eq!(value("--quota-backend-bytes="), "8589934592");
+        assert_eq!(value("--quota-backend-bytes="), "137438953472");
         assert_eq!(value("--extra="), "1");
         assert_eq!(value("--name="), "m2");
         let peer = value("--listen-peer-urls=");

@@ -21,6 +21,8 @@ pub struct Options {
     pub round_trip: Option<Duration>,
     pub workloads: Vec<Workload>,
     pub clients: Vec<usize>,
+    /// The rates of the paced workloads, instead of their own.
+    pub rates: Option<Vec<usize>>,
     pub conns: Option<usize>,
     pub threads: usize,
     pub rounds: usize,
@@ -34,4 +36,6 @@ pub struct Options {
     pub dir: PathBuf,
     pub markdown: bool,
     pub json: Option<PathBuf>,
+    pub plot: Option<PathBuf>,
+    pub apiserver: Option<PathBuf>,
 }

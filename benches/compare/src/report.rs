@@ -62,7 +62,7 @@ impl Results {
     }
 
     /// Every measured pair of workload and number of clients, in the order of the first measurement.
-    fn rows(&self) -> Vec<(Workload, Option<usize>)> {
+    pub fn rows(&self) -> Vec<(Workload, Option<usize>)> {
         let mut rows = Vec::new();
         for measured in &self.measured {
             let row = (measured.sample.workload, measured.sample.clients);
@@ -190,6 +190,9 @@ fn performance(results: &Results, rows: &[(Workload, Option<usize>)]) -> Table {
     };
     for &row in rows {
         let mut clients = row.1.map_or("–".to_owned(), |clients| clients.to_string());
+        if !row.0.rates().is_empty() {
+            clients.push_str("/s");
+        }
         if results.is_capped(row) {
             clients.push('†');
         }

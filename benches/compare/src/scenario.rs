@@ -4,8 +4,13 @@ mod paced_writer;
 mod retrying_writers;
 mod term_monitor;
 
+pub mod after_burst;
+pub mod apiserver;
 pub mod defrag;
+pub mod floor;
+pub mod idle;
 pub mod join;
+pub mod large;
 pub mod leader_kill;
 pub mod leader_move;
 pub mod leader_stop;

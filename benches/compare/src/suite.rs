@@ -14,6 +14,7 @@ use crate::dispatch;
 use crate::environment::Environment;
 use crate::node::ClusterSettings;
 use crate::options::Options;
+use crate::plot;
 use crate::program::Program;
 use crate::report::{self, Measurement, Results};
 use crate::targets;
@@ -135,6 +136,9 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
         let text = serde_json::to_string_pretty(&report::json(&results)).context("write JSON")?;
         fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
     }
+    if let Some(path) = &options.plot {
+        fs::write(path, plot::latency_over_rate(&results)?).with_context(|| format!("write {}", path.display()))?;
+    }
     print!("{}", report::render(&results, options.markdown));
     if options.targets {
         print!("\n{}", targets::render(&results, options.markdown));
@@ -156,6 +160,7 @@ async fn run_workload(
         values: values.clone(),
         cluster,
         workload,
+        rate: None,
         samples: Vec::new(),
     };
     let mut result = dispatch::run(&mut bench).await;

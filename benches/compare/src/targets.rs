@@ -1,11 +1,11 @@
 //! Our performance targets for one member and for a cluster, and whether they are met.
 
 use crate::catalogue::{CLUSTER_MIN, Workload};
-use crate::meter::{CPU, OPS_PER_SECOND, P50};
+use crate::meter::{CPU, OPS_PER_SECOND, P50, PEAK_ANON};
 use crate::report::{Results, figure};
 use crate::scenario::memory::{PEAK_LOADING, RESTART_KILL, RESTART_TERM};
 use crate::scenario::watchers::OVER_IDLE;
-use crate::scenario::{join, leader_kill, leader_move, leader_stop, login_flood, rolling};
+use crate::scenario::{after_burst, join, leader_kill, leader_move, leader_stop, login_flood, rolling};
 use crate::table::Table;
 
 use Threshold::{AtLeast, AtMost, OursAtMost};
@@ -61,8 +61,16 @@ const SINGLE_MEMBER: [Target; 22] = [
     target(W::LoginFlood, None, login_flood::FAILED, OursAtMost(0.0)),
 ];
 
-const CLUSTER: [Target; 16] = [
-    target(W::Put256, Some(100), CPU, AtMost(0.4)),
+const CLUSTER: [Target; 24] = [
+    target(W::PacedPut, Some(200), CPU, AtMost(0.4)),
+    target(W::PacedKube, Some(300), CPU, AtMost(0.3)),
+    target(W::PacedKube, Some(2000), CPU, AtMost(0.3)),
+    target(W::AfterBurst, None, after_burst::GET, AtMost(1.0)),
+    target(W::AfterBurst, None, after_burst::PUT, AtMost(1.0)),
+    target(W::Put256, Some(1), CPU, AtMost(0.4)),
+    target(W::Put256, Some(10), CPU, AtMost(0.3)),
+    target(W::Put256, Some(100), CPU, AtMost(0.25)),
+    target(W::Put256, Some(100), PEAK_ANON, AtMost(0.8)),
     target(W::Put256, Some(1000), CPU, AtMost(0.4)),
     target(W::Put256, Some(100), OPS_PER_SECOND, AtLeast(2.0)),
     target(W::Put256, Some(1000), OPS_PER_SECOND, AtLeast(2.0)),

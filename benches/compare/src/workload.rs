@@ -5,5 +5,6 @@ pub mod kube;
 pub mod kv;
 pub mod lease;
 pub mod list;
+pub mod prefix_watches;
 pub mod v2;
 pub mod watch;

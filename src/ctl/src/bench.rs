@@ -1,10 +1,8 @@
 //! `quoratectl bench`: loads a cluster, and shows rate, latency, and what the server used.
 //!
 //! * [`workloads`] — what one client does; [`watchers`] — the same for watches;
-//! * [`run`] — one measurement, with the keys that it needs;
-//! * [`plot`] — draws the results.
+//! * [`run`] — one measurement, with the keys that it needs.
 
-mod plot;
 mod run;
 mod watchers;
 mod workloads;
@@ -15,10 +13,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use quorate_load::closed_loop::Limit;
 use quorate_load::paced::Samples;
+use quorate_load::plot::{Chart, Series};
 use quorate_types::go;
 use serde_json::{Value, json};
 
-use self::plot::{Chart, Series};
 use self::run::{Measurement, Target};
 use crate::error_style::Dialect;
 use crate::etcdctl::GlobalFlags;
@@ -367,7 +365,7 @@ fn series(points: Vec<(f64, [Duration; 3])>) -> Vec<Series> {
     let line = |at: usize| {
         let points = points.iter().map(|(x, latencies)| (*x, millis(latencies[at])));
         Series {
-            name: SERIES_NAMES[at],
+            name: SERIES_NAMES[at].to_owned(),
             points: points.collect(),
         }
     };

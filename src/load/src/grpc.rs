@@ -45,9 +45,11 @@ pub enum Rpc {
     UserGrantRole,
     AuthEnable,
     Authenticate,
+    MemberRemove,
+    Snapshot,
 }
 
-const PATHS: [(Rpc, &str); 17] = [
+const PATHS: [(Rpc, &str); 19] = [
     (Rpc::Range, "/etcdserverpb.KV/Range"),
     (Rpc::RangeStream, "/etcdserverpb.KV/RangeStream"),
     (Rpc::Put, "/etcdserverpb.KV/Put"),
@@ -65,6 +67,8 @@ const PATHS: [(Rpc, &str); 17] = [
     (Rpc::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole"),
     (Rpc::AuthEnable, "/etcdserverpb.Auth/AuthEnable"),
     (Rpc::Authenticate, "/etcdserverpb.Auth/Authenticate"),
+    (Rpc::MemberRemove, "/etcdserverpb.Cluster/MemberRemove"),
+    (Rpc::Snapshot, "/etcdserverpb.Maintenance/Snapshot"),
 ];
 
 #[derive(Debug, thiserror::Error)]

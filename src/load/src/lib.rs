@@ -3,7 +3,7 @@
 //! * [`grpc`], [`deframe`] — a client that needs little CPU, because it often shares the cores with the server;
 //! * [`v2`] — requests of the v2 API;
 //! * [`closed_loop`] — closed-loop clients; [`paced`] — clients at a fixed rate, with the time of each operation;
-//! * [`data`] — keys and values.
+//! * [`data`] — keys and values; [`plot`] — draws latencies.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -12,4 +12,5 @@ pub mod data;
 pub mod deframe;
 pub mod grpc;
 pub mod paced;
+pub mod plot;
 pub mod v2;

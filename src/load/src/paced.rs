@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use tokio::task::JoinSet;
 
-use crate::closed_loop::{Limit, Step, Worker};
+use crate::closed_loop::{Latencies, Limit, Outcome, Step, Worker};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
@@ -83,6 +83,26 @@ impl Schedule {
 
 /// Runs the clients until `limit`. `rate`: operations per second of all of them together. The first error ends it.
 pub async fn run<W: Worker>(workers: Vec<W>, limit: Limit, rate: Option<f64>) -> anyhow::Result<Samples> {
+    Ok(run_and_keep(workers, limit, rate).await?.1)
+}
+
+/// Like [`crate::closed_loop::drive`], at `rate` operations per second.
+pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit, rate: f64) -> anyhow::Result<Outcome<W>> {
+    let (workers, samples) = run_and_keep(workers, limit, Some(rate)).await?;
+    let mut latencies = Latencies::default();
+    samples.all.iter().for_each(|sample| latencies.record(sample.latency));
+    Ok(Outcome {
+        workers,
+        latencies,
+        elapsed: samples.elapsed,
+    })
+}
+
+async fn run_and_keep<W: Worker>(
+    workers: Vec<W>,
+    limit: Limit,
+    rate: Option<f64>,
+) -> anyhow::Result<(Vec<W>, Samples)> {
     let schedule = Arc::new(Schedule {
         begun: Instant::now(),
         limit,
@@ -109,15 +129,17 @@ pub async fn run<W: Worker>(workers: Vec<W>, limit: Limit, rate: Option<f64>) ->
                     latency: begun.elapsed(),
                 });
             }
-            anyhow::Ok(samples)
+            anyhow::Ok((worker, samples))
         });
     }
-    let mut samples = Samples::default();
+    let (mut workers, mut samples) = (Vec::new(), Samples::default());
     while let Some(client) = clients.join_next().await {
-        samples.all.append(&mut client.context("a client died")??);
+        let (worker, mut own) = client.context("a client died")??;
+        workers.push(worker);
+        samples.all.append(&mut own);
     }
     samples.elapsed = schedule.begun.elapsed();
-    Ok(samples)
+    Ok((workers, samples))
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 }
 
 /// Memory of the member that uses most.
-fn largest(bench: &Bench<'_>) -> anyhow::Result<usage::Memory> {
+pub(super) fn largest(bench: &Bench<'_>) -> anyhow::Result<usage::Memory> {
     let memories = bench.cluster.pids().into_iter().map(usage::memory);
     let memories = memories
         .collect::<std::io::Result<Vec<_>>>()
@@ -97,12 +97,12 @@ fn largest(bench: &Bench<'_>) -> anyhow::Result<usage::Memory> {
     largest.context("no member")
 }
 
-fn under_load_key(writer: usize) -> Bytes {
+pub(super) fn under_load_key(writer: usize) -> Bytes {
     format!("/under-load/{writer:05}").into()
 }
 
 /// Kills the server while clients write. Returns the last acknowledged revision of each writer.
-async fn kill_under_load(bench: &mut Bench<'_>) -> anyhow::Result<Revisions> {
+pub(super) async fn kill_under_load(bench: &mut Bench<'_>) -> anyhow::Result<Revisions> {
     let acknowledged: Revisions = (0..WRITERS).map(|_| AtomicI64::new(0)).collect();
     let pool = bench.pool(WRITERS).await?;
     let writers: Vec<_> = (0..WRITERS)
@@ -128,7 +128,7 @@ async fn kill_under_load(bench: &mut Bench<'_>) -> anyhow::Result<Revisions> {
 }
 
 /// Fails unless each writer's key holds its last acknowledged write, or the one that was in flight.
-async fn check_acknowledged(bench: &Bench<'_>, acknowledged: &Revisions) -> anyhow::Result<()> {
+pub(super) async fn check_acknowledged(bench: &Bench<'_>, acknowledged: &Revisions) -> anyhow::Result<()> {
     let mut caller = Caller::connect(&bench.cluster.any()).await?;
     for (writer, expected) in acknowledged.iter().enumerate() {
         let request = RangeRequest {
@@ -164,7 +164,7 @@ impl Worker for UnderLoad {
 }
 
 /// Fails unless all keys exist.
-async fn count(bench: &Bench<'_>, keys: u64) -> anyhow::Result<()> {
+pub(super) async fn count(bench: &Bench<'_>, keys: u64) -> anyhow::Result<()> {
     let range_end = data::prefix_end(PREFIX);
     let request = RangeRequest {
         key: PREFIX.into(),
@@ -183,7 +183,7 @@ async fn count(bench: &Bench<'_>, keys: u64) -> anyhow::Result<()> {
 }
 
 /// Disk space of all members together.
-fn disk_bytes(bench: &Bench<'_>) -> anyhow::Result<u64> {
+pub(super) fn disk_bytes(bench: &Bench<'_>) -> anyhow::Result<u64> {
     let dirs = bench.cluster.nodes().iter();
     dirs.map(|node| dir_bytes(&node.data_dir())).sum()
 }

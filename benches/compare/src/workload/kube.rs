@@ -6,29 +6,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{anyhow, ensure};
 use bytes::Bytes;
-use prost::Message;
 use quorate_load::closed_loop::{Step, Worker};
 use quorate_load::data::{self, Values};
-use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
-use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_types::proto::etcdserverpb::{
-    RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
-};
-use quorate_types::proto::mvccpb::event::EventType;
-use tokio::task::JoinSet;
+use quorate_load::grpc::{Caller, Rpc, frame};
+use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::cas::{Owned, change};
+use super::prefix_watches::Watches;
 use crate::bench::Bench;
 use crate::response_scan;
 
 const VALUE_BYTES: usize = 1024;
 const RESOURCES: u64 = 10;
 const PAGE: i64 = 500;
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn prefix(resource: u64) -> String {
     format!("/registry/resource-{resource}/")
@@ -43,9 +36,10 @@ pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let revisions = bench
         .load(bench.options.sizes.kube_objects, VALUE_BYTES, object_key)
         .await?;
-    let mut watches = Watches::open(bench, bench.revision().await? + 1).await?;
+    let endpoints = bench.cluster.endpoints(bench.options.via).await?;
+    let mut watches = Watches::open(bench, &endpoints[..1], (0..RESOURCES).map(prefix)).await?;
     let writes = Arc::new(AtomicU64::new(0));
-    for &clients in &bench.options.clients {
+    for clients in bench.clients() {
         let pool = bench.pool(clients).await?;
         let (before, written) = (bench.revision().await?, writes.load(Ordering::Relaxed));
         let workers = (0..clients)
@@ -151,95 +145,6 @@ impl ApiServer {
             expected = Some(page.count - page.kvs);
         }
     }
-}
-
-/// One watch per resource, each on its own stream of one connection.
-struct Watches {
-    delivered: Arc<AtomicU64>,
-    readers: JoinSet<anyhow::Result<()>>,
-}
-
-impl Watches {
-    async fn open(bench: &Bench<'_>, start_revision: i64) -> anyhow::Result<Self> {
-        let pool = bench.pool(1).await?;
-        let delivered = Arc::new(AtomicU64::new(0));
-        let mut readers = JoinSet::new();
-        for resource in 0..RESOURCES {
-            let prefix = prefix(resource);
-            let range_end = data::prefix_end(&prefix);
-            let (key, prev_kv) = (prefix.into(), true);
-            let create = WatchCreateRequest {
-                key,
-                range_end,
-                start_revision,
-                prev_kv,
-                ..Default::default()
-            };
-            let request = WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            };
-            let (mut requests, mut responses) = pool.caller(0).stream(Rpc::Watch).await?;
-            requests.send(frame(&request))?;
-            let created = responses.next().await?.map(WatchResponse::decode).transpose()?;
-            ensure!(
-                created.is_some_and(|response| response.created),
-                "a watch was not created"
-            );
-            readers.spawn(read_events(requests, responses, Arc::clone(&delivered)));
-        }
-        Ok(Self { delivered, readers })
-    }
-
-    /// Waits until `events` events have been delivered since the start.
-    async fn expect(&mut self, events: u64) -> anyhow::Result<()> {
-        let began = Instant::now();
-        loop {
-            if let Some(ended) = self.readers.try_join_next() {
-                ended??;
-                bail!("a watch ended by itself");
-            }
-            let delivered = self.delivered.load(Ordering::Relaxed);
-            ensure!(delivered <= events, "{delivered} events for {events} writes");
-            if delivered == events {
-                return Ok(());
-            }
-            ensure!(
-                began.elapsed() < DELIVERY_TIMEOUT,
-                "{delivered} events for {events} writes after {DELIVERY_TIMEOUT:?}"
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
-}
-
-async fn read_events(
-    _open: RequestStream,
-    mut responses: ResponseStream,
-    delivered: Arc<AtomicU64>,
-) -> anyhow::Result<()> {
-    let mut newest = 0;
-    while let Some(message) = responses.next().await? {
-        let response = WatchResponse::decode(message)?;
-        ensure!(!response.canceled, "a watch was cancelled: {}", response.cancel_reason);
-        for event in &response.events {
-            let Some(kv) = &event.kv else {
-                bail!("an event without a pair")
-            };
-            ensure!(
-                kv.mod_revision > newest,
-                "event of revision {} after {newest}",
-                kv.mod_revision
-            );
-            newest = kv.mod_revision;
-            let is_create = event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision;
-            ensure!(
-                is_create || event.prev_kv.is_some(),
-                "a change came without the pair before it"
-            );
-        }
-        delivered.fetch_add(response.events.len() as u64, Ordering::Relaxed);
-    }
-    Ok(())
 }
 
 #[cfg(test)]

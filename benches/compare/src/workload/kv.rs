@@ -16,7 +16,7 @@ const GET_VALUE_BYTES: usize = 256;
 
 pub async fn put(bench: &mut Bench<'_>, value_bytes: usize) -> anyhow::Result<()> {
     let keys: Arc<[Bytes]> = (0..bench.options.sizes.put_keys).map(data::key).collect();
-    for &clients in &bench.options.clients {
+    for clients in bench.clients() {
         let pool = bench.pool(clients).await?;
         let before = bench.revision().await?;
         let workers = (0..clients)
@@ -60,7 +60,7 @@ pub async fn get(bench: &mut Bench<'_>, via: Via, serializable: bool) -> anyhow:
         .load(bench.options.sizes.get_keys, GET_VALUE_BYTES, data::key)
         .await?;
     let keys: Arc<[Bytes]> = (0..bench.options.sizes.get_keys).map(data::key).collect();
-    for &clients in &bench.options.clients {
+    for clients in bench.clients() {
         let pool = bench.pool_via(via, clients).await?;
         let workers = (0..clients)
             .map(|client| Get {

@@ -1,18 +1,28 @@
-//! Reads the CPU time and the resident memory of a process from `/proc`.
+//! Reads the CPU time and the resident memory of a process.
 
 use std::fs;
 use std::io;
 use std::time::Duration;
 
-use super::stats::{size_field, stat_field};
+use super::stats::size_field;
 use crate::usage::Memory;
 
+/// Reads the process's CPU clock, because `/proc` counts in steps of 10 ms, which is too coarse for an idle server.
+#[allow(unsafe_code)]
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let ticks = stat_ticks(&text).ok_or_else(|| io::Error::other(format!("unexpected /proc/{pid}/stat: {text}")))?;
-    Ok(Duration::from_secs_f64(
-        ticks as f64 / rustix::param::clock_ticks_per_second() as f64,
-    ))
+    let pid = libc::pid_t::try_from(pid).map_err(io::Error::other)?;
+    let mut clock = 0;
+    // SAFETY: the call only writes the clock's id to a valid address.
+    match unsafe { libc::clock_getcpuclockid(pid, &raw mut clock) } {
+        0 => {}
+        code => return Err(io::Error::from_raw_os_error(code)),
+    }
+    let mut time = libc::timespec::default();
+    // SAFETY: the call only writes the time to a valid address.
+    match unsafe { libc::clock_gettime(clock, &raw mut time) } {
+        0 => Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32)),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 pub fn memory(pid: u32) -> io::Result<Memory> {
@@ -22,11 +32,6 @@ pub fn memory(pid: u32) -> io::Result<Memory> {
 
 pub fn reset_peak(pid: u32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/clear_refs"), "5")
-}
-
-fn stat_ticks(text: &str) -> Option<u64> {
-    let (user, system) = (stat_field(text, 14)?, stat_field(text, 15)?);
-    Some(user + system)
 }
 
 fn status_memory(text: &str) -> Option<Memory> {
@@ -41,13 +46,6 @@ fn status_memory(text: &str) -> Option<Memory> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stat_survives_a_hostile_command_name() {
-        let text = "42 (a) b) (c) S 1 2 3 4 5 6 7 8 9 10 31 11 0 0 20 0 9 0 1";
-        assert_eq!(stat_ticks(text), Some(42));
-        assert_eq!(stat_ticks("42 (etcd"), None);
-    }
 
     #[test]
     fn own_memory_and_time_are_plausible() {

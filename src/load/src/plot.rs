@@ -15,7 +15,12 @@ const LATENCY_MIN_MILLIS: f64 = 0.001;
 
 const GRID: RGBColor = RGBColor(220, 220, 220);
 /// Distinct for colour-blind readers, too.
-const LINES: [RGBColor; 3] = [RGBColor(0, 114, 178), RGBColor(230, 159, 0), RGBColor(213, 94, 0)];
+const LINES: [RGBColor; 4] = [
+    RGBColor(0, 114, 178),
+    RGBColor(230, 159, 0),
+    RGBColor(213, 94, 0),
+    RGBColor(86, 180, 233),
+];
 
 #[derive(Debug)]
 pub struct Chart {
@@ -27,7 +32,7 @@ pub struct Chart {
 
 #[derive(Debug)]
 pub struct Series {
-    pub name: &'static str,
+    pub name: String,
     pub points: Vec<(f64, f64)>,
 }
 
@@ -67,11 +72,11 @@ impl Chart {
             .x_label_formatter(&rounded)
             .y_label_formatter(&|millis| format!("{} ms", rounded(millis)))
             .draw()?;
-        for (series, color) in self.series.iter().zip(LINES) {
+        for (series, color) in self.series.iter().zip(LINES.into_iter().cycle()) {
             let style = color.stroke_width(2);
             chart
                 .draw_series(LineSeries::new(series.clamped_points(), style))?
-                .label(series.name)
+                .label(&series.name)
                 .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
         }
         chart
@@ -130,7 +135,7 @@ mod tests {
             title: "a < b".to_owned(),
             x_label: "seconds".to_owned(),
             series: vec![Series {
-                name: "p50",
+                name: "p50".to_owned(),
                 points: points.to_vec(),
             }],
         }

@@ -1,0 +1,34 @@
+//! `--plot`: the latency of a paced workload over its rate.
+
+use anyhow::Context;
+use quorate_load::plot::{Chart, Series};
+
+use crate::meter::{P50, P99};
+use crate::report::Results;
+
+/// Draws the median and the p99 of each server in the first paced workload, as SVG.
+pub fn latency_over_rate(results: &Results) -> anyhow::Result<String> {
+    let mut rows = results.rows();
+    let first = rows
+        .iter()
+        .map(|row| row.0)
+        .find(|workload| !workload.rates().is_empty());
+    let workload = first.context("--plot: no paced workload was measured")?;
+    rows.retain(|row| row.0 == workload);
+    rows.sort_by_key(|row| row.1);
+    let line = |server: &String, metric, name| Series {
+        name: format!("{}, {name}", server.replace("ours", "Quorate")),
+        points: rows
+            .iter()
+            .filter_map(|row| Some((row.1? as f64, results.median(*row, server, metric)? / 1e3)))
+            .collect(),
+    };
+    let medians = results.servers.iter().rev().map(|server| line(server, P50, "median"));
+    let tails = results.servers.iter().map(|server| line(server, P99, "p99"));
+    let chart = Chart {
+        title: format!("Latency of {}, {} member(s)", workload.name(), results.members()),
+        x_label: "operations per second".to_owned(),
+        series: medians.chain(tails).collect(),
+    };
+    chart.svg()
+}

@@ -1,0 +1,118 @@
+//! A real kube-apiserver on the store, with its watch cache and its other defaults. Clients replace, read and list
+//! ConfigMaps at a fixed rate. Measures the latency that they see, and what the store uses meanwhile.
+
+mod server;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use http::Method;
+use quorate_load::closed_loop::{Limit, Step, Worker, drive};
+use quorate_load::data::Random;
+use quorate_load::paced;
+use serde_json::json;
+
+use super::millis;
+use crate::bench::Bench;
+use crate::meter::{Sampler, mib};
+use server::{Api, ApiServer};
+
+const NAMESPACES: u64 = 10;
+const VALUE_BYTES: usize = 2 << 10;
+const CLIENTS: u64 = 20;
+
+#[derive(Clone, Copy)]
+enum Verb {
+    Create,
+    Update,
+    Get,
+    /// All objects of a namespace.
+    List,
+}
+
+/// Each verb of the measured mix, with its rate per second and the names of its median and its p99.
+const MIX: [(Verb, f64, [&str; 2]); 3] = [
+    (Verb::Update, 100.0, ["update p50, ms", "update p99, ms"]),
+    (Verb::Get, 100.0, ["get p50, ms", "get p99, ms"]),
+    (Verb::List, 2.0, ["list p50, ms", "list p99, ms"]),
+];
+
+pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    let program = bench.options.apiserver.as_ref().context("no --apiserver")?;
+    let began = Instant::now();
+    let server = ApiServer::start(program, &bench.options.dir, &bench.cluster).await?;
+    let mut metrics = vec![("API server ready, s", began.elapsed().as_secs_f64())];
+    for namespace in 0..NAMESPACES {
+        let body = json!({"metadata": {"name": format!("load-{namespace}")}});
+        server.api.call(Method::POST, "/api/v1/namespaces", Some(body)).await?;
+    }
+    let (objects, next) = (bench.options.sizes.apiserver_objects, Arc::default());
+    let clients = |verb| -> Vec<_> {
+        let client = |number| Client {
+            api: server.api.clone(),
+            verb,
+            random: Random::new(number),
+            objects,
+            next: Arc::clone(&next),
+        };
+        (0..CLIENTS).map(client).collect()
+    };
+    let created = drive(clients(Verb::Create), Limit::Ops(objects)).await?;
+    metrics.push(("creates per second", objects as f64 / created.elapsed.as_secs_f64()));
+
+    // Long enough for a p99 of the lists.
+    let window = Limit::Time(Duration::from_secs(if bench.options.quick { 1 } else { 15 }));
+    let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
+    let sampler = Sampler::start(bench.cluster.pids());
+    let [updates, gets, lists] = MIX.map(|(verb, rate, _)| paced::run(clients(verb), window, Some(rate)));
+    let samples: [_; 3] = tokio::try_join!(updates, gets, lists)?.into();
+    let cpu = (bench.cluster.cpu_time()? - cpu).div_f64(began.elapsed().as_secs_f64());
+    for ((.., names), samples) in MIX.into_iter().zip(samples) {
+        metrics.extend(names.into_iter().zip(samples.quantiles([0.5, 0.99]).map(millis)));
+    }
+    let peak = sampler.finish().await?.largest();
+    metrics.extend([
+        ("CPU of the store, ms per second", millis(cpu)),
+        ("peak resident MiB of a member", mib(peak.high_water())),
+        ("… of it anonymous", mib(peak.anon)),
+    ]);
+    bench.record(metrics);
+    Ok(())
+}
+
+struct Client {
+    api: Api,
+    verb: Verb,
+    random: Random,
+    objects: u64,
+    /// The next object to create.
+    next: Arc<AtomicU64>,
+}
+
+impl Worker for Client {
+    async fn step(&mut self) -> anyhow::Result<Step> {
+        let number = match self.verb {
+            Verb::Create => self.next.fetch_add(1, Ordering::Relaxed),
+            _ => self.random.below(self.objects),
+        };
+        let name = format!("object-{number}");
+        let all = format!("/api/v1/namespaces/load-{}/configmaps", number % NAMESPACES);
+        let one = format!("{all}/{name}");
+        // The API server does not store an update that changes nothing.
+        let value = format!("{:016x}", self.random.draw()).repeat(VALUE_BYTES / 16);
+        let object = Some(json!({"metadata": {"name": name}, "data": {"value": value}}));
+        let (bytes, values) = match self.verb {
+            Verb::Create => (self.api.call(Method::POST, &all, object).await?, 1),
+            Verb::Update => (self.api.call(Method::PUT, &one, object).await?, 1),
+            Verb::Get => (self.api.call(Method::GET, &one, None).await?, 1),
+            Verb::List => (self.api.call(Method::GET, &all, None).await?, self.objects / NAMESPACES),
+        };
+        ensure!(
+            bytes as u64 > values * VALUE_BYTES as u64,
+            "{bytes} bytes are too few for {values} objects"
+        );
+        Ok(Step::Done)
+    }
+}
