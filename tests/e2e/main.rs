@@ -34,6 +34,7 @@
 //! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member continues without the others;
 //! - [`change_stream`]: exact imports, standbys and continuous backups;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
+//! - [`endurance`]: all APIs under faults, for as long as requested;
 //! - [`upgrade`]: a rolling upgrade from the last release;
 //! - [`fault_reports`]: metrics and log lines that report faults.
 //!
@@ -58,6 +59,7 @@ mod data_dir;
 mod discovery;
 mod discovery_limits;
 mod docs;
+mod endurance;
 mod entrypoint;
 mod etcdctl;
 mod fault_reports;
