@@ -40,7 +40,7 @@ fn rng() -> Rng {
 }
 
 /// Runs `work`, which may wait for the disk or take long. Another thread runs the other tasks meanwhile, so that
-/// heartbeats continue. That handover costs about as much CPU as a whole put.
+/// heartbeats continue. That handover wakes a thread, so quick work does without it.
 pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

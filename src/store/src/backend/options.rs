@@ -11,7 +11,7 @@ pub struct Options {
     pub commit_interval: Duration,
     /// A commit starts as soon as this much is queued, of which records count an eighth. Default 8 MiB. redb buffers
     /// writes in half of its cache: pages that do not fit are written early, and read again for their checksums within
-    /// the same commit. In a file above 4 GiB, commits are larger in proportion.
+    /// the same commit. From 8 GiB in use on, a commit has this much for each 4 GiB.
     pub commit_bytes: usize,
     /// [`Backend::push`] blocks while this much is not durable. Default 256 MiB. Admission control should refuse writes
     /// long before.

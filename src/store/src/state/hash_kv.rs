@@ -33,7 +33,7 @@ const KEPT: usize = 10;
 const ALWAYS_BYTES: u64 = 8 << 30;
 
 /// Whether a compaction from `previous` to `revision` hashes a store of `in_use` bytes. A hash reads the whole file,
-/// which in a large store takes longer than the five minutes between the compactions of Kubernetes. So such a store is
+/// which in a large store takes minutes, and Kubernetes compacts every five minutes. So such a store is
 /// hashed about once in as many revisions as it has KiB. That number is rounded to a power of two, so that members whose
 /// sizes differ a little choose the same compactions.
 pub(crate) fn is_due(revision: i64, previous: i64, in_use: u64) -> bool {
