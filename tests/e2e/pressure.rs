@@ -130,6 +130,7 @@ impl Cell {
         serve_a_well_behaved_client(node, &name);
         drop(clients);
         wait::until("the memory of the clients to return", TIMEOUT, || {
+            node.assert_alive();
             let metrics = http::get(node.address(), "/metrics").ok()?.text();
             let mut refusals = metrics
                 .lines()

@@ -20,7 +20,7 @@ use crate::scratch::Scratch;
 /// The directory in `member/` that [`write_with_log`] uses.
 pub(crate) const SCRATCH: &str = "exporting";
 
-/// Bytes that the sink gets at a time.
+/// About the bytes that the sink gets at a time.
 pub const PIECE_BYTES: usize = 256 << 10;
 
 pub enum Part {
@@ -115,39 +115,57 @@ fn versions(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> R
     image.each_version(sink.is_some(), |version, value| {
         let (key, len) = schema::revision(version.main, version.sub, version.tombstone);
         writer.put(&key[..len], version.encoded_len(), |out| version.encode(value, out));
-        match &mut sink {
-            Some(sink) if writer.ready() >= PIECE_BYTES => sink(Part::Piece(writer.take())),
-            _ => ControlFlow::Continue(()),
-        }
+        pass_on(writer, &mut sink)
     })
 }
 
+/// Gives the sink the finished pages if they fill a piece.
+fn pass_on(writer: &mut Writer, sink: &mut Option<Sink<'_>>) -> ControlFlow<()> {
+    let Some(sink) = sink.as_mut().filter(|_| writer.ready() >= PIECE_BYTES) else {
+        return ControlFlow::Continue(());
+    };
+    let pages = writer.take();
+    if pages.len() <= PIECE_BYTES + PIECE_BYTES / 2 {
+        return sink(Part::Piece(pages));
+    }
+    // A long value is split, because the sink limits its memory by the number of pieces.
+    let mut pieces = pages.chunks(PIECE_BYTES);
+    pieces.try_for_each(|piece| sink(Part::Piece(piece.to_vec())))
+}
+
 fn v2_buckets(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> Result<(), Error> {
-    let (mut current, mut is_refused) = ("", false);
-    let mut put = |bucket: &'static str, name: &[u8], value: &[u8]| {
+    let (mut current, mut count, mut is_refused) = ("", 0u64, false);
+    let mut record = |bucket: &'static str, name: &[u8], value: &[u8]| {
         if is_refused {
             return;
         }
         if std::mem::replace(&mut current, bucket) != bucket {
             writer.bucket(bucket.as_bytes());
         }
-        writer.put(name, value.len(), |out| out.extend_from_slice(value));
-        if let Some(sink) = sink.as_mut().filter(|_| writer.ready() >= PIECE_BYTES) {
-            is_refused = sink(Part::Piece(writer.take())).is_break();
-        }
-    };
-    // A path may be longer than bbolt's keys, so the name of a record is a part of its value.
-    let mut count = 0u64;
-    let mut record = |bucket, name: &[u8], value: &[u8]| {
-        let record = TableRecord {
-            name: Bytes::copy_from_slice(name),
-            value: Some(Bytes::copy_from_slice(value)),
-        };
         count += 1;
-        put(bucket, &count.to_be_bytes(), &record.encode_to_vec());
+        let head = record_head(name, value.len());
+        writer.put(&count.to_be_bytes(), head.len() + value.len(), |out| {
+            out.extend_from_slice(&head);
+            out.extend_from_slice(value);
+        });
+        is_refused = pass_on(writer, &mut sink).is_break();
     };
     image.each_v2_record(&mut |name, value| record(schema::V2_KEYS, name, value))?;
     image.each_v2_user_record(&mut |name, value| record(schema::V2_USERS, name, value))
+}
+
+/// The encoding of a [`TableRecord`] up to its value, which is not copied, because an event may have megabytes. The name
+/// is a part of the record, because a path may be longer than bbolt's keys.
+fn record_head(name: &[u8], value_len: usize) -> Vec<u8> {
+    let record = TableRecord {
+        name: Bytes::copy_from_slice(name),
+        value: Some(Bytes::new()),
+    };
+    let mut head = record.encode_to_vec();
+    // The last byte is the length of the empty value.
+    head.pop();
+    prost::encoding::encode_varint(value_len as u64, &mut head);
+    head
 }
 
 /// The CRC-32C of everything that is in the file, except the v2 data and how far the log was applied. Returns the
@@ -203,4 +221,41 @@ fn tables(image: &Image) -> Result<Tables, Error> {
         compacted: Some(image.compacted()).filter(|compacted| *compacted > 0),
         storage_version: version::STORAGE_VERSION.to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn head_and_value_are_a_record() {
+        for len in [0, 1, 127, 128, 2_000_000] {
+            let (name, value) = (Bytes::from("/a"), Bytes::from(vec![7; len]));
+            let encoded = [&record_head(&name, len)[..], &value].concat();
+            let value = Some(value);
+            assert!(encoded == TableRecord { name, value }.encode_to_vec(), "{len} bytes");
+        }
+    }
+
+    #[test]
+    fn a_long_value_reaches_the_sink_in_pieces() {
+        let fill = |writer: &mut Writer| {
+            writer.bucket(b"key");
+            writer.put(b"long", 2_000_000, |out| out.resize(out.len() + 2_000_000, 7));
+        };
+        let mut counting = Writer::counting();
+        fill(&mut counting);
+        let mut writer = Writer::writing(counting.end());
+        fill(&mut writer);
+        let mut lens = Vec::new();
+        let mut sink = |part| {
+            if let Part::Piece(piece) = part {
+                lens.push(piece.len());
+            }
+            ControlFlow::Continue(())
+        };
+        assert!(pass_on(&mut writer, &mut Some(&mut sink)).is_continue());
+        assert!(lens.iter().sum::<usize>() > 2_000_000, "{lens:?}");
+        assert!(lens.iter().all(|len| *len <= PIECE_BYTES), "{lens:?}");
+    }
 }

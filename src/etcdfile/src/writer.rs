@@ -128,7 +128,15 @@ impl Writer {
         let len = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         leaf.lens.push((len(key.len()), len(value_len)));
         leaf.data_len += key.len() + value_len;
-        if self.writes {
+        if leaf.len() > LEAF_BYTES {
+            // A long entry has a leaf of its own. It goes straight to the output, because each copy takes memory.
+            let leaf = std::mem::take(leaf);
+            let page = self.write_leaf(&leaf, 0, |out| {
+                out.extend_from_slice(key);
+                value(out);
+            });
+            self.children.push(Child { key: leaf.first, page });
+        } else if self.writes {
             leaf.data.extend_from_slice(key);
             value(&mut leaf.data);
             debug_assert_eq!(leaf.data.len(), leaf.data_len, "the value is as long as announced");
@@ -157,7 +165,7 @@ impl Writer {
             root.data.extend_from_slice(&0u64.to_le_bytes());
         }
         root.data_len = root.data.len();
-        let root = self.write_leaf(&root, BUCKET);
+        let root = self.write_leaf(&root, BUCKET, |out| out.extend_from_slice(&root.data));
         Size {
             pages: self.next_page,
             root,
@@ -182,13 +190,15 @@ impl Writer {
 
     fn end_leaf(&mut self) {
         let leaf = std::mem::take(&mut self.leaf);
-        let page = self.write_leaf(&leaf, 0);
+        let page = self.write_leaf(&leaf, 0, |out| out.extend_from_slice(&leaf.data));
         self.children.push(Child { key: leaf.first, page });
     }
 
-    fn write_leaf(&mut self, leaf: &Node, flags: u32) -> u64 {
+    /// `data` appends the keys and values.
+    fn write_leaf(&mut self, leaf: &Node, flags: u32, data: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let id = self.begin(LEAF, leaf.lens.len(), leaf.len());
         if self.writes {
+            self.out.reserve(leaf.len().next_multiple_of(PAGE));
             let mut offset = leaf.lens.len() * ELEMENT;
             for (key, value) in &leaf.lens {
                 for number in [flags, offset as u32, *key, *value] {
@@ -197,7 +207,13 @@ impl Writer {
                 offset += *key as usize + *value as usize;
                 offset -= ELEMENT;
             }
-            self.out.extend_from_slice(&leaf.data);
+            let start = self.out.len();
+            data(&mut self.out);
+            debug_assert_eq!(
+                self.out.len() - start,
+                leaf.data_len,
+                "the data is as long as announced"
+            );
             self.fill_page();
         }
         id

@@ -31,7 +31,8 @@ const MESSAGE_BYTES: usize = 32 << 10;
 /// How many pieces from the writing thread may wait.
 const PIECES_WAITING: usize = 2;
 
-/// Memory that a call takes: the waiting pieces, the one that is sent, and the one that is written.
+/// Memory that a call takes: the waiting pieces, the one that is sent, and the one that is written. A value that is
+/// longer than a piece comes on top while it is sent.
 const HELD_BYTES: usize = (PIECES_WAITING + 2) * PIECE_BYTES;
 
 pub async fn send(
