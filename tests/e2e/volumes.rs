@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use quorate_kit::{Config, Node, requires};
@@ -26,7 +27,11 @@ fn on_volume(place: &TestDir, group: u32, mode: u32) -> (Config, PathBuf) {
     let mut config = Config::new(binary(), place.path());
     // Copy the binary, because other users may have no access to the build directory.
     let program = place.path().join("server");
-    fs::copy(&config.binary.path, &program).unwrap();
+    // Another process writes it, because a child of a parallel test would inherit the open file, and Linux does not run a
+    // file that is open for writing.
+    let copied = Command::new("cp").arg(&config.binary.path).arg(&program).status();
+    assert!(copied.unwrap().success());
+    set_mode(&program, 0o755);
     config.binary.path = program;
     let ids = [
         format!("--reuid={SERVER}"),

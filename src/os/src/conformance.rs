@@ -62,7 +62,8 @@ macro_rules! suite {
             let stats = process_stats();
             assert!(stats.open_fds >= files.len() as f64, "{stats:?}");
             assert!(stats.limits.open_files >= stats.open_fds, "{stats:?}");
-            assert!(stats.times.cpu + 0.001 >= cpu_before.as_secs_f64(), "{stats:?}");
+            // The statistics round user time and system time down to steps of 10 ms.
+            assert!(stats.times.cpu + 0.021 >= cpu_before.as_secs_f64(), "{stats:?}");
             assert_eq!(open_files_max(Some(500)), Some(500));
             assert!(current_program().unwrap().is_file());
             assert!(memory_bytes().unwrap() > 64 << 20);
