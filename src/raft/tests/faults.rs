@@ -4,9 +4,12 @@
 
 mod kit;
 
+use kit::cluster::Cluster;
 use kit::{Disks, counting, delete, options, put, runtime, until, value};
 use quorate_raft::{Node, Options, ProposeError, StartError};
+use quorate_store::command::Command;
 use quorate_store::testing::{ALL_CASES, MemDisk, Replay, Rng, Survives};
+use quorate_types::proto::etcdserverpb::DeleteRangeRequest;
 use quorate_wal::disk::Tear;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -374,6 +377,7 @@ fn crash_never_skips_an_entry() {
             store: MemDisk::with_image(replay.power_loss(survives, &mut rng)),
             log_options: Some(log_options.clone()),
             quiet_store: true,
+            ..Disks::default()
         };
         let what = format!("power cut at call {calls}, {survives:?}, {tear:?}");
         let node = after.try_start(purging()).unwrap();
@@ -422,4 +426,29 @@ fn check(node: &Node, acknowledged: usize, what: &str) {
     let (key, value) = scripted(found);
     let next = runtime_of_script().block_on(node.propose(&put(key, value, 0))).unwrap();
     assert_eq!(next.revision.0 as usize, found + 2, "{what}: it goes on from there");
+}
+
+/// Consensus has one worker thread, which the deletion of a large range must not occupy.
+#[test]
+fn heartbeats_go_on_during_a_long_apply() {
+    let cluster = Cluster::start(LONG);
+    let leader = cluster.wait_leader();
+    let (node, gate) = (&cluster.nodes[&leader], &cluster.disks[&leader].apply);
+    cluster.runtime.block_on(node.propose(&put("k", "v", 0))).unwrap();
+    gate.set_closed(true);
+    let delete_range = Command::DeleteRange(DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "z".into(),
+        ..Default::default()
+    });
+    let response = node.proposer().propose(&delete_range).unwrap();
+    until("apply is blocked", || gate.has_blocked());
+    let before = cluster.requests_sent(leader);
+    until("the leader sends heartbeats", || {
+        cluster.requests_sent(leader) > before + 20
+    });
+    gate.set_closed(false);
+    cluster.runtime.block_on(response).unwrap().unwrap();
+    assert_eq!(value(node, "k"), None);
+    cluster.stop();
 }

@@ -567,3 +567,27 @@ impl Drop for Backend {
         self.stop(Stop::Abandon);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_grow_with_the_file() {
+        let options = Options {
+            commit_bytes: 2 << 20,
+            ..Options::default()
+        };
+        let fills = |in_use_gib: u64, queued_mib: usize| {
+            options.fills_commit(&Control {
+                in_use: in_use_gib << 30,
+                queued_share: queued_mib << 20,
+                queued_bytes: queued_mib << 20,
+                ..Control::default()
+            })
+        };
+        assert!(!fills(0, 1) && fills(0, 2) && fills(7, 2));
+        assert!(!fills(32, 15) && fills(32, 16));
+        assert!(fills(4096, 128), "half of what may be pending");
+    }
+}

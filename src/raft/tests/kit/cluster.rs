@@ -22,6 +22,8 @@ type Call = (Request, oneshot::Sender<Result<Response, PeerError>>);
 struct MemoryNetwork {
     services: Mutex<BTreeMap<u64, Service>>,
     cut_off: Mutex<BTreeSet<u64>>,
+    /// The number of requests of each member.
+    sent: Mutex<BTreeMap<u64, usize>>,
 }
 
 impl MemoryNetwork {
@@ -87,6 +89,7 @@ impl Endpoint {
 
 impl Network for Endpoint {
     fn call(&self, to: u64, lane: Lane, request: Request) -> Reply {
+        *self.wires.sent.lock().unwrap().entry(self.from).or_default() += 1;
         let (tx, rx) = oneshot::channel();
         let mut lanes = self.lanes.lock().unwrap();
         let calls = lanes.entry((to, lane)).or_insert_with(|| self.lane(to));
@@ -107,6 +110,7 @@ impl Network for Endpoint {
 
 pub struct Cluster {
     pub nodes: BTreeMap<u64, Arc<Node>>,
+    pub disks: BTreeMap<u64, Disks>,
     pub runtime: tokio::runtime::Runtime,
     wires: Arc<MemoryNetwork>,
 }
@@ -115,6 +119,7 @@ impl Cluster {
     pub fn start(checkpoint_period: Duration) -> Self {
         let (runtime, wires) = (runtime(), Arc::new(MemoryNetwork::default()));
         let all = BTreeSet::from([1, 2, 3]);
+        let disks: BTreeMap<_, _> = all.iter().map(|member| (*member, Disks::default())).collect();
         let start = |member: u64| {
             let ends = Endpoint {
                 wires: wires.clone(),
@@ -138,12 +143,17 @@ impl Cluster {
                 network: Arc::new(ends),
                 ..options()
             };
-            let node = Disks::default().try_start(options).unwrap();
+            let node = disks[&member].try_start(options).unwrap();
             wires.services.lock().unwrap().insert(member, node.service());
             (member, node)
         };
         let nodes = all.iter().map(|member| start(*member)).collect();
-        Self { nodes, runtime, wires }
+        Self {
+            nodes,
+            disks,
+            runtime,
+            wires,
+        }
     }
 
     /// Waits until all connected members follow the same leader and that leader keeps the deadlines of leases.
@@ -167,6 +177,10 @@ impl Cluster {
     pub fn followers(&self) -> Vec<u64> {
         let leader = self.wait_leader();
         self.nodes.keys().copied().filter(|member| *member != leader).collect()
+    }
+
+    pub fn requests_sent(&self, member: u64) -> usize {
+        self.wires.sent.lock().unwrap().get(&member).copied().unwrap_or(0)
     }
 
     /// Drops all messages to and from a member.

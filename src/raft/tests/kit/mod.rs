@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 pub mod cluster;
+pub mod gate;
 
 use bytes::Bytes;
 use quorate_raft::{Node, Options, StartError};
@@ -60,6 +61,7 @@ pub struct Disks {
     pub log_options: Option<quorate_wal::Options>,
     /// The store commits only when the test flushes it.
     pub quiet_store: bool,
+    pub apply: gate::Gate,
 }
 
 impl Disks {
@@ -82,7 +84,7 @@ impl Disks {
             stored.backend.commit_bytes = 128 << 20;
         }
         let place = Box::new(MemLocation::with(self.store.clone()));
-        let (store, applier) = Store::open_in(place, stored, Box::new(())).unwrap();
+        let (store, applier) = Store::open_in(place, stored, Box::new(self.apply.clone())).unwrap();
         let durable = store.durable().last;
         let wal_options = quorate_wal::Options {
             applied: (durable.index > 0).then_some(LogPos {
