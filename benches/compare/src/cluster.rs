@@ -294,6 +294,7 @@ impl Cluster {
             ..Default::default()
         };
         let began = self.change_members(leader, Rpc::MemberAdd, &request).await?;
+        self.wait_until_all_list(self.nodes.len() + 1).await?;
         self.started += 1;
         let mut members: Vec<_> = self.nodes.iter().map(Node::initial_cluster_entry).collect();
         members.push(layout.initial_cluster_entry(&self.settings));
@@ -304,6 +305,26 @@ impl Cluster {
         self.nodes
             .push(Node::spawn(&self.program, &self.settings, layout, initial_cluster)?);
         Ok((self.nodes.len() - 1, began))
+    }
+
+    /// Waits until each member lists `count` members. A new etcd exits if the member that it asks does not list it yet.
+    async fn wait_until_all_list(&self, count: usize) -> anyhow::Result<()> {
+        let (began, request) = (Instant::now(), MemberListRequest { linearizable: false });
+        for node in &self.nodes {
+            let mut caller = Caller::connect(&node.endpoint()).await?;
+            loop {
+                let listed: MemberListResponse = caller.unary(Rpc::MemberList, &request).await?;
+                if listed.members.len() == count {
+                    break;
+                }
+                ensure!(
+                    began.elapsed() < CATCH_UP_TIMEOUT,
+                    "a member does not list the new one after {CATCH_UP_TIMEOUT:?}"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the member `at` from the cluster, and deletes its data. The indexes of later members fall by one.

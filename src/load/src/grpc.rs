@@ -38,6 +38,7 @@ pub enum Rpc {
     LeaseKeepAlive,
     Status,
     MemberAdd,
+    MemberList,
     Compact,
     Defragment,
     MoveLeader,
@@ -49,7 +50,7 @@ pub enum Rpc {
     Snapshot,
 }
 
-const PATHS: [(Rpc, &str); 19] = [
+const PATHS: [(Rpc, &str); 20] = [
     (Rpc::Range, "/etcdserverpb.KV/Range"),
     (Rpc::RangeStream, "/etcdserverpb.KV/RangeStream"),
     (Rpc::Put, "/etcdserverpb.KV/Put"),
@@ -60,6 +61,7 @@ const PATHS: [(Rpc, &str); 19] = [
     (Rpc::LeaseKeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive"),
     (Rpc::Status, "/etcdserverpb.Maintenance/Status"),
     (Rpc::MemberAdd, "/etcdserverpb.Cluster/MemberAdd"),
+    (Rpc::MemberList, "/etcdserverpb.Cluster/MemberList"),
     (Rpc::Compact, "/etcdserverpb.KV/Compact"),
     (Rpc::Defragment, "/etcdserverpb.Maintenance/Defragment"),
     (Rpc::MoveLeader, "/etcdserverpb.Maintenance/MoveLeader"),

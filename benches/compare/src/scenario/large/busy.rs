@@ -74,17 +74,29 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     load.spawn(paced::run(updaters, Limit::Ops(u64::MAX), Some(rate as f64)));
 
     let began = Instant::now();
-    let mut ends = vec![Duration::ZERO];
+    let (mut ends, mut updates_before) = (vec![Duration::ZERO], 0);
+    // Reports progress, because the phases of a large store take many minutes.
+    let mut end_phase = || {
+        let (phase, now) = (ends.len() - 1, began.elapsed());
+        let [updates, failed] = [&tally.updates, &tally.failed].map(|count| count.load(Ordering::Relaxed));
+        let (name, seconds) = (PHASES[phase][0], (now - ends[phase]).as_secs_f64());
+        eprintln!(
+            "  {name}: {seconds:.0}; {} updates, {failed} failed so far",
+            updates - updates_before
+        );
+        updates_before = updates;
+        ends.push(now);
+    };
     // Watchers must not be behind the compacted revision, or they would be cancelled.
     let undisturbed = bench.options.sizes.warm_up * 10;
     tokio::time::sleep(undisturbed).await;
     let revision = bench.revision().await?;
     tokio::time::sleep(undisturbed).await;
-    ends.push(began.elapsed());
+    end_phase();
     compact(&endpoints[0], revision).await.context("compact")?;
-    ends.push(began.elapsed());
+    end_phase();
     download_snapshot(&endpoints[1]).await.context("snapshot")?;
-    ends.push(began.elapsed());
+    end_phase();
     let leader = bench.cluster.leadership().await?.leader;
     bench.cluster.remove_member(leaves).await?;
     let (new, _) = bench.cluster.add_member().await?;
@@ -92,7 +104,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     // Under this load the leader is always some revisions ahead, so the member counts as caught up when it serves a
     // linearizable read.
     bench.cluster.node_mut(new).wait_until_serving(None).await?;
-    ends.push(began.elapsed());
+    end_phase();
 
     tally.stop.store(true, Ordering::Relaxed);
     let samples = load.join_next().await.context("no load")???;
@@ -147,6 +159,7 @@ async fn download_snapshot(endpoint: &Endpoint) -> anyhow::Result<()> {
 #[derive(Default)]
 struct Tally {
     stop: AtomicBool,
+    updates: AtomicU64,
     failed: AtomicU64,
 }
 
@@ -165,7 +178,10 @@ impl Worker for Updater {
         let number = self.owned.pick();
         let value = self.values.cut(&mut self.owned.random, VALUE_BYTES);
         match change(&mut self.caller, key(number), self.owned.revision(number), Some(value)).await {
-            Ok(revision) => self.owned.set_revision(number, revision),
+            Ok(revision) => {
+                self.tally.updates.fetch_add(1, Ordering::Relaxed);
+                self.owned.set_revision(number, revision);
+            }
             Err(error) => {
                 if self.tally.failed.fetch_add(1, Ordering::Relaxed) == 0 {
                     eprintln!("  the first failed update: {error:#}");
