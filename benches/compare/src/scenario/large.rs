@@ -6,11 +6,12 @@ pub mod store;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use quorate_load::closed_loop::{Limit, Step, Worker, drive};
 use quorate_load::data::{self, Random, Values};
-use quorate_load::grpc::{Caller, Rpc, frame};
+use quorate_load::grpc::{CallError, Caller, Rpc, frame};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
@@ -21,6 +22,11 @@ const LOADERS: usize = 8;
 /// Keys are loaded in transactions, because single puts would take most of the time of these scenarios.
 const TXN_PUTS: u64 = 64;
 const TXN_BYTES_MAX: u64 = 1 << 20;
+
+/// The gRPC status after which a transaction is retried.
+const UNAVAILABLE: &str = "14";
+const RETRIES: usize = 20;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Loads the keys in scattered order. Returns the size of each value.
 async fn load(bench: &Bench<'_>) -> anyhow::Result<usize> {
@@ -80,6 +86,17 @@ impl Worker for Loader {
             return Ok(Step::Exhausted);
         }
         let txn = frame(&self.txn(first..self.keys.min(first + self.puts)));
+        // A server may time out while its disk writes gigabytes back. The puts can be repeated.
+        for _ in 0..RETRIES {
+            match self.caller.unary_raw(Rpc::Txn, txn.clone()).await {
+                Ok(_) => return Ok(Step::Done),
+                Err(CallError::Status { code, message, .. }) if code == UNAVAILABLE => {
+                    eprintln!("  retrying a transaction of the loading: {message}");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
         self.caller.unary_raw(Rpc::Txn, txn).await?;
         Ok(Step::Done)
     }

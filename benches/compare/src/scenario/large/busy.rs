@@ -31,6 +31,7 @@ const VALUE_BYTES: usize = 512;
 const RESOURCES: u64 = 10;
 /// A kubelet renews its lease this often.
 const RENEWAL_SECS: u64 = 10;
+const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 
 /// For each phase, the names of its duration, its rate and its p99.
 const PHASES: [[&str; 3]; 4] = [
@@ -186,6 +187,8 @@ impl Worker for Updater {
                 if self.tally.failed.fetch_add(1, Ordering::Relaxed) == 0 {
                     eprintln!("  the first failed update: {error:#}");
                 }
+                // Calls on a broken connection fail without waiting, so this task would keep the thread forever.
+                tokio::time::sleep(FAILURE_PAUSE).await;
                 // The update may have been applied all the same.
                 let request = RangeRequest {
                     key: key(number),
