@@ -23,13 +23,14 @@ const LOADERS: usize = 8;
 const TXN_PUTS: u64 = 64;
 const TXN_BYTES_MAX: u64 = 1 << 20;
 
-/// The gRPC status after which a transaction is retried.
+/// A transaction is retried after this gRPC status, or after this message, for which etcd has no status of its own.
 const UNAVAILABLE: &str = "14";
-const RETRIES: usize = 20;
+const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
+const RETRIES: usize = 600;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Loads the keys in scattered order. Returns the size of each value.
-async fn load(bench: &Bench<'_>) -> anyhow::Result<usize> {
+async fn load(bench: &mut Bench<'_>) -> anyhow::Result<usize> {
     let (keys, bytes) = (bench.options.sizes.large_keys, bench.options.sizes.large_bytes);
     let pair_bytes = bytes / keys;
     ensure!(
@@ -50,6 +51,10 @@ async fn load(bench: &Bench<'_>) -> anyhow::Result<usize> {
     drive(loaders.collect(), Limit::Ops(u64::MAX))
         .await
         .context("load keys")?;
+    // A member may be minutes behind with its apply.
+    for at in 0..bench.cluster.nodes().len() {
+        bench.cluster.node_mut(at).wait_until_serving(None).await?;
+    }
     Ok(value_bytes)
 }
 
@@ -86,12 +91,14 @@ impl Worker for Loader {
             return Ok(Step::Exhausted);
         }
         let txn = frame(&self.txn(first..self.keys.min(first + self.puts)));
-        // A server may time out while its disk writes gigabytes back. The puts can be repeated.
-        for _ in 0..RETRIES {
+        // A member whose apply falls behind times out or refuses. The puts can be repeated.
+        for retry in 0..RETRIES {
             match self.caller.unary_raw(Rpc::Txn, txn.clone()).await {
                 Ok(_) => return Ok(Step::Done),
-                Err(CallError::Status { code, message, .. }) if code == UNAVAILABLE => {
-                    eprintln!("  retrying a transaction of the loading: {message}");
+                Err(CallError::Status { code, message, .. }) if code == UNAVAILABLE || message == TOO_MANY_REQUESTS => {
+                    if retry == 0 {
+                        eprintln!("  retrying a transaction of the loading: {message}");
+                    }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),
