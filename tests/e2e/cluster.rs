@@ -3,6 +3,7 @@
 //! - [`requests`]: every member serves every request, and all members have the same data;
 //! - [`transport`]: requests that are hard to deliver to a peer: its port is blocked, or they are very long;
 //! - [`leaders`]: changes and loss of the leader, and their effect on pending requests;
+//! - [`deposed_leader`]: reads and keepalives at a leader that is cut off;
 //! - [`stop_wait`]: members that are asked to stop while the others need them;
 //! - [`faults`]: kills, pauses and network faults under a load whose history is checked;
 //! - [`stale_writes`]: writes whose client gave up while the member was paused or cut off;
@@ -15,6 +16,7 @@
 mod certificate;
 mod corruption_check;
 mod defrag;
+mod deposed_leader;
 mod faults;
 mod leaders;
 mod requests;

@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
-use quorum::{Quorum, ReadIndexResult};
+use quorum::{Quorum, ReadIndexResult, Tally};
 
 /// Timeout of one ReadIndex request to the leader; then it is retried. A follower gets its response after up to three
 /// round trips. A broken link or a change of the leader ends the request at once.
@@ -43,6 +43,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 pub enum BarrierError {
     #[error("the node is stopping")]
     Stopped,
+}
+
+/// When a request had arrived, as the number of rounds that had begun by then.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival(u64);
+
+/// A round in which a quorum confirmed that this member leads.
+#[derive(Clone, Copy, Default)]
+struct ConfirmedRound {
+    number: u64,
+    term: u64,
 }
 
 /// Receives the log position up to which entries must be applied before the read.
@@ -88,6 +99,8 @@ pub struct Barrier {
     wake: Notify,
     stopped: AtomicBool,
     sole_voter: Arc<SoleVoter>,
+    rounds_begun: AtomicU64,
+    last_confirmed: Mutex<ConfirmedRound>,
     /// A read that waits for longer than this counts as slow.
     slow_after: Duration,
     failed: AtomicU64,
@@ -113,7 +126,7 @@ impl RaftLinks {
             member,
             raft,
             network,
-            rotation: 0,
+            responsive: Vec::new(),
         };
         Self {
             quorum,
@@ -130,6 +143,8 @@ impl Barrier {
             wake: Notify::new(),
             stopped: AtomicBool::new(false),
             sole_voter,
+            rounds_begun: AtomicU64::new(0),
+            last_confirmed: Mutex::default(),
             slow_after,
             failed: AtomicU64::new(0),
             slow: AtomicU64::new(0),
@@ -160,11 +175,22 @@ impl Barrier {
     /// Like [`Barrier::index`], for another member, whose last vote is of the term `voted`. In a cluster of three that
     /// vote and this member's own are a quorum, so the leader mostly responds without a request to others.
     pub(crate) async fn index_for(&self, raft: &RaftHandle, member: u64, voted: u64) -> Result<u64, BarrierError> {
-        match quorum::committed(raft, voted, vec![member]).await {
-            Ok(Some(upto)) => Ok(upto),
-            Ok(None) => self.index().await,
+        match quorum::tally(raft, voted, vec![member]).await {
+            Ok(Tally::Committed(upto)) => Ok(upto),
+            Ok(Tally::NoQuorum { .. } | Tally::NotLeading) => self.index().await,
             Err(_) => Err(BarrierError::Stopped),
         }
+    }
+
+    /// The arrival of all requests that the caller has received so far.
+    pub fn arrival(&self) -> Arrival {
+        Arrival(self.rounds_begun.load(Ordering::SeqCst))
+    }
+
+    /// Whether a round that began after `arrival` has confirmed that this member leads `term`.
+    pub(crate) fn has_confirmed_since(&self, arrival: Arrival, term: u64) -> bool {
+        let confirmed = *self.last_confirmed.lock();
+        confirmed.number > arrival.0 && confirmed.term == term
     }
 
     fn join(&self, join: impl FnOnce(&mut PendingReads)) -> Result<(), BarrierError> {
@@ -254,9 +280,14 @@ impl Barrier {
                     continue;
                 }
             }
+            let number = self.rounds_begun.fetch_add(1, Ordering::SeqCst) + 1;
             match links.read_index(leadership).await {
                 ReadIndexResult::Position(upto) => {
                     failing_since = None;
+                    if leadership.leader == Some(links.quorum.member) {
+                        let term = leadership.term;
+                        *self.last_confirmed.lock() = ConfirmedRound { number, term };
+                    }
                     #[cfg(feature = "planted")]
                     if planted_bugs::is(Bug::BarrierJoinedLate) {
                         round.append(self.take());

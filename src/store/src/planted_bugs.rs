@@ -25,6 +25,9 @@ pub enum Bug {
     /// A leader counts the reply of a member that has voted for another candidate since as a confirmation of its
     /// leadership.
     OtherVoteCounted,
+    /// A leader whose first followers don't respond relies on openraft's ReadIndex, which counts acknowledgements of
+    /// appends from before the read.
+    OldAckCounted,
     /// A leader revokes expired leases without confirming that it still leads, and an expiry that an earlier leader
     /// proposed is executed. Either check alone protects renewed leases, so this bug removes both.
     StaleLeaseRevoke,

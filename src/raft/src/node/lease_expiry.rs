@@ -7,10 +7,11 @@
 //! lease that it could renew had not been revoked. Within one term, the lessor renews no lease
 //! whose revocation is in flight.
 //!
-//! A deposed leader can therefore do no harm. It still confirms its leadership before it proposes revocations, unless a
-//! quorum has responded to it just now, so that its log does not grow by entries that the next leader must overwrite.
+//! A deposed leader can therefore do no harm. It still confirms its leadership before it proposes revocations, so that
+//! its log does not grow by entries that the next leader must overwrite.
 
 use super::Shared;
+use super::leadership_check::Caller;
 use quorate_store::command::{Command, Reply};
 use quorate_types::Error;
 use quorate_types::proto::quorate::LeaseRevoke;
@@ -34,7 +35,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         scan.tick().await;
         while let Some(term) = shared.lessor.is_due() {
-            if shared.confirm_leadership(term).await.is_err() {
+            let caller = Caller::Local(shared.barrier.arrival());
+            if shared.confirm_leadership(term, caller).await.is_err() {
                 break;
             }
             // The leases were renewed meanwhile, or this member no longer leads.

@@ -10,9 +10,11 @@
 //! has a lease whose revocation clients have seen already, or lacks one whose grant they have seen. So each response of
 //! the lessor is checked against the store.
 
+use super::leadership_check::Caller;
 use super::{Node, Shared};
 use crate::lessor::{Renewal, TimeToLive};
 use crate::peer::{Lane, Request, Response};
+use crate::read_index::Arrival;
 use crate::runtime::watch;
 use crate::types::position;
 use openraft::async_runtime::WatchReceiver;
@@ -26,8 +28,8 @@ use tokio::time::timeout;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time limit for the leader's response. The leader may be paused, so after this time the then current leader is
-/// queried.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
+/// queried. With more than three voters, the response takes two round trips.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An undecided call tries again after the next apply, or after this time, because it may wait for something else than
 /// an apply.
@@ -49,13 +51,20 @@ impl Node {
     /// If the lease has expired, this waits until its revocation is applied, so that `None` is true when it is
     /// returned.
     pub async fn renew(&self, id: i64) -> Result<Option<i64>, LeaseError> {
-        let here = || self.shared.renew_here(id);
+        self.renew_arrived(id, self.barrier().arrival()).await
+    }
+
+    /// Like [`Node::renew`], for a request that has waited behind others. On the leader, all requests with one arrival
+    /// share one round trip to the followers.
+    pub async fn renew_arrived(&self, id: i64, arrival: Arrival) -> Result<Option<i64>, LeaseError> {
+        let here = || self.shared.renew_here(id, Caller::Local(arrival));
         self.query_lease(id, here, Request::LeaseRenew).await
     }
 
     /// Returns the remaining time of a lease. `None`: the lease does not exist. The caller sets the time limit.
     pub async fn time_to_live(&self, id: i64) -> Result<Option<TimeToLive>, LeaseError> {
-        let here = || self.shared.time_to_live_here(id);
+        let caller = Caller::Local(self.barrier().arrival());
+        let here = || self.shared.time_to_live_here(id, caller);
         self.query_lease(id, here, Request::LeaseTimeToLive).await
     }
 
@@ -80,8 +89,10 @@ impl Node {
             }
             let was_stored = shared.is_stored(id);
             let applied = *shared.applied.borrow();
+            let voted = shared.voted.term();
+            let query = request(LeaseRequest { id, applied, voted });
             let reply = tokio::select! {
-                response = timeout(LEADER_TIMEOUT, self.call_leader(request(LeaseRequest { id, applied }))) => response.ok().flatten(),
+                response = timeout(LEADER_TIMEOUT, self.call_leader(query)) => response.ok().flatten(),
                 // The new leader may be reachable.
                 changed = leadership.changed() => match changed {
                     Ok(()) => continue,
@@ -150,19 +161,20 @@ impl Shared {
     /// [`LEADER_TIMEOUT`].
     pub(crate) async fn serve_lease_request<'s, T, F>(
         &'s self,
+        member: u64,
         query: LeaseRequest,
-        here: impl FnOnce(&'s Self, i64) -> F,
+        here: impl FnOnce(&'s Self, i64, Caller) -> F,
     ) -> Result<Option<T>, LeaseError>
     where
         F: Future<Output = Result<Option<T>, LeaseError>>,
     {
-        let LeaseRequest { id, applied } = query;
+        let LeaseRequest { id, applied, voted } = query;
         let response = async {
             let mut own = self.applied.clone();
             own.wait_for(|own| *own >= applied)
                 .await
                 .map_err(|_| LeaseError::Stopped)?;
-            here(self, id).await
+            here(self, id, Caller::Peer { member, voted }).await
         };
         timeout(LEADER_TIMEOUT, response)
             .await
@@ -170,13 +182,13 @@ impl Shared {
     }
 
     /// [`Node::renew`], where this member leads.
-    pub(crate) async fn renew_here(&self, id: i64) -> Result<Option<i64>, LeaseError> {
+    pub(crate) async fn renew_here(&self, id: i64, caller: Caller) -> Result<Option<i64>, LeaseError> {
         let mut applied = self.applied.clone();
         loop {
             applied.borrow_and_update();
             match self.lessor.renew(id) {
                 Renewal::Renewed { ttl_secs, term } => {
-                    self.confirm_leadership(term).await?;
+                    self.confirm_leadership(term, caller).await?;
                     self.wait_committed_applied().await?;
                     return Ok(self.is_stored(id).then_some(ttl_secs));
                 }
@@ -198,7 +210,7 @@ impl Shared {
     }
 
     /// [`Node::time_to_live`], where this member leads.
-    pub(crate) async fn time_to_live_here(&self, id: i64) -> Result<Option<TimeToLive>, LeaseError> {
+    pub(crate) async fn time_to_live_here(&self, id: i64, caller: Caller) -> Result<Option<TimeToLive>, LeaseError> {
         let mut applied = self.applied.clone();
         loop {
             applied.borrow_and_update();
@@ -211,7 +223,7 @@ impl Shared {
                     }
                 }
                 (Some(left), true) => {
-                    self.confirm_leadership(term).await?;
+                    self.confirm_leadership(term, caller).await?;
                     self.wait_committed_applied().await?;
                     return Ok(self.is_stored(id).then_some(left));
                 }

@@ -249,7 +249,7 @@ impl Service {
             Request::LeaseRenew(query) => {
                 let renewed = self
                     .shared
-                    .serve_lease_request(query, |shared, id| shared.renew_here(id))
+                    .serve_lease_request(from.from, query, Shared::renew_here)
                     .await;
                 let full = |secs: i64| TimeToLive {
                     granted_secs: secs,
@@ -260,7 +260,7 @@ impl Service {
             Request::LeaseTimeToLive(query) => {
                 let left = self
                     .shared
-                    .serve_lease_request(query, |shared, id| shared.time_to_live_here(id))
+                    .serve_lease_request(from.from, query, Shared::time_to_live_here)
                     .await;
                 Response::Lease(lease_response(left))
             }

@@ -10,24 +10,31 @@
 //!   read at the leader:  leader ───── "and yours?" ──► a follower ── "of term 7" ──► leader
 //! ```
 //!
-//! In a cluster of five the leader queries two followers, and so on. If their responses don't suffice, openraft queries
-//! all voters.
+//! In a cluster of five the leader queries two followers, and so on. If they don't respond soon, it queries all voters.
+//!
+//! Only responses to these queries count. openraft's own ReadIndex also counts acknowledgements of appends, and may
+//! date one by a later request. It then takes an acknowledgement from before an election for one from after it.
 
 use crate::handle::{RaftHandle, read_state};
 use crate::peer::{Lane, Network, Request, Response};
 use crate::types::{TypeConfig, position};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::error::{Fatal, RaftError};
-use openraft::{ReadPolicy, ServerState};
+use openraft::error::Fatal;
 #[cfg(feature = "planted")]
 use quorate_store::planted_bugs::{self, Bug};
 use quorate_types::proto::quorate::peer::ReadIndex;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 /// If a follower has not responded after this time, it may be slow, and all voters are queried.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// Pause before a voter is queried again, if it was unreachable or has voted in another term.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) enum ReadIndexResult {
     Position(u64),
@@ -36,27 +43,43 @@ pub(super) enum ReadIndexResult {
     Stopped,
 }
 
-/// The position of the last committed entry, if this member leads `term` and is a quorum together with `others`. Their
-/// last votes must be of that term as well.
-pub async fn committed(raft: &RaftHandle, term: u64, others: Vec<u64>) -> Result<Option<u64>, Fatal<TypeConfig>> {
-    let found = read_state(raft, move |state| {
+/// What the votes of some members prove.
+pub(super) enum Tally {
+    /// This member still leads, and has committed the log up to this position.
+    Committed(u64),
+    /// The members are no quorum of these voters.
+    NoQuorum { voters: Vec<u64> },
+    /// This member does not lead the term, or does not know yet what is committed.
+    NotLeading,
+}
+
+/// Counts this member and `others` as votes for the leader of `term`. The last votes of `others` must be of that term.
+pub(super) async fn tally(raft: &RaftHandle, term: u64, others: Vec<u64>) -> Result<Tally, Fatal<TypeConfig>> {
+    let tally = read_state(raft, move |state| {
         let vote = state.vote_ref();
         let leader = vote.leader_id.voted_for;
         // The vote alone does not suffice. It is stored and still there after a restart, when the committed position
         // may be unknown.
         if state.server_state != ServerState::Leader || !vote.committed || vote.leader_id.term != term {
-            return None;
+            return Tally::NotLeading;
         }
         // Until a leader has committed an entry of its own term, it does not know which earlier entries are committed.
-        let last = state.local_committed().filter(|last| last.leader_id.term == term)?;
+        let Some(last) = state.local_committed().filter(|last| last.leader_id.term == term) else {
+            return Tally::NotLeading;
+        };
         let has_voted = |member: &&u64| **member == leader || others.contains(*member);
-        let voters = state.membership_state.effective().membership().get_joint_config();
-        let is_quorum = voters
+        let membership = state.membership_state.effective().membership();
+        let is_quorum = membership
+            .get_joint_config()
             .iter()
             .all(|voters| voters.iter().filter(has_voted).count() > voters.len() / 2);
-        is_quorum.then(|| position(last.index))
+        if is_quorum {
+            return Tally::Committed(position(last.index));
+        }
+        let voters = membership.voter_ids().collect();
+        Tally::NoQuorum { voters }
     });
-    found.await
+    tally.await
 }
 
 /// The handles with which the leader reaches the other voters.
@@ -64,65 +87,80 @@ pub(super) struct Quorum {
     pub member: u64,
     pub raft: RaftHandle,
     pub network: Arc<dyn Network>,
-    /// The follower that is queried first. It changes after each round in which the first followers did not suffice.
-    pub rotation: usize,
+    /// The followers that confirmed the last round. The next round queries them first.
+    pub responsive: Vec<u64>,
 }
 
 impl Quorum {
+    /// Queries voters until a quorum has confirmed that this member leads `term`. The caller sets the time limit.
     pub async fn read_index(&mut self, term: u64) -> ReadIndexResult {
-        let result = {
-            let mut some = pin!(self.confirm_with_majority(term));
-            match tokio::time::timeout(FOLLOWER_TIMEOUT, &mut some).await {
-                Ok(Some(result)) => return result,
-                Ok(None) => self.confirm_with_all().await,
-                Err(_) => tokio::select! {
-                    Some(result) = some => result,
-                    result = self.confirm_with_all() => result,
-                },
+        let mut queried = self.fewest_followers();
+        let query = |voter| wait_for_vote(&*self.network, voter, term);
+        let mut responses: FuturesUnordered<_> = queried.iter().copied().map(query).collect();
+        let mut confirmed = Vec::new();
+        let first_responses = async {
+            while let Some(voter) = responses.next().await {
+                confirmed.push(voter);
             }
         };
-        self.rotation = self.rotation.wrapping_add(1);
-        result
+        // After the timeout, the loop below queries the other voters.
+        let _ = timeout(FOLLOWER_TIMEOUT, first_responses).await;
+        loop {
+            let voters = match tally(&self.raft, term, confirmed.clone()).await {
+                Ok(Tally::Committed(upto)) => {
+                    self.responsive = confirmed;
+                    return ReadIndexResult::Position(upto);
+                }
+                Ok(Tally::NoQuorum { voters }) => voters,
+                Ok(Tally::NotLeading) => return ReadIndexResult::Unconfirmed,
+                Err(_) => return ReadIndexResult::Stopped,
+            };
+            #[cfg(feature = "planted")]
+            if planted_bugs::is(Bug::OldAckCounted) {
+                return self.read_index_of_openraft().await;
+            }
+            for voter in voters {
+                if voter != self.member && !queried.contains(&voter) {
+                    queried.push(voter);
+                    responses.push(query(voter));
+                }
+            }
+            match responses.next().await {
+                Some(voter) => confirmed.push(voter),
+                None => return ReadIndexResult::Unconfirmed,
+            }
+        }
     }
 
-    async fn confirm_with_all(&self) -> ReadIndexResult {
-        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+    /// Just enough followers to form a quorum with this member.
+    fn fewest_followers(&self) -> Vec<u64> {
+        let metrics = self.raft.server_metrics();
+        let mut voters: Vec<u64> = metrics.borrow_watched().membership_config.voter_ids().collect();
+        let needed = voters.len() / 2;
+        voters.retain(|voter| *voter != self.member);
+        voters.sort_by_key(|voter| !self.responsive.contains(voter));
+        voters.truncate(needed);
+        voters
+    }
+
+    #[cfg(feature = "planted")]
+    async fn read_index_of_openraft(&self) -> ReadIndexResult {
+        match self.raft.get_read_linearizer(openraft::ReadPolicy::ReadIndex).await {
             Ok(linearizer) => ReadIndexResult::Position(position(linearizer.read_log_id().index())),
-            Err(RaftError::Fatal(_)) => ReadIndexResult::Stopped,
-            Err(RaftError::APIError(_)) => ReadIndexResult::Unconfirmed,
+            Err(_) => ReadIndexResult::Unconfirmed,
         }
     }
+}
 
-    /// `None`: their responses don't suffice, and all voters have to be queried.
-    async fn confirm_with_majority(&self, term: u64) -> Option<ReadIndexResult> {
-        let mut others: Vec<u64> = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.voter_ids().collect()
-        };
-        let needed = others.len() / 2;
-        others.retain(|voter| *voter != self.member);
-        let first = self.rotation % others.len().max(1);
-        others.rotate_left(first);
-        others.truncate(needed);
-        let replies: Vec<_> = others
-            .iter()
-            .map(|to| {
-                let request = Request::ReadIndex(ReadIndex::default());
-                self.network.call(*to, Lane::Control, request)
-            })
-            .collect();
-        for reply in replies {
-            match reply.await {
-                Ok(Ok(Response::ReadIndex(response))) if response.voted == term => {}
-                #[cfg(feature = "planted")]
-                Ok(Ok(Response::ReadIndex(_))) if planted_bugs::is(Bug::OtherVoteCounted) => {}
-                _ => return None,
-            }
-        }
-        match committed(&self.raft, term, others).await {
-            Ok(upto) => upto.map(ReadIndexResult::Position),
-            Err(_) => Some(ReadIndexResult::Stopped),
+/// Returns `voter` when it has responded that its last vote is of `term`.
+async fn wait_for_vote(network: &dyn Network, voter: u64, term: u64) -> u64 {
+    loop {
+        let request = Request::ReadIndex(ReadIndex::default());
+        match network.call(voter, Lane::Control, request).await {
+            Ok(Ok(Response::ReadIndex(response))) if response.voted == term => return voter,
+            #[cfg(feature = "planted")]
+            Ok(Ok(Response::ReadIndex(_))) if planted_bugs::is(Bug::OtherVoteCounted) => return voter,
+            _ => sleep(RETRY_INTERVAL).await,
         }
     }
 }

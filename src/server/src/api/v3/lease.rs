@@ -5,10 +5,12 @@ use crate::access;
 use crate::member::{Member, refuse_if_stale};
 use crate::metrics::operation_counts::StreamApi;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Incoming, Method, Outgoing, Reply as RpcReply};
 use quorate_raft::LeaseError;
 use quorate_raft::lessor::TimeToLive;
+use quorate_raft::read_index::Arrival;
 use quorate_store::command::{Command, Principal, Reply};
 use quorate_store::lease_ttl::lease_ttl;
 use quorate_store::validate;
@@ -17,8 +19,15 @@ use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate as wire;
 use quorate_types::{Code, Error, LeaseId, Status};
 use rand::RngExt;
+use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
+
+/// Keepalives of one stream that share a confirmation of the leader, at most.
+const KEEPALIVES_READ_AHEAD: usize = 128;
+
+/// The length of a keepalive with the largest id.
+const KEEPALIVE_BYTES_MAX: usize = 11;
 
 pub async fn grant(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::LeaseGrantRequest, _) = decode_command(member, caller, Method::LeaseGrant, message)?;
@@ -145,8 +154,14 @@ async fn renew_all(
 ) -> Result<(), Status> {
     let counts = &member.counts;
     let broken = |error: &Status| error.code != Code::Canceled;
+    let mut waiting = VecDeque::new();
+    let mut arrival = member.node.barrier().arrival();
     loop {
-        let received = incoming.message().await;
+        let Some(received) = waiting.pop_front() else {
+            waiting = receive_available(&mut incoming).await;
+            arrival = member.node.barrier().arrival();
+            continue;
+        };
         let received = received.inspect_err(|error| {
             if broken(error) {
                 counts.receive_failed(StreamApi::LeaseKeepAlive);
@@ -166,7 +181,7 @@ async fn renew_all(
         }
         // As in etcd, the header is built before the renewal, so its revision may be older than the renewal.
         let header = Some(member.header_now());
-        let renewed = renewed(member, request.id).await?;
+        let renewed = renewed(member, request.id, arrival).await?;
         if renewed.is_some() {
             member.counts.leases_renewed.inc();
         }
@@ -184,8 +199,22 @@ async fn renew_all(
     }
 }
 
+/// Waits for a message, and adds those that have arrived behind it. Otherwise a stream with many leases would wait for
+/// a round trip to the followers at each one.
+async fn receive_available(incoming: &mut Incoming) -> VecDeque<Result<Option<Bytes>, Status>> {
+    let mut available = VecDeque::from([incoming.message().await]);
+    // A longer message ends the reading, because no memory budget covers the messages that wait here.
+    while available.len() < KEEPALIVES_READ_AHEAD
+        && matches!(available.back(), Some(Ok(Some(message))) if message.len() <= KEEPALIVE_BYTES_MAX)
+        && let Some(received) = incoming.message().now_or_never()
+    {
+        available.push_back(received);
+    }
+    available
+}
+
 /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
-pub async fn renewed(member: &Member, lease: i64) -> Result<Option<i64>, Status> {
+pub async fn renewed(member: &Member, lease: i64, arrival: Arrival) -> Result<Option<i64>, Status> {
     refuse_if_stale()?;
     if member.store.is_v3_standby() {
         // Another member may have applied the promotion already.
@@ -194,7 +223,7 @@ pub async fn renewed(member: &Member, lease: i64) -> Result<Option<i64>, Status>
             return Err(Error::Standby.into());
         }
     }
-    with_timeout(member, member.node.renew(lease)).await
+    with_timeout(member, member.node.renew_arrived(lease, arrival)).await
 }
 
 async fn with_timeout<T>(member: &Member, request: impl Future<Output = Result<T, LeaseError>>) -> Result<T, Status> {

@@ -238,7 +238,7 @@ pub async fn hold_lease(member: &Arc<Member>, caller: Caller<'_>, lease: i64) ->
     )
     .is_ok()
     {
-        let _ = lease::renewed(member, lease).await;
+        let _ = lease::renewed(member, lease, member.node.barrier().arrival()).await;
     }
     Ok(lease)
 }
