@@ -2,10 +2,12 @@
 //!
 //! - [`forced`]: `--force-new-cluster`; [`survivor`]: a member without a quorum;
 //! - [`lineage`]: two histories with the same ids; [`rollback`]: older copies of a disk;
+//! - [`all_copies`]: copies of all disks;
 //! - [`last_release`]: the same beside members of the last release;
 //! - [`drill`]: chains of all of these, from a seed;
 //! - [`site`]: the machines on which they run.
 
+mod all_copies;
 mod drill;
 mod forced;
 mod last_release;

@@ -11,6 +11,7 @@
 //! The modules form layers. Each imports only modules that are listed below it.
 //!
 //! * [`node`] — starts and stops all parts, runs the background tasks, and handles peers' requests;
+//! * [`divergence`] — detects that another member's log contradicts this member's;
 //! * [`offline`] — applies the log of a stopped member without raft;
 //! * [`read_index`] — ReadIndex: the log position that a linearizable read must wait for;
 //! * `handle` — the handle to openraft's core;
@@ -30,6 +31,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod batch;
+pub mod divergence;
 mod feature_levels;
 pub mod founding;
 mod handle;

@@ -5,6 +5,7 @@
 //! * [`start`] — opens the parts and recovers; [`stop`] — stops the node within a time limit;
 //! * [`stop_order`] — lets voters stop one after another;
 //! * [`peer_requests`] — handles peers' requests; [`append_entries`] — the leader's appends and heartbeats;
+//! * [`install_snapshot`] — hands a received snapshot to openraft;
 //! * [`election_timer`] — the election timeout;
 //! * [`leader_tracking`] — tracks the leader, and notices when consensus has ended;
 //! * [`leader_transfer`] — transfers leadership; [`disk_stall`] does so when the leader's disk hangs,
@@ -27,6 +28,7 @@ mod feature_level_raise;
 mod follower_progress;
 mod hash;
 pub mod inspect;
+mod install_snapshot;
 mod leader_tracking;
 mod leader_transfer;
 mod leadership_check;
@@ -44,6 +46,7 @@ mod stop_order;
 mod unreachable_leader;
 mod v2_ticks;
 
+use crate::divergence::Contradiction;
 use crate::feature_levels::Levels;
 use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, LeadershipWatch};
@@ -116,6 +119,9 @@ pub struct Options {
     pub on_fatal: Arc<dyn Fn(String) + Send + Sync>,
     /// Called once, after this member has been removed from the cluster. The process should exit.
     pub on_removed: Arc<dyn Fn() + Send + Sync>,
+    /// Called when the leader's log contradicts this member's. The process should exit, because this member can neither
+    /// follow the leader nor serve its own data.
+    pub on_diverged: Arc<dyn Fn(Contradiction) + Send + Sync>,
     pub network: Arc<dyn Network>,
     /// Shared with `network`, which notes the members that it reaches.
     pub seen: SeenIncarnations,
@@ -188,7 +194,10 @@ pub(crate) struct Shared {
     /// Read-locked while a peer's request is handled. [`Node::stop`] locks it for writing, to wait for the requests in
     /// progress and to refuse new ones.
     pub request_gate: RwLock<()>,
+    /// The number of snapshots that wait to be installed, or are being installed.
+    installing: AtomicU64,
     on_removed: Arc<dyn Fn() + Send + Sync>,
+    on_diverged: Arc<dyn Fn(Contradiction) + Send + Sync>,
 }
 
 /// The last message from a leader, and when it arrived.

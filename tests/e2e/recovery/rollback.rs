@@ -75,6 +75,8 @@ fn a_majority_that_serves_from_old_copies_and_its_witness_stay_apart() {
     site.keys = saved;
     site.start(&[0, 1]);
     site.launch(&[2]);
+    site.assert_ends_as_diverged(2);
+    site.launch(&[2]);
     site.wait_log(2, OTHER_LINEAGE);
     site.stop(&[0, 1]);
     site.start(&[0, 1]);

@@ -127,6 +127,15 @@ impl Site {
         );
     }
 
+    /// Waits until the member exits because the others serve another history, and checks its advice.
+    pub fn assert_ends_as_diverged(&mut self, member: usize) {
+        let node = &mut self.nodes[member];
+        assert_eq!(node.wait_exit(WAIT_TIMEOUT).code(), Some(1), "{}", node.tail());
+        let log = node.log();
+        assert!(log.contains("quoratectl member remove") && log.contains(FORCE), "{log}");
+        assert!(!log.contains("ready to serve"), "{log}");
+    }
+
     /// Wipes a stopped member, and adds it to the cluster of `via` with a new id.
     pub fn replace(&mut self, member: usize, via: usize) {
         let (ctl, node) = (self.nodes[via].etcdctl(), &mut self.nodes[member]);

@@ -3,20 +3,19 @@
 use super::leases::LeaseError;
 use super::resync::{Resync, ResyncTransfer};
 use super::{Node, Shared};
+use crate::divergence::{Contradiction, OwnLog};
 use crate::lessor::TimeToLive;
 use crate::peer::message::{self, Malformed};
 use crate::peer::{PROTOCOL, Reason, Request, Response};
 use crate::snapshot::received_snapshot;
-use crate::types::{Entry, TypeConfig, Vote, position};
+use crate::types::{Entry, LogId, TypeConfig, Vote, position};
 use openraft::EntryPayload;
-use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 #[cfg(feature = "planted")]
 use quorate_store::planted_bugs::{self, Bug};
 use quorate_store::{Incoming, Received};
 use quorate_types::proto::quorate::peer::{self as pb, forward_response::ForwardStatus, in_sync_response};
 use quorate_types::{ClusterId, MemberId};
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -291,53 +290,27 @@ impl Service {
         }
     }
 
-    /// Refuses what no correct member sends: entries that contradict committed ones, and an append in the name of
-    /// another leader.
+    /// Refuses an append in the name of another leader, and one that this member must not add to its log.
     fn check_append(&self, from: &pb::Hello, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
         check_candidate(from, &request.vote)?;
         self.check_levels(request)?;
-        let (Some(first), Some(committed)) = (request.entries.first(), self.shared.wal.committed()) else {
-            return Ok(());
-        };
+        if !request.entries.is_empty() && self.shared.is_installing() {
+            return Err(refusal(Reason::NotReady, "this member is installing a snapshot"));
+        }
         // The sender was deposed and does not know it yet. Its uncommitted entries may differ from those here, and
         // openraft's response tells it of the newer vote.
-        if request.vote < self.shared.raft.server_metrics().borrow_watched().vote {
+        if request.vote.leader_id.term < self.shared.voted.term() {
             return Ok(());
         }
-        let known = position(first.log_id.index)..committed.index.saturating_add(1);
-        if known.is_empty() {
+        let Err(contradiction) = self.shared.own_log().check_append(request) else {
             return Ok(());
+        };
+        let is_proof =
+            |commit: LogId| commit.leader_id.term == request.vote.leader_id.term && contradiction.is_proven_by(commit);
+        if request.leader_commit.is_some_and(is_proof) {
+            return Err(self.shared.report_divergence(contradiction));
         }
-        // These entries are committed here already and were sent again. Purged ones can't be compared, and openraft
-        // ignores them.
-        let (purged, _) = self.shared.wal.state();
-        let known = known.start.max(purged.map_or(0, |purged| purged.index) + 1)..known.end;
-        if known.is_empty() {
-            return Ok(());
-        }
-        let sent: HashMap<u64, u64> = request
-            .entries
-            .iter()
-            .map(|entry| (position(entry.log_id.index), entry.log_id.leader_id.term))
-            .collect();
-        let here = self
-            .shared
-            .wal
-            .read(known, COMPARED_BYTES)
-            .map_err(|error| refusal(Reason::NotReady, format!("the log can't be read: {error}")))?;
-        let other = here
-            .iter()
-            .find(|entry| sent.get(&entry.pos.index).is_some_and(|term| *term != entry.pos.term));
-        match other {
-            None => Ok(()),
-            Some(entry) => Err(refusal(
-                Reason::Malformed,
-                format!(
-                    "entry {} is committed here with term {}",
-                    entry.pos.index, entry.pos.term
-                ),
-            )),
-        }
+        Err(refusal(Reason::NotReady, contradiction.to_string()))
     }
 
     /// Checks the head of a snapshot that a peer wants to send.
@@ -389,8 +362,21 @@ fn lease_response(left: Result<Option<TimeToLive>, LeaseError>) -> pb::LeaseResp
     }
 }
 
-/// Maximum bytes of committed entries that are read to compare them with entries that were sent again.
-const COMPARED_BYTES: usize = 4 << 20;
+impl Shared {
+    fn own_log(&self) -> OwnLog<'_> {
+        OwnLog {
+            wal: &self.wal,
+            store: &self.store,
+        }
+    }
+
+    /// Ends all linearizable reads, because the leader's positions mean nothing in this member's log.
+    fn report_divergence(&self, contradiction: Contradiction) -> Refusal {
+        self.barrier.close();
+        (self.on_diverged)(contradiction);
+        refusal(Reason::Malformed, contradiction.to_string())
+    }
+}
 
 /// Checks that the sender is the leader or candidate that its vote names.
 fn check_candidate(from: &pb::Hello, vote: &Vote) -> Result<(), Refusal> {
@@ -405,7 +391,7 @@ fn check_candidate(from: &pb::Hello, vote: &Vote) -> Result<(), Refusal> {
 pub struct IncomingSnapshot {
     shared: Arc<Shared>,
     vote: Vote,
-    last: crate::types::LogId,
+    last: LogId,
     /// Set if this member has requested it.
     resync: Option<ResyncTransfer>,
 }
@@ -459,21 +445,16 @@ impl IncomingSnapshot {
         if snapshot.meta.last_log_id != Some(self.last) {
             return Err(refusal(Reason::Malformed, "the snapshot does not match its head"));
         }
-        // openraft panics on a snapshot that contradicts committed entries. No correct member sends one.
-        if let Some(committed) = self.shared.wal.committed() {
-            let (index, term) = (position(self.last.index), self.last.leader_id.term);
-            let newer = (term, index) > (committed.term, committed.index);
-            if newer && index <= committed.index {
-                let text = format!(
-                    "entry {} is committed here with term {}",
-                    committed.index, committed.term
-                );
-                return Err(refusal(Reason::Malformed, text));
+        // A snapshot has only committed entries, so a contradiction needs no further proof.
+        if let Err(contradiction) = self.shared.own_log().check_id(self.last) {
+            // A deposed leader does not speak for a quorum.
+            if self.term() < self.shared.voted.term() {
+                return Err(refusal(Reason::NotReady, contradiction.to_string()));
             }
+            return Err(self.shared.report_divergence(contradiction));
         }
-        let installed = self.shared.raft.install_full_snapshot(self.vote, snapshot).await;
-        match installed {
-            Ok(response) => Ok(message::put_vote(&response.vote)),
+        match self.shared.install_snapshot(self.vote, snapshot).await {
+            Ok(vote) => Ok(message::put_vote(&vote)),
             Err(_) => Err(refusal(Reason::NotReady, "consensus has ended here")),
         }
     }

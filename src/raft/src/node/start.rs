@@ -113,6 +113,7 @@ impl Options {
             lease_checkpoint_period: CHECKPOINT_PERIOD,
             on_fatal: Arc::new(|_| {}),
             on_removed: Arc::new(|| {}),
+            on_diverged: Arc::new(|_| {}),
             network: Arc::new(NoPeers),
             seen: SeenIncarnations::default(),
             clock: Arc::new(Monotonic::default()),
@@ -230,7 +231,9 @@ impl Node {
             left: watch::Sender::new(false),
             stopping: AtomicBool::new(false),
             request_gate: RwLock::default(),
+            installing: Default::default(),
             on_removed: options.on_removed,
+            on_diverged: options.on_diverged,
         });
         let leadership = shared.view.leadership.subscribe();
         let mut tasks = vec![

@@ -407,6 +407,7 @@ impl Machine {
             peers: Mutex::default(),
         });
         let fatal = ends.clone();
+        let trace = env.trace.clone();
         let options = Options {
             identity: NodeIdentity {
                 cluster: self.cluster,
@@ -423,6 +424,7 @@ impl Machine {
             purge_interval: Duration::from_millis(200),
             on_fatal: Arc::new(move |reason| fatal(ExitReason::Fatal(reason))),
             on_removed: Arc::new(move || ends(ExitReason::Removed)),
+            on_diverged: Arc::new(move |contradiction| trace.fail(contradiction)),
             network: network.clone(),
             seen,
             clock: self.clock.clone(),

@@ -2,6 +2,7 @@
 //! entry passes.
 //!
 //! * [`crate::lineage`] — whether the peer is of the same history;
+//! * [`quorate_raft::divergence`] — whether the two logs contradict each other;
 //! * [`rollback`] — whether this member's data are an older copy;
 //! * [`refusal`] — whether a peer's refusal stops this member.
 
@@ -12,6 +13,7 @@ use crate::bootstrap::{Identity, Prepared};
 use crate::lineage::OwnLineage;
 use parking_lot::Mutex;
 use quorate_raft::Node;
+use quorate_raft::divergence::OwnLog;
 use quorate_raft::offline::last_entry;
 use quorate_raft::peer::Reason;
 use quorate_store::Store;
@@ -35,6 +37,8 @@ pub enum Verdict {
     Removed(String),
     LostDisk(String),
     RolledBack(String),
+    /// A majority serves another history. The text includes the advice.
+    Diverged(String),
 }
 
 /// The last response of a peer.
@@ -55,6 +59,7 @@ pub struct Handshake {
     pub serves: AtomicBool,
     /// This member will force a new cluster unless a quorum responds.
     pub may_force: AtomicBool,
+    has_stepped_aside: AtomicBool,
     identity: Identity,
     previous_boot: u64,
     store: Store,
@@ -78,6 +83,7 @@ impl Handshake {
             lineage: OwnLineage::new(prepared.data_dir.root().to_owned(), &prepared.record, store.clone()),
             serves: AtomicBool::new(false),
             may_force: AtomicBool::new(false),
+            has_stepped_aside: AtomicBool::new(false),
             identity: prepared.identity,
             previous_boot: prepared.previous_boot,
             store,
@@ -106,6 +112,13 @@ impl Handshake {
         last_entry(&self.wal, &self.store)
     }
 
+    fn log(&self) -> OwnLog<'_> {
+        OwnLog {
+            wal: &self.wal,
+            store: &self.store,
+        }
+    }
+
     /// The state that this member sends to a peer.
     pub fn state_for(&self, peer: u64) -> Box<MemberState> {
         let LogPos { term, index } = self.last_entry();
@@ -117,6 +130,8 @@ impl Handshake {
             may_force: self.may_force.load(Ordering::Relaxed),
             last: Some(LogId { term, index }),
             witnessed: self.witnessed(peer),
+            committed: Some(self.log().committed_fingerprint()),
+            newest: Some(self.log().newest_fingerprint()),
         })
     }
 
@@ -139,7 +154,7 @@ impl Handshake {
             return Err(Refused { reason, text });
         }
         let Some(evidence) = theirs.witnessed.and_then(|witnessed| self.rollback_evidence(witnessed)) else {
-            return Ok(());
+            return self.check_log(peer, &theirs);
         };
         // A majority that was rolled back together may have taken new writes since. Then the witness steps aside.
         if theirs.serving || !self.serves.load(Ordering::Relaxed) {
@@ -147,7 +162,27 @@ impl Handshake {
         }
         Err(Refused {
             reason: Reason::RolledBack.into(),
-            text: format!("the data directory of member {own} was rolled back to an older copy"),
+            text: format!(
+                "the data directory of member {own} was rolled back to an older copy. If that leaves no quorum, start \
+                 the member with the newest data with --force-new-cluster"
+            ),
+        })
+    }
+
+    /// Either log may be the one that counts, so both members only refuse. The one without a leader steps aside later.
+    fn check_log(&self, peer: u64, theirs: &MemberState) -> Result<(), Refused> {
+        let Err(contradiction) = self.log().check_peer(theirs) else {
+            return Ok(());
+        };
+        Err(Refused {
+            reason: Reason::Diverged.into(),
+            text: format!(
+                "the logs of members {} and {} contradict each other, because older copies of data directories were \
+                 put back: {contradiction}. If that leaves no quorum, start the member whose data count with \
+                 --force-new-cluster",
+                self.identity.member,
+                MemberId(peer)
+            ),
         })
     }
 
@@ -205,12 +240,12 @@ impl Handshake {
         match refused.reason() {
             Reason::Removed if facts().prove_removal() => (self.on_verdict)(Verdict::Removed(text)),
             Reason::OtherIncarnation if facts().prove_lost_disk() => (self.on_verdict)(Verdict::LostDisk(text)),
-            Reason::RolledBack
+            Reason::RolledBack | Reason::Diverged
                 if state.is_some_and(|state| state.serving)
                     && !self.has_leader()
                     && lasts > self.election * ELECTIONS =>
             {
-                self.step_aside()
+                self.step_aside(&text)
             }
             _ => {}
         }
@@ -247,19 +282,28 @@ impl Handshake {
         }
     }
 
-    /// Takes a new lineage, because a majority serves from older copies. The evidence fades when those members restart,
+    /// Takes a new lineage and stops, because a majority serves from older copies. The evidence fades when those members restart,
     /// and their leader would then overwrite the writes that only this member has.
-    fn step_aside(&self) {
+    pub fn step_aside(&self, evidence: &str) {
+        if self.has_stepped_aside.swap(true, Ordering::Relaxed) {
+            return;
+        }
         error!(
-            "a majority of the members serves from older copies of their data; this member keeps the writes that they \
-             have lost, and no longer joins them"
+            evidence,
+            "a majority of the members serves from older copies of their data"
         );
         let members = self.store.members().into_iter().map(|member| member.id);
         if let Err(error) = self
             .lineage
             .fork(members.filter(|id| *id != self.identity.member.0), false)
         {
-            warn!(%error, "could not record the new lineage; retrying");
+            warn!(%error, "could not record the new lineage");
         }
+        let own = self.identity.member;
+        (self.on_verdict)(Verdict::Diverged(format!(
+            "this member has writes that the other members have lost, and can't join them. To continue without these \
+             writes, run `quoratectl member remove {own}`, empty this member's data directory and add it again. To \
+             keep them, stop the other members and start this one with --force-new-cluster"
+        )));
     }
 }

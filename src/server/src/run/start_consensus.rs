@@ -233,6 +233,10 @@ impl Starting {
             lease_checkpoint_period: quorate_raft::lessor::CHECKPOINT_PERIOD,
             on_fatal: self.reporter.on_fatal(),
             on_removed,
+            on_diverged: {
+                let handshake = handshake.clone();
+                Arc::new(move |contradiction| handshake.step_aside(&contradiction.to_string()))
+            },
             network: Arc::new(network),
             seen,
             clock: Arc::new(Monotonic::default()),
@@ -306,7 +310,7 @@ fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
         }
         // It waits until it is removed. The link logs the reason.
         Verdict::LostDisk(_) if is_auto => {}
-        Verdict::LostDisk(reason) => reporter.report(StopReason::Fatal(reason)),
+        Verdict::LostDisk(reason) | Verdict::Diverged(reason) => reporter.report(StopReason::Fatal(reason)),
         Verdict::RolledBack(evidence) => rolled_back.call_once(|| {
             error!(evidence, "this member's data directory is an older copy");
             // A later start may no longer find the evidence.

@@ -1,0 +1,194 @@
+//! Detects that another member's log contradicts this member's.
+//!
+//! Raft relies on two rules: entries with the same term and index are equal, and every later leader has the committed
+//! entries. Members that run on older copies of their data break both, because they have forgotten votes and entries.
+//! openraft would then keep what this member has applied, and continue with the leader's later entries.
+//!
+//! Members compare [`Fingerprint`]s when they connect, and a follower checks each append and snapshot. A contradiction
+//! is reported only with proof, so an entry that can't be compared is neither equal nor different.
+
+use crate::runtime::blocking;
+use crate::types::{Entry, LogId, TypeConfig, position};
+use crate::{batch, offline};
+use bytes::Bytes;
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+use quorate_store::Store;
+use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState};
+use quorate_wal::{LogPos, Wal};
+
+/// The first entry that is known to differ between two logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Contradiction {
+    #[error(
+        "one log has committed entry {} of term {}, and the other has entry {} of term {}",
+        committed.index, committed.term, other.index, other.term
+    )]
+    Terms { committed: LogPos, other: LogPos },
+    #[error("the logs have two different entries {} of term {}", .0.index, .0.term)]
+    Content(LogPos),
+}
+
+impl Contradiction {
+    /// Whether a quorum shares the log of a leader that has committed `commit` in its own term. Until then, the leader
+    /// may be one that is about to be deposed.
+    pub(crate) fn is_proven_by(self, commit: LogId) -> bool {
+        match self {
+            Self::Terms { other, .. } => other.index <= position(commit.index),
+            Self::Content(_) => true,
+        }
+    }
+}
+
+/// The log of this member, with the store that it has applied the log to.
+#[derive(Clone, Copy)]
+pub struct OwnLog<'a> {
+    pub wal: &'a Wal,
+    pub store: &'a Store,
+}
+
+impl OwnLog<'_> {
+    pub fn committed_fingerprint(self) -> Fingerprint {
+        self.fingerprint(self.committed())
+    }
+
+    pub fn newest_fingerprint(self) -> Fingerprint {
+        self.fingerprint(offline::last_entry(self.wal, self.store))
+    }
+
+    /// Compares the fingerprints that a peer has sent.
+    pub fn check_peer(self, theirs: &MemberState) -> Result<(), Contradiction> {
+        if let Some(id) = theirs.committed.and_then(|committed| committed.id) {
+            check_order(self.committed(), from_message(id))?;
+        }
+        for Fingerprint { id, checksum } in [theirs.committed, theirs.newest].into_iter().flatten() {
+            let (Some(pos), Some(checksum)) = (id.map(from_message), checksum) else {
+                continue;
+            };
+            if self.checksum(pos).is_some_and(|own| own != checksum) {
+                return Err(Contradiction::Content(pos));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares an entry of a leader's log with the last one that is committed here.
+    pub(crate) fn check_id(self, id: LogId) -> Result<(), Contradiction> {
+        check_order(self.committed(), to_pos(id))
+    }
+
+    /// Compares an append with this log. Reads entries only if the leader sends some that this member has already.
+    pub(crate) fn check_append(self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Contradiction> {
+        let committed = self.committed();
+        let ids = request.entries.iter().map(|entry| entry.log_id);
+        for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
+            check_order(committed, to_pos(id))?;
+        }
+        // Not `committed`: after a snapshot, the log may still have uncommitted entries that the store has passed.
+        let committed_in_log = self.wal.committed().map_or(0, |pos| pos.index);
+        let last = self.wal.state().1.map_or(0, |pos| pos.index);
+        let is_repeated = |entry: &&Entry| position(entry.log_id.index) <= last;
+        for sent in request.entries.iter().take_while(is_repeated) {
+            let other = to_pos(sent.log_id);
+            let Some(own) = self.entry(other.index) else { continue };
+            if own.pos != other && other.index <= committed_in_log {
+                let committed = own.pos;
+                return Err(Contradiction::Terms { committed, other });
+            }
+            if own.pos == other
+                && matches!(&sent.payload, EntryPayload::Normal(batch) if batch.payload() != own.payload)
+            {
+                return Err(Contradiction::Content(other));
+            }
+        }
+        Ok(())
+    }
+
+    /// The log's record of the committed entry is not synced, so the store may be ahead of it.
+    fn committed(self) -> LogPos {
+        let applied = self.store.durable().last;
+        let recorded = self.wal.committed().filter(|pos| pos.index >= applied.index);
+        recorded.unwrap_or(LogPos {
+            term: applied.term,
+            index: applied.index,
+        })
+    }
+
+    fn fingerprint(self, pos: LogPos) -> Fingerprint {
+        let LogPos { term, index } = pos;
+        Fingerprint {
+            id: Some(pb::LogId { term, index }),
+            checksum: self.checksum(pos),
+        }
+    }
+
+    fn checksum(self, pos: LogPos) -> Option<u32> {
+        let entry = self.entry(pos.index).filter(|entry| entry.pos == pos)?;
+        checksum(entry.payload)
+    }
+
+    /// `None`: the log does not have the entry, or can't read it.
+    fn entry(self, index: u64) -> Option<quorate_wal::Entry> {
+        let (purged, last) = self.wal.state();
+        if index <= purged.map_or(0, |pos| pos.index) || index > last?.index {
+            return None;
+        }
+        let read = || self.wal.read(index..index + 1, 1);
+        let found = if self.wal.is_cached(index) {
+            read()
+        } else {
+            blocking(read)
+        };
+        found.ok()?.into_iter().find(|entry| entry.pos.index == index)
+    }
+}
+
+/// Bytes of an entry that its checksum covers. They include the origin of a batch, which no other batch has.
+const CHECKED_BYTES: usize = 4096;
+
+/// `None` for a membership, because each founder encodes the first one itself.
+fn checksum(payload: Bytes) -> Option<u32> {
+    let head = payload.slice(..payload.len().min(CHECKED_BYTES));
+    match batch::decode(payload).ok()? {
+        EntryPayload::Membership(_) => None,
+        EntryPayload::Blank | EntryPayload::Normal(_) => Some(crc32c::crc32c(&head)),
+    }
+}
+
+/// Terms never fall along a log. So no log has both entries if the one of the later term does not come later.
+fn check_order(committed: LogPos, other: LogPos) -> Result<(), Contradiction> {
+    let is_too_early = other.term > committed.term && other.index <= committed.index;
+    let is_too_late = other.term < committed.term && other.index >= committed.index;
+    if is_too_early || is_too_late {
+        return Err(Contradiction::Terms { committed, other });
+    }
+    Ok(())
+}
+
+fn to_pos(id: LogId) -> LogPos {
+    LogPos {
+        term: id.leader_id.term,
+        index: position(id.index),
+    }
+}
+
+fn from_message(pb::LogId { term, index }: pb::LogId) -> LogPos {
+    LogPos { term, index }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_contradict_each_other_if_a_term_would_fall_between_them() {
+        let committed = LogPos { term: 3, index: 10 };
+        let fits = |term, index| check_order(committed, LogPos { term, index }).is_ok();
+        for (term, index) in [(0, 0), (2, 9), (3, 9), (3, 10), (3, 11), (4, 11)] {
+            assert!(fits(term, index), "entry {index} of term {term}");
+        }
+        for (term, index) in [(4, 9), (4, 10), (2, 10), (2, 11)] {
+            assert!(!fits(term, index), "entry {index} of term {term}");
+        }
+    }
+}
