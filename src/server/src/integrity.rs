@@ -17,7 +17,6 @@ pub mod quarantine;
 use self::majority::{Verdict, compare_hashes};
 use crate::member::Member;
 use futures_util::future::join_all;
-use quorate_raft::peer::PeerError;
 use quorate_store::HashKv;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::quorate::peer::{HashResponse, hash_response::State};
@@ -33,6 +32,16 @@ struct OwnHashes {
     kv: HashKv,
     v2_index: u64,
     v2_sum: Option<u32>,
+    /// No later entry has contributed to the hashes.
+    last_entry: u64,
+}
+
+/// What another member holds at the revision of [`OwnHashes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Digest {
+    Hash(u32),
+    /// It has applied the same entries, and yet lacks the revision or has compacted at another one.
+    OtherRevisions,
 }
 
 impl OwnHashes {
@@ -44,18 +53,41 @@ impl OwnHashes {
         let (v2_index, v2_sum) = member
             .store
             .v2(|keys| (keys.index(), keys.history().checksum_at(keys.index())));
-        Ok(Self { kv, v2_index, v2_sum })
+        let last_entry = member.handshake.last_entry().index;
+        Ok(Self {
+            kv,
+            v2_index,
+            v2_sum,
+            last_entry,
+        })
     }
 
-    /// Requests another member's hash at the same revision. Waits while that one has not got as far. The caller sets
-    /// the time limit.
-    async fn of(&self, member: &Member, other: u64) -> Result<HashResponse, PeerError> {
+    /// Requests another member's digest and the checksum of its v2 keys. Waits while that member has not got as far.
+    /// `None`: the two can't be compared now. The caller sets the time limit.
+    async fn of(&self, member: &Member, other: u64) -> Option<(Digest, Option<u32>)> {
         loop {
-            let response = member.node.hash_of(other, self.kv.at.0, self.v2_index).await?;
-            if response.state() != State::Future {
-                return Ok(response);
+            let response = member.node.hash_of(other, self.kv.at.0, self.v2_index).await.ok()?;
+            if is_comparable(&self.kv, &response) {
+                return Some((Digest::Hash(response.hash), response.v2_sum));
             }
-            sleep(RETRY_INTERVAL).await;
+            let compacted_there = match response.state() {
+                State::Failed => return None,
+                State::Compacted => self.kv.at.0 + 1,
+                State::Hashed if response.compacted > self.kv.compacted => response.compacted,
+                State::Hashed | State::Future if response.applied >= self.last_entry => {
+                    return Some((Digest::OtherRevisions, None));
+                }
+                // It reads all data for each request, and an earlier release never says that it has caught up.
+                State::Hashed => return None,
+                State::Future => {
+                    sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
+            };
+            // After the barrier, this member has applied every compaction that the other one had applied.
+            member.node.barrier().pass().await.ok()?;
+            let lacks_compaction = member.store.compacted() < compacted_there;
+            return lacks_compaction.then_some((Digest::OtherRevisions, None));
         }
     }
 }
@@ -64,7 +96,7 @@ impl OwnHashes {
 struct Comparison {
     own: OwnHashes,
     verdict: Verdict,
-    /// How many others have responded.
+    /// How many others could be compared.
     peers_checked: usize,
 }
 
@@ -74,17 +106,15 @@ async fn compare(member: &Arc<Member>) -> anyhow::Result<Comparison> {
     let others = others(member);
     let requests = others.iter().map(|id| async {
         let response = timeout(member.limits.request_timeout, own.of(member, *id)).await;
-        let response = response.ok().and_then(Result::ok);
-        Some((*id, response.filter(|response| is_comparable(&own.kv, response))?))
+        let (digest, v2_sum) = response.ok()??;
+        Some((*id, digest, v2_sum))
     });
     let responses: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
     let (all, own_id) = (others.len() + 1, member.id.0);
-    let hashes = responses.iter().map(|(id, response)| (*id, response.hash));
-    let mut verdict = compare_hashes(all, hashes.chain([(own_id, own.kv.hash)]));
+    let digests = responses.iter().map(|(id, digest, _)| (*id, *digest));
+    let mut verdict = compare_hashes(all, digests.chain([(own_id, Digest::Hash(own.kv.hash))]));
     if verdict == Verdict::Same {
-        let sums = responses
-            .iter()
-            .filter_map(|(id, response)| Some((*id, response.v2_sum?)));
+        let sums = responses.iter().filter_map(|(id, _, v2_sum)| Some((*id, (*v2_sum)?)));
         verdict = compare_hashes(all, sums.chain(own.v2_sum.map(|sum| (own_id, sum))));
     }
     Ok(Comparison {
@@ -102,6 +132,11 @@ fn others(member: &Member) -> Vec<u64> {
 /// Whether the hashes may be compared: both members must have left out the same compacted revisions.
 fn is_comparable(own: &HashKv, response: &HashResponse) -> bool {
     response.state() == State::Hashed && response.compacted == own.compacted
+}
+
+/// Whether a member lacks a revision although it has applied `last_entry`, by which this member had that revision.
+fn lacks_revision(response: &HashResponse, last_entry: u64) -> bool {
+    response.state() == State::Future && response.applied >= last_entry
 }
 
 impl Member {

@@ -7,8 +7,10 @@ use quorate_kit::background::wait_for;
 use quorate_kit::{Cluster, wait};
 use quorate_store::testing::corrupt_value;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_types::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, HashKvRequest,
+    Compare, RequestOp, TxnRequest, TxnResponse, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, HashKvRequest,
     HashKvResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use tonic::{Code, Status};
@@ -171,6 +173,42 @@ fn a_compaction_finds_a_member_that_differs() {
     with_a_wrong_value(&mut cluster, member);
     let compact = CompactionRequest {
         revision: read(&cluster, leader).unwrap().header.unwrap().revision,
+        physical: true,
+    };
+    let _: CompactionResponse = query(&cluster[leader].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
+    is_found_and_repaired(&mut cluster, member);
+}
+
+/// The member with the wrong value takes the other branch of a transaction. So it has a revision that the others lack,
+/// and they have no hash for it.
+#[test]
+fn a_member_whose_revision_is_ahead_is_quarantined_too() {
+    let _permit = concurrency::shared();
+    let mut cluster = members(3).flag("--compact-hash-check-time=500ms").start();
+    let leader = cluster.wait_leader();
+    let member = others(&cluster, leader)[0];
+    with_a_wrong_value(&mut cluster, member);
+    let put = PutRequest {
+        key: "only-there".into(),
+        ..Default::default()
+    };
+    let txn = TxnRequest {
+        compare: vec![Compare {
+            target: CompareTarget::Value.into(),
+            key: "a".into(),
+            target_union: Some(TargetUnion::Value("2".into())),
+            ..Default::default()
+        }],
+        success: Vec::new(),
+        failure: vec![RequestOp {
+            request: Some(Request::RequestPut(put)),
+        }],
+    };
+    let there: TxnResponse = query(&cluster[member].rpc(), "/etcdserverpb.KV/Txn", &txn).unwrap();
+    let revision = read(&cluster, leader).unwrap().header.unwrap().revision;
+    assert_eq!(there.header.unwrap().revision, revision + 1);
+    let compact = CompactionRequest {
+        revision,
         physical: true,
     };
     let _: CompactionResponse = query(&cluster[leader].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();

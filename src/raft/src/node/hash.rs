@@ -47,11 +47,13 @@ impl Shared {
             v2_index,
             now,
         } = request;
+        let applied = self.store.applied_index();
         let v2_sum = self.store.v2(|keys| keys.history().checksum_at(v2_index));
         let guard = self.hashing.clone().lock_owned().await;
         let store = self.store.clone();
         let state = |state: State| HashResponse {
             state: state as i32,
+            applied,
             ..HashResponse::default()
         };
         // The difference is known. Another alarm for it would keep the repair from starting.
@@ -74,6 +76,7 @@ impl Shared {
                 hash: hashed.hash,
                 compacted: hashed.compacted,
                 v2_sum,
+                applied,
             },
             Ok(Err(Error::Refused(Refused::FutureRevision))) => state(State::Future),
             Ok(Err(Error::Refused(Refused::Compacted))) => state(State::Compacted),

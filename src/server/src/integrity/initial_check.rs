@@ -1,7 +1,7 @@
 //! The feature gate `InitialCorruptCheck`: a restarted member compares the hash of its data with its peers' and does
 //! not serve if they differ. The log and error texts are etcd's.
 
-use super::is_comparable;
+use super::{is_comparable, lacks_revision};
 use crate::member::Member;
 use anyhow::{Context, bail};
 use futures_util::future::join_all;
@@ -32,6 +32,7 @@ pub async fn check(member: &Arc<Member>) -> anyhow::Result<()> {
     let (v2_index, v2_sum) = member
         .store
         .v2(|keys| (keys.index(), keys.history().checksum_at(keys.index())));
+    let last_entry = member.handshake.last_entry().index;
     let others = member.store.members().into_iter().filter(|other| other.id != id.0);
     let requests = others.map(|other| async move {
         let response = timeout(time_limit, request_hash(member, other.id, own.at.0, v2_index)).await;
@@ -42,6 +43,10 @@ pub async fn check(member: &Arc<Member>) -> anyhow::Result<()> {
         match response {
             Some(Ok(response)) => {
                 differs |= hash_differs(id, peer, &own, &response);
+                if lacks_revision(&response, last_entry) {
+                    warn!("remote-peer-id" = %peer, "a remote peer has applied the same entries, and has a lower revision");
+                    differs = true;
+                }
                 if response.v2_sum.is_some_and(|sum| Some(sum) != v2_sum) {
                     warn!("remote-peer-id" = %peer, v2_index, "found different v2 keys on a remote peer");
                     differs = true;
@@ -114,7 +119,7 @@ mod tests {
                 state,
                 hash,
                 compacted,
-                v2_sum: None,
+                ..HashResponse::default()
             };
             hash_differs(MemberId(1), MemberId(2), &own, &response)
         };

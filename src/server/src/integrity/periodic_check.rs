@@ -5,7 +5,7 @@
 //! hashes that compactions have computed anyway (`--compact-hash-check-time`).
 
 use super::majority::{Verdict, compare_hashes};
-use super::{Comparison, compare, is_comparable, is_raised, others};
+use super::{Comparison, Digest, compare, is_comparable, is_raised, lacks_revision, others};
 use crate::member::Member;
 use futures_util::future::join_all;
 use quorate_store::HashKv;
@@ -91,6 +91,7 @@ async fn compare_compactions(member: &Arc<Member>, checked: &mut i64) {
         timeout = ?member.limits.request_timeout,
         "starting compact hash check"
     );
+    let last_entry = member.handshake.last_entry().index;
     let mut tried = 0;
     for own in hashes {
         tried += 1;
@@ -98,17 +99,17 @@ async fn compare_compactions(member: &Arc<Member>, checked: &mut i64) {
         let requests = others.iter().map(|id| async {
             let request = member.node.compaction_hash_of(*id, own.at.0);
             let response = timeout(member.limits.request_timeout, request).await;
-            let response = response
-                .ok()
-                .and_then(Result::ok)
-                .filter(|response| is_comparable(&own, response));
-            Some((*id, response?.hash))
+            let response = response.ok()?.ok()?;
+            if lacks_revision(&response, last_entry) {
+                return Some((*id, Digest::OtherRevisions));
+            }
+            is_comparable(&own, &response).then_some((*id, Digest::Hash(response.hash)))
         });
         let peer_hashes: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
         let is_complete = peer_hashes.len() == others.len();
         let verdict = compare_hashes(
             others.len() + 1,
-            peer_hashes.into_iter().chain([(member.id.0, own.hash)]),
+            peer_hashes.into_iter().chain([(member.id.0, Digest::Hash(own.hash))]),
         );
         if verdict != Verdict::Same {
             error!(

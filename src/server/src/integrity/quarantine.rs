@@ -81,7 +81,15 @@ pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, r
             Ok(true) => return restart(),
             Ok(false) => pause = BACKOFF_MIN,
             Err(error) => {
-                warn!(error = format!("{error:#}"), "this member is quarantined; trying again");
+                let error = format!("{error:#}");
+                if member.node.is_quarantined() {
+                    warn!(error, "this member is quarantined; trying again");
+                } else {
+                    warn!(
+                        error,
+                        "the CORRUPT alarm names this member, and it still serves; trying again"
+                    );
+                }
                 sleep(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
@@ -106,9 +114,11 @@ async fn differs(member: &Arc<Member>) -> anyhow::Result<bool> {
             Ok(true)
         }
         Verdict::Same => {
+            let equal = peers_checked + 1;
+            let all = others.len() + 1;
             anyhow::ensure!(
-                peers_checked > 0,
-                "no other member responds, or they have just compacted"
+                equal > all / 2,
+                "too few other members respond, or they have just compacted"
             );
             Ok(false)
         }
