@@ -158,32 +158,38 @@ impl Client {
                 },
                 _ => Request::Delete,
             };
-            let called = world.env.trace.tick();
-            let began = Instant::now();
-            let outcome = self.perform(home, &key, &request).await;
-            let Some(outcome) = outcome else {
+            let Some(op) = self.record(home, key.clone(), request).await else {
                 home = world.some_member();
                 continue;
             };
-            world.calls.note(began, &request, &outcome);
-            let op = Op {
-                client: self.number,
-                key: key.clone(),
-                called,
-                returned: world.env.trace.tick(),
-                request,
-                outcome,
-            };
-            world.env.trace.note(format_args!("at {home}: {op:?}"));
             if let Outcome::Unknown = op.outcome {
                 home = world.some_member();
             }
             known = op.saw().map(|(seen, _)| (key, seen.as_ref().map(|kv| kv.mod_revision)));
-            world.history.lock().ops.push(op);
         }
     }
 
-    fn value(&mut self) -> Bytes {
+    /// Sends a request and adds it to the history. `None`: the request was not sent.
+    pub async fn record(&self, member: u64, key: Bytes, request: Request) -> Option<Op> {
+        let world = &self.world;
+        let called = world.env.trace.tick();
+        let began = Instant::now();
+        let outcome = self.perform(member, &key, &request).await?;
+        world.calls.note(began, &request, &outcome);
+        let op = Op {
+            client: self.number,
+            key,
+            called,
+            returned: world.env.trace.tick(),
+            request,
+            outcome,
+        };
+        world.env.trace.note(format_args!("at {member}: {op:?}"));
+        world.history.lock().ops.push(op.clone());
+        Some(op)
+    }
+
+    pub fn value(&mut self) -> Bytes {
         self.written += 1;
         // Now and then a large value, so that the log fills several segments.
         let padding = match self.world.clients.chance(10) {

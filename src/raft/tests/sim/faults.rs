@@ -180,7 +180,7 @@ async fn inject(world: Arc<World>, fault: Fault) {
     }
 }
 
-fn set_disk_speed(world: &World, member: u64, disk_speed: DiskSpeed) {
+pub fn set_disk_speed(world: &World, member: u64, disk_speed: DiskSpeed) {
     if let Some(machine) = world.machines.lock().get(&member) {
         machine.disk_speed.send_replace(disk_speed);
     }

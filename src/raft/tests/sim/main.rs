@@ -6,7 +6,8 @@
 //!                          ├─ clients, also for several keys at once and for v2 keys, watchers, leases: their responses are
 //!                          │  recorded
 //!                          ├─ operator: adds and removes members, transfers leadership, compacts
-//!                          └─ faults: overlapping
+//!                          ├─ faults: overlapping
+//!                          └─ schedule: strikes at protocol events, and releases held messages one by one
 //!                   then all faults end: all members must reach the same state, and the records are checked
 //! ```
 //!
@@ -35,6 +36,7 @@ mod planted;
 mod random;
 mod reads;
 mod recorder;
+mod schedule;
 mod slow;
 mod trace;
 mod v2_keys;
@@ -44,6 +46,8 @@ mod world;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 use world::{Report, run};
+
+const DEFAULT_SEEDS: u64 = 150;
 
 fn describe_failure(report: &Report) -> String {
     format!(
@@ -124,7 +128,7 @@ fn seeds_hold() {
         return;
     }
     let begun = Instant::now();
-    let reports = run_all(seeds(150));
+    let reports = run_all(seeds(DEFAULT_SEEDS));
     println!("{} in {:?}", summary(&reports), begun.elapsed());
     let failed: Vec<&Report> = reports.iter().filter(|report| report.failure.is_some()).collect();
     for report in failed.iter().skip(1) {

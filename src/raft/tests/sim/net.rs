@@ -10,8 +10,9 @@
 //! ```
 //!
 //! Each direction between two members can be slow or cut separately. As in TCP, data sent into a cut waits until the
-//! cut ends or the connection is closed.
+//! cut ends or the connection is closed. [`holds`] does the same for single lanes and messages.
 
+mod holds;
 mod lane;
 mod pipe;
 mod serve;
@@ -19,6 +20,7 @@ mod snapshot;
 
 use crate::random::SeededRng;
 use crate::trace::Trace;
+pub use holds::{Channel, Direction, Event, LANES, Parties};
 use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
 use quorate_raft::node::peer_requests::Service;
@@ -41,6 +43,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// All links of a simulation.
 pub struct Net {
     state: Mutex<State>,
+    holds: Mutex<holds::Holds>,
     /// Changes when a direction is cut or restored.
     changed: watch::Sender<u64>,
     pub random: SeededRng,
@@ -83,6 +86,7 @@ impl Net {
     pub fn new(random: SeededRng, trace: Arc<Trace>, duplicates: u64, snapshots_cut: u64) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
+            holds: Mutex::default(),
             changed: watch::Sender::new(0),
             random,
             trace,
@@ -136,7 +140,7 @@ impl Net {
             state.ways.clear();
             state.far_ms = 0;
         }
-        self.changed.send_modify(|count| *count += 1);
+        self.release_all();
     }
 
     /// Number of installed snapshots.

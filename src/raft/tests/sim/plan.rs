@@ -36,6 +36,8 @@ pub struct Plan {
     /// that.
     pub quiet: bool,
     pub faults: Faults,
+    /// Messages are held and released one by one, and faults strike at protocol events.
+    pub schedules: bool,
     /// Links and disks are slow until the faults end.
     pub slow: Option<Slow>,
 }
@@ -92,6 +94,7 @@ impl Plan {
             multi_key: 0,
             v2: 0,
             slow: None,
+            schedules: false,
             life_ms: 3000,
             think_ms: 10 << random.below(4),
             faults_ms: 3000 + random.below(5000),
@@ -118,6 +121,10 @@ impl Plan {
         // Derived from other values and not drawn, because another draw would change the run of every seed.
         plan.multi_key = (plan.faults_ms % 3) as usize;
         plan.v2 = if plan.faults_ms % 4 == 1 { 3 } else { 0 };
+        plan.schedules = plan.faults_ms % 5 < 2;
+        if plan.faults_ms.is_multiple_of(5) {
+            plan.faults = Faults::default();
+        }
         let number = plan.faults_ms / 8;
         plan.slow = (plan.faults_ms.is_multiple_of(8)).then_some(Slow {
             links: number % 201,
@@ -140,6 +147,7 @@ impl Plan {
             return;
         }
         self.members = 3 + 2 * (self.members / 5);
+        self.schedules = false;
         self.transfers = false;
         self.reconfigures = false;
         self.loses_disk = false;

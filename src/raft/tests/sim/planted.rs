@@ -2,7 +2,8 @@
 //! the bug is likely to have an effect. Bugs that need a scenario of their own are tested in [`crate::reads`].
 
 use crate::plan::{Faults, Plan};
-use crate::world::run_changed;
+use crate::random::SeededRng;
+use crate::world::{run, run_changed};
 use quorate_store::planted_bugs::{Bug, plant};
 use std::sync::Mutex;
 
@@ -16,6 +17,7 @@ const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::ExecutedTwice, repeats, 30),
     (Bug::BarrierJoinedLate, reads, 60),
     (Bug::ReadIndexUnconfirmed, cuts, 200),
+    (Bug::InstallBehindSync, snapshots_to_slow_disks, 300),
     (Bug::StaleLeaseRevoke, deposed, 100),
     (Bug::NoPreVote, quiet, 10),
     (Bug::WipedCounted, wiped, 20),
@@ -105,6 +107,14 @@ fn snapshots(plan: &mut Plan) {
     plan.think_ms = 5;
 }
 
+fn snapshots_to_slow_disks(plan: &mut Plan) {
+    snapshots(plan);
+    plan.watchers = 0;
+    plan.schedules = true;
+    plan.faults.slow_disks = true;
+    plan.faults.hangs = true;
+}
+
 fn members(plan: &mut Plan) {
     plan.members = 3;
     plan.reconfigures = true;
@@ -136,6 +146,7 @@ fn tweaked(turn: PlanTweak) -> impl FnOnce(&mut Plan) {
         plan.quiet = false;
         plan.multi_key = 0;
         plan.slow = None;
+        plan.schedules = false;
         turn(plan);
     }
 }
@@ -180,6 +191,19 @@ fn every_planted_bug_is_found() {
         }
     }
     assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
+/// The default seeds find this bug with their plans unchanged. Releases up to 0.3.0 had it.
+#[test]
+fn scheduling_messages_finds_the_stale_read() {
+    let schedules = |seed: &u64| Plan::new(&SeededRng::new(*seed)).schedules;
+    plant(Some(Bug::OldAckCounted));
+    let reports = (0..crate::DEFAULT_SEEDS).filter(schedules).map(|seed| run(seed, false));
+    let failed = reports.into_iter().find(|report| report.failure.is_some());
+    plant(None);
+    let failed = failed.expect("the planted bug is not found");
+    println!("seed {}: {}", failed.seed, failed.failure.unwrap());
+    assert_eq!(run(failed.seed, false).failure, None, "without the bug");
 }
 
 /// Without a planted bug, the changed plans must not fail.

@@ -11,7 +11,7 @@ use crate::plan::Plan;
 use crate::random::SeededRng;
 use crate::recorder::Recorder;
 use crate::trace::Trace;
-use crate::{faults, leases, multi_key, operator, v2_keys, watchers};
+use crate::{faults, leases, multi_key, operator, schedule, v2_keys, watchers};
 use parking_lot::Mutex;
 use quorate_kit::check::{self, History, Watcher};
 use quorate_raft::Node;
@@ -213,6 +213,9 @@ impl World {
         for number in 0..self.plan.v2 {
             users.push(tokio::spawn(v2_keys::run(self.clone(), number)));
         }
+        if self.plan.schedules {
+            users.push(tokio::spawn(schedule::query_deposed_leaders(self.clone())));
+        }
         let mut watching: Vec<JoinHandle<()>> = Vec::new();
         for number in 0..self.plan.watchers {
             watching.push(tokio::spawn(watchers::run(self.clone(), number)));
@@ -256,6 +259,9 @@ impl World {
     fn inject_faults(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
         let plan = &self.plan;
         let mut trouble = vec![tokio::spawn(faults::run(self.clone()))];
+        if plan.schedules {
+            trouble.push(tokio::spawn(schedule::run(self.clone())));
+        }
         if plan.compacts {
             trouble.push(tokio::spawn(operator::compact(self.clone())));
         }

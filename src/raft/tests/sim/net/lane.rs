@@ -1,7 +1,7 @@
 //! The calling side of one lane of a link.
 
 use super::pipe::{Receiver, Sender, pipe};
-use super::{Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, serve};
+use super::{Channel, Endpoint, IsKnown, Net, OnRefused, PEER_TIMEOUT, Parties, serve};
 use parking_lot::Mutex;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_raft::peer::{PeerError, Reason, Request, Response};
@@ -106,8 +106,9 @@ impl Lane {
             return Err(Closed::Disconnected);
         }
         let peer = self.net.endpoint(to).ok_or(Closed::Disconnected)?;
-        let (requests, inbound) = pipe(&self.net, from, to);
-        let (outbound, responses) = pipe(&self.net, to, from);
+        let [forth, back] = Channel::pair(from, to, self.number);
+        let (requests, inbound) = pipe(&self.net, forth);
+        let (outbound, responses) = pipe(&self.net, back);
         let serving = serve::serve(self.net.clone(), self.number, peer.service.clone(), inbound, outbound);
         peer.process.spawn(serving);
         let mut connection = Connection {
@@ -145,6 +146,7 @@ impl Lane {
                 Some((request, reply)) = queue.recv() => {
                     number += 1;
                     waiting.insert(number, reply);
+                    self.net.report_request(&request, Parties { caller: from, peer: to });
                     connection.requests.send((number, request));
                 }
                 response = connection.responses.next() => {

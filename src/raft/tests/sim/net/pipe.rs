@@ -1,27 +1,25 @@
 //! One direction of a connection.
 
-use super::Net;
+use super::{Channel, Net};
 use quorate_raft::runtime::watch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-pub fn pipe<T>(net: &Arc<Net>, from: u64, to: u64) -> (Sender<T>, Receiver<T>) {
+pub fn pipe<T>(net: &Arc<Net>, channel: Channel) -> (Sender<T>, Receiver<T>) {
     let (tx, rx) = mpsc::unbounded_channel();
     let cut = Arc::<AtomicBool>::default();
     let sender = Sender {
         net: net.clone(),
-        from,
-        to,
+        channel,
         tx,
         last: Instant::now(),
         cut: cut.clone(),
     };
     let receiver = Receiver {
         net: net.clone(),
-        from,
-        to,
+        channel,
         rx,
         front: None,
         cut,
@@ -32,8 +30,7 @@ pub fn pipe<T>(net: &Arc<Net>, from: u64, to: u64) -> (Sender<T>, Receiver<T>) {
 
 pub struct Sender<T> {
     net: Arc<Net>,
-    from: u64,
-    to: u64,
+    channel: Channel,
     tx: mpsc::UnboundedSender<(Instant, T)>,
     last: Instant,
     cut: Arc<AtomicBool>,
@@ -42,7 +39,9 @@ pub struct Sender<T> {
 impl<T> Sender<T> {
     pub fn send(&mut self, what: T) {
         // Messages keep their order, so this one must not arrive before the last one.
-        self.last = self.last.max(Instant::now() + self.net.latency(self.from, self.to));
+        self.last = self
+            .last
+            .max(Instant::now() + self.net.latency(self.channel.from, self.channel.to));
         let _ = self.tx.send((self.last, what));
     }
 
@@ -54,8 +53,7 @@ impl<T> Sender<T> {
 
 pub struct Receiver<T> {
     net: Arc<Net>,
-    from: u64,
-    to: u64,
+    channel: Channel,
     rx: mpsc::UnboundedReceiver<(Instant, T)>,
     front: Option<(Instant, T)>,
     cut: Arc<AtomicBool>,
@@ -70,7 +68,7 @@ impl<T> Receiver<T> {
             self.front = self.rx.recv().await;
         }
         loop {
-            while !self.net.passes(self.from, self.to) {
+            while !self.net.passes(self.channel.from, self.channel.to) {
                 // The network outlives this receiver, so the channel cannot close.
                 let _ = self.changed.changed().await;
             }
@@ -78,10 +76,13 @@ impl<T> Receiver<T> {
             if self.cut.load(Ordering::Relaxed) {
                 return None;
             }
-            if *at <= Instant::now() {
+            if *at > Instant::now() {
+                sleep_until(*at).await;
+            } else if self.net.pass_hold(self.channel) {
                 return self.front.take().map(|(_, what)| what);
+            } else {
+                let _ = self.changed.changed().await;
             }
-            sleep_until(*at).await;
         }
     }
 }

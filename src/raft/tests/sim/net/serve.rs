@@ -1,7 +1,7 @@
 //! The serving side of one lane of a link.
 
-use super::Net;
 use super::pipe::{Receiver, Sender};
+use super::{Net, Parties};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{BoxFuture, Reason, Request, Response};
@@ -49,14 +49,29 @@ pub async fn serve(
                 if let Request::Forward(forward) = &request {
                     net.maybe_duplicate(&hello, forward);
                 }
-                working.push(handle(service.clone(), hello.clone(), number, request));
+                working.push(handle(net.clone(), service.clone(), hello.clone(), number, request));
             }
         }
     }
 }
 
-fn handle(service: Service, hello: Arc<Hello>, number: u64, request: Request) -> BoxFuture<(u64, Response)> {
-    Box::pin(async move { (number, service.handle(&hello, request).await) })
+fn handle(
+    net: Arc<Net>,
+    service: Service,
+    hello: Arc<Hello>,
+    number: u64,
+    request: Request,
+) -> BoxFuture<(u64, Response)> {
+    let had_entries = matches!(&request, Request::Append(append) if !append.entries.is_empty());
+    let parties = Parties {
+        caller: hello.from,
+        peer: hello.to,
+    };
+    Box::pin(async move {
+        let response = service.handle(&hello, request).await;
+        net.report_response(&response, had_entries, parties);
+        (number, response)
+    })
 }
 
 fn kind(request: &Request) -> u64 {

@@ -1,7 +1,8 @@
 //! Sends a snapshot on a connection of its own, in small pieces. Some transfers are cut off.
 
+use super::holds::SNAPSHOT_LANE;
 use super::pipe::{Receiver, Sender, pipe};
-use super::{Net, PEER_TIMEOUT};
+use super::{Channel, Event, Net, PEER_TIMEOUT, Parties};
 use bytes::Bytes;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{PeerError, Reason, Snapshot, message};
@@ -37,8 +38,11 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
         return Err(unreachable("the peer does not respond"));
     }
     let peer = net.endpoint(to).ok_or_else(|| unreachable("the peer is down"))?;
-    let (mut parts, arriving) = pipe(&net, from, to);
-    let (outbound, mut response) = pipe(&net, to, from);
+    let [forth, back] = Channel::pair(from, to, SNAPSHOT_LANE);
+    let (mut parts, arriving) = pipe(&net, forth);
+    let (outbound, mut response) = pipe(&net, back);
+    let parties = Parties { caller: from, peer: to };
+    net.report(Event::SnapshotBegun, parties);
     peer.process
         .spawn(receive(net.clone(), peer.service.clone(), arriving, outbound));
     net.trace
@@ -64,6 +68,7 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
             }
         }
         parts.send(Part::End);
+        net.report(Event::SnapshotSent, parties);
         Ok(())
     };
     let silent = async {
