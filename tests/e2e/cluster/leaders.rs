@@ -273,13 +273,9 @@ fn no_write_is_executed_twice() {
             continue;
         }
         let moved = move_leader(&cluster, leader, target);
-        if change % 5 != 4
-            && let Err(error) = moved
-        {
-            // The leader abandons a transfer after an election timeout, which a busy machine can exceed.
-            println!("retrying the transfer after {error:?}");
-            let leader = cluster.wait_leader();
-            move_leader(&cluster, leader, target).unwrap();
+        // A reset may close the connection that carries the transfer.
+        if change % 5 != 4 {
+            moved.unwrap();
         }
         std::thread::sleep(millis(20));
     }

@@ -43,7 +43,17 @@ impl Node {
         if !shared.voters().contains(&target) {
             return Err(TransferError::BadTarget);
         }
-        let transferred = timeout(limit, shared.transfer_to_one_of(&[target])).await;
+        let next_leader = async {
+            if let Some(leader) = shared.transfer_to_one_of(&[target]).await {
+                return Some(leader);
+            }
+            // This member has voted, and the election goes on. A slow sync can delay it for any time.
+            shared.proposer.set_paused(false);
+            let mut leadership = self.leadership();
+            let elected = leadership.wait_for(|now| now.leader.is_some()).await;
+            elected.ok()?.leader
+        };
+        let transferred = timeout(limit, next_leader).await;
         shared.proposer.set_paused(false);
         // Another voter may have been elected because the target did not respond.
         match transferred {

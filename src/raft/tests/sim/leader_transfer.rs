@@ -1,6 +1,9 @@
-//! Measures how long a transfer of leadership takes when there are no faults.
+//! Measures how long a transfer of leadership takes when there are no faults, and checks what a slow one reports.
 
-use crate::machine::{ELECTION, HEARTBEAT};
+use crate::clients::CallResult;
+use crate::faults::set_disk_speed;
+use crate::machine::{DiskSpeed, ELECTION, FAST_DISK, HEARTBEAT};
+use crate::net::Event;
 use crate::plan::{Faults, Plan};
 use crate::world::{World, in_world};
 use quorate_raft::Node;
@@ -55,4 +58,37 @@ fn a_leader_that_has_just_won_is_known_at_once() {
             "seed {seed}: led after {led:?}, followed by all after {followed:?}"
         );
     }
+}
+
+/// Transfers leadership while all disks hang for a moment during the election. Returns whether the
+/// transfer has reported success, and whether the target leads in the end.
+async fn transfer_with_a_slow_election(world: Arc<World>) -> (bool, bool) {
+    let leader = settled(&world).await;
+    let target = 1 + leader % 3;
+    let hang = async {
+        world.env.net.next_event(Event::VoteRequested).await.unwrap();
+        let hanging = DiskSpeed {
+            hangs: true,
+            ..FAST_DISK
+        };
+        (1..=3).for_each(|member| set_disk_speed(&world, member, hanging));
+        sleep(ELECTION * 3 / 5).await;
+        (1..=3).for_each(|member| set_disk_speed(&world, member, FAST_DISK));
+    };
+    let transfer = move |_, node: Arc<Node>| async move { node.transfer(target, 10 * ELECTION).await };
+    let (result, ()) = tokio::join!(world.call(leader, 20 * ELECTION, transfer), hang);
+    sleep(ELECTION).await;
+    (
+        matches!(result, CallResult::Done(Ok(()))),
+        world.leader() == Some(target),
+    )
+}
+
+#[test]
+fn a_transfer_whose_election_is_slow_reports_its_true_result() {
+    let results: Vec<_> = (0..10)
+        .map(|seed| in_world(seed, false, without_faults, transfer_with_a_slow_election))
+        .collect();
+    assert!(results.iter().all(|(reported, leads)| reported == leads), "{results:?}");
+    assert!(results.contains(&(true, true)), "{results:?}");
 }
