@@ -23,6 +23,7 @@
 //! * `v2_clock` — the clock of the v2 keys; [`lessor`] — the deadlines of leases. The leader keeps both;
 //! * [`batch`] — the entry payload, encoded once for log and peers;
 //! * `feature_levels` — the feature level of each member; `log_space` — admission of commands on a full disk;
+//! * `write_throttle` — limits the rate of writes while a snapshot transfer keeps the log from being purged;
 //! * `vote_latencies` — the measured duration of votes; [`sole_voter`] — whether reads can skip ReadIndex;
 //! * [`founding`] — whether a member without data founds a cluster, joins one, or waits;
 //! * [`leadership`] — the leader, as this member knows it;
@@ -52,6 +53,7 @@ pub mod state_machine;
 pub mod types;
 mod v2_clock;
 mod vote_latencies;
+mod write_throttle;
 
 pub use node::{LeaseError, Node, Options, RaftStatus, StartError};
 pub use observer::Observer;

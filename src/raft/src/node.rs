@@ -51,7 +51,7 @@ use crate::feature_levels::Levels;
 use crate::handle::RaftHandle;
 use crate::leadership::{Leadership, LeadershipWatch};
 use crate::lessor::{Clock, Lessor};
-use crate::log_store::{Flushed, VotedTerm};
+use crate::log_store::{Flushed, LogStore, VotedTerm};
 use crate::observer::Observer;
 use crate::peer::Network;
 use crate::peer::clocks::Clocks;
@@ -151,6 +151,7 @@ pub struct Node {
 pub(crate) struct Shared {
     pub raft: RaftHandle,
     pub wal: Wal,
+    pub log: LogStore,
     pub store: Store,
     pub identity: NodeIdentity,
     pub proposer: Arc<Proposer>,

@@ -11,12 +11,14 @@
 //! * [`network`] — sends openraft's requests;
 //! * [`clocks`] — readings of other members' clocks, so that a leader can tell how old a batch is;
 //! * [`incarnations`] — the data directories of members that have not published theirs yet;
+//! * [`Backlog`] — the entries that pile up during a snapshot transfer;
 //! * [`purge_holds`] — keeps log entries for snapshots in transfer; `slow_followers` — stops keeping them for followers
 //!   that fall too far behind.
 //!
 //! Invariants: the lengths, counts, positions and terms in a peer's message are never trusted. A request without a
 //! response may have been executed.
 
+mod backlog;
 pub mod clocks;
 pub mod incarnations;
 pub mod message;
@@ -34,6 +36,7 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+pub use backlog::Backlog;
 pub use pb::refused::Reason;
 pub use pb::request::Body as Request;
 pub use pb::response::Body as Response;
@@ -86,7 +89,8 @@ pub trait Network: Send + Sync + 'static {
 
     /// Sends a snapshot and waits until the peer has installed or refused it. Returns the peer's vote. Dropping the
     /// future ends the transfer.
-    fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>>;
+    fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot, backlog: Backlog)
+    -> BoxFuture<Result<Vote, PeerError>>;
 
     /// Members that have been connected for at least `since` without a break.
     fn connected(&self, since: Duration) -> BTreeSet<u64>;
@@ -107,7 +111,13 @@ impl Network for NoPeers {
         rx
     }
 
-    fn snapshot(&self, to: u64, _vote: Vote, _snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
+    fn snapshot(
+        &self,
+        to: u64,
+        _vote: Vote,
+        _snapshot: Snapshot,
+        _backlog: Backlog,
+    ) -> BoxFuture<Result<Vote, PeerError>> {
         Box::pin(std::future::ready(Err(unreachable(to))))
     }
 

@@ -28,6 +28,7 @@ mod queue;
 use crate::log_space::LogSpace;
 use crate::peer::clocks::Clocks;
 use crate::v2_clock::V2Clock;
+use crate::write_throttle::WriteThrottle;
 use in_flight::{InFlight, Waiter};
 use parking_lot::Mutex;
 use queue::{Queue, Slots};
@@ -72,6 +73,7 @@ pub struct Proposer {
     queued_bytes_max: usize,
     in_flight: Mutex<InFlight>,
     space: LogSpace,
+    pub(crate) throttle: Arc<WriteThrottle>,
     queue: Mutex<Queue>,
     wake: Notify,
     slots: Slots,
@@ -102,6 +104,7 @@ impl Proposer {
             queued_bytes_max,
             in_flight: Mutex::default(),
             space,
+            throttle: Arc::default(),
             queue: Mutex::default(),
             wake: Notify::new(),
             slots: Slots::default(),

@@ -10,6 +10,7 @@
 //! * [`outgoing_lane`] — one lane of a link, on the requesting side; `outgoing_connection` — one connection of a lane;
 //! * [`handshake`] — what members compare before they exchange votes or entries, and what follows from a refusal;
 //! * [`send_snapshot`], [`receive_snapshot`] — transfer of a snapshot; `snapshot_slot` — one at a time;
+//!   `transfer_priority` — what it may take from the clients;
 //! * `serve` — an incoming connection; `responder` — one stream of it; [`incoming_state`] — their shared state;
 //! * [`reverse_requests`], `reverse_streams` — requests on connections that the responding member opened;
 //! * [`local_member`] — the ids that this member sends in its hello;
@@ -31,3 +32,4 @@ mod reverse_streams;
 pub mod send_snapshot;
 mod serve;
 mod snapshot_slot;
+mod transfer_priority;

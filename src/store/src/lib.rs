@@ -59,3 +59,4 @@ pub use store::{
 };
 pub use tables::batch_dedup::Origin;
 pub use tables::leases::LeaseInfo;
+pub use yielding::without_yielding;

@@ -1,5 +1,6 @@
 //! Keeps long background work from delaying the threads that serve requests.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// Bytes of work between two yields of the processor.
@@ -10,6 +11,18 @@ const TURN_TIME: Duration = Duration::from_micros(100);
 const ROW: usize = 1 << 10;
 /// Yielding makes the work at most this many times slower.
 const SLOWDOWN_MAX: u32 = 8;
+
+thread_local! {
+    static IS_URGENT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work` with the same share of the processor as the threads that serve requests.
+pub fn without_yielding<T>(work: impl FnOnce() -> T) -> T {
+    let before = IS_URGENT.replace(true);
+    let result = work();
+    IS_URGENT.set(before);
+    result
+}
 
 /// Yields the processor at short intervals. A low priority alone is not enough: the kernel lets a thread finish its
 /// time slice of some milliseconds. A write passes through ten threads, and each of them could have to wait for that
@@ -33,7 +46,7 @@ impl Yielding {
 
     fn pass_with(&mut self, bytes: usize, yield_now: impl FnOnce() -> Duration) {
         self.done += ROW + bytes;
-        if self.done < TURN {
+        if self.done < TURN || IS_URGENT.get() {
             return;
         }
         self.done = 0;
@@ -58,6 +71,12 @@ mod tests {
             });
         }
         yields
+    }
+
+    #[test]
+    fn urgent_work_does_not_yield() {
+        assert_eq!(without_yielding(|| yields_in_1000_turns(Duration::ZERO)), 0);
+        assert_eq!(yields_in_1000_turns(Duration::ZERO), 1000);
     }
 
     #[test]

@@ -10,8 +10,8 @@ use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{
-    Compare, RequestOp, TxnRequest, TxnResponse, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, HashKvRequest,
-    HashKvResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, Compare, HashKvRequest,
+    HashKvResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use tonic::{Code, Status};
 

@@ -1,6 +1,6 @@
 //! Members that lack entries which the leader has purged, and so need a snapshot.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::cluster::Options;
@@ -8,6 +8,7 @@ use quorate_kit::{Cluster, Load, requires, wait};
 
 use super::{members, millis, move_to, others};
 use crate::concurrency;
+use crate::mounts::Tmpfs;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -184,4 +185,43 @@ fn the_next_leaders_snapshot_replaces_one_that_does_not_come_on() {
 
 fn installed(cluster: &Cluster, member: usize) -> usize {
     cluster[member].log().matches("applied snapshot").count()
+}
+
+/// The leader keeps its log until the receiver has the snapshot. On a slow link, writers at full speed would fill the
+/// leader's disk long before that.
+#[test]
+fn writers_slow_down_before_a_transfer_fills_the_disk() {
+    const VALUE_BYTES: usize = 200_000;
+    requires!(Procfs, Mounts);
+    let _permit = concurrency::shared();
+    let (leader, behind) = (0, 2);
+    let mut cluster = short_log().prepare();
+    let data_dir = cluster[leader].config.data_dir();
+    std::fs::create_dir_all(&data_dir).unwrap();
+    let _disk = Tmpfs::mount(&data_dir, 280);
+    cluster.start_all();
+    let first = cluster.wait_leader();
+    move_to(&mut cluster, first, leader);
+    cluster[behind].kill();
+    write_until_purged(&cluster, leader);
+    cluster.links().throttle(leader, behind, 50_000);
+    cluster[behind].relaunch();
+    wait::until("a transfer to begin", LIMIT, || {
+        (transfers_begun(&cluster, behind) > 0).then_some(())
+    });
+
+    wait::until("the leader to slow writes down", LIMIT, || {
+        fill(&cluster, leader, 10, VALUE_BYTES);
+        cluster[leader].log().contains("slowing writes down").then_some(())
+    });
+    // With so little free space, the limit is 1 MiB a second. It holds for writes that a follower forwards, too.
+    for through in [leader, 1] {
+        let begun = Instant::now();
+        fill(&cluster, through, 11, VALUE_BYTES);
+        assert!(begun.elapsed() > millis(1500), "2 MB took {:?}", begun.elapsed());
+    }
+    cluster.links().heal_all();
+    cluster[behind].wait_ready();
+    cluster.wait_equal();
+    cluster.kill_all();
 }

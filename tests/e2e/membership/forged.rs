@@ -380,7 +380,10 @@ async fn snapshots(lie: &ForgedIdentity) {
         (head(hello, vote(term, true), Some(id(term, 1 << 40))), 3),
     ] {
         let shown = format!("{head:?}");
-        let part = |body| SnapshotPart { body: Some(body) };
+        let part = |body| SnapshotPart {
+            body: Some(body),
+            urgent: false,
+        };
         let mut stream = lie
             .peers
             .bidi_bytes(SNAPSHOT, checked(&part(snapshot_part::Body::Head(head))))

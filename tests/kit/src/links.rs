@@ -192,7 +192,8 @@ impl Links {
     /// Ends a cut from `from` to `to` only for the responses, on connections that `to` dialled.
     pub fn pass_responses(&self, from: usize, to: usize) {
         let pair = self.shared.pair(from, to);
-        pair.line(Dialled::ByReceiver).send_modify(|line| line.fault.cut = false);
+        pair.line(Dialled::ByReceiver)
+            .send_modify(|line| line.fault.cut = false);
     }
 
     /// Closes all current connections between two members. New ones work.

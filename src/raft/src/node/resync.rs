@@ -6,7 +6,7 @@
 
 use super::{Node, Shared};
 use crate::peer::purge_holds::PurgeHold;
-use crate::peer::{Lane, PeerError, Request, Response};
+use crate::peer::{Backlog, Lane, PeerError, Request, Response};
 use crate::runtime;
 use crate::snapshot::fresh_snapshot;
 use crate::types::{LogId, position};
@@ -133,7 +133,8 @@ impl Shared {
             Err(error) => return warn!(%member, %error, "can't read the data that a member asked for"),
         };
         let vote = self.raft.server_metrics().borrow_watched().vote;
-        if let Err(error) = self.network.snapshot(to, vote, snapshot).await {
+        let backlog = Backlog::begin(self.log.clone(), self.proposer.throttle.clone());
+        if let Err(error) = self.network.snapshot(to, vote, snapshot, backlog).await {
             warn!(%member, %error, "could not send a copy of the data to a member that asked for it");
         }
     }

@@ -195,6 +195,7 @@ impl Node {
             timings: log.timings(),
             log: log.clone(),
             levels: levels.clone(),
+            throttle: proposer.throttle.clone(),
         };
         let raft = Raft::new(member, config, peers, log.clone(), machine)
             .await
@@ -202,6 +203,7 @@ impl Node {
         let shared = Arc::new(Shared {
             raft: raft.clone(),
             wal,
+            log: log.clone(),
             store,
             identity,
             proposer: proposer.clone(),

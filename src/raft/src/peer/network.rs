@@ -3,12 +3,13 @@
 use super::message::{self, Malformed};
 use super::purge_holds::PurgeHolds;
 use super::slow_followers::{MatchIndex, unless_lagging};
-use super::{Lane, Network, PeerError, Reason, Reply, Request, Response};
+use super::{Backlog, Lane, Network, PeerError, Reason, Reply, Request, Response};
 use crate::feature_levels::Levels;
 use crate::log_store::LogStore;
 use crate::snapshot::SnapshotData;
 use crate::types::{TypeConfig, Vote, position};
 use crate::vote_latencies::ElectionTimings;
+use crate::write_throttle::WriteThrottle;
 use futures_util::{Stream, StreamExt};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
@@ -40,6 +41,7 @@ pub struct Peers {
     pub(crate) timings: Arc<ElectionTimings>,
     pub(crate) log: LogStore,
     pub(crate) levels: Arc<Levels>,
+    pub(crate) throttle: Arc<WriteThrottle>,
 }
 
 /// The client for one peer.
@@ -50,6 +52,7 @@ pub struct Peer {
     timings: Arc<ElectionTimings>,
     log: LogStore,
     levels: Arc<Levels>,
+    throttle: Arc<WriteThrottle>,
     target: u64,
     /// The lane for appends. Within a replication stream, an append without entries reports a commit. It stays on the
     /// lane of the stream, because it must not overtake entries that the follower needs first.
@@ -67,6 +70,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             timings: self.timings.clone(),
             log: self.log.clone(),
             levels: self.levels.clone(),
+            throttle: self.throttle.clone(),
             target,
             lane: Lane::Log,
         }
@@ -80,6 +84,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             timings: self.timings.clone(),
             log: self.log.clone(),
             levels: self.levels.clone(),
+            throttle: self.throttle.clone(),
             target,
             lane: Lane::Control,
         }
@@ -313,7 +318,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let _hold = self
             .holds
             .hold(snapshot.meta.last_log_id.map_or(0, |id| position(id.index)));
-        let transfer = self.network.snapshot(self.target, vote, snapshot);
+        let backlog = Backlog::begin(self.log.clone(), self.throttle.clone());
+        let transfer = self.network.snapshot(self.target, vote, snapshot, backlog);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),

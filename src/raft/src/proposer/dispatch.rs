@@ -130,6 +130,10 @@ impl Proposer {
         forwarded: &mut FuturesUnordered<ForwardFuture>,
     ) {
         let is_local = leadership.leader == Some(self.id.member);
+        // Before `mark_sent`, because the batch may expire while it waits.
+        if is_local && let Some(bytes) = self.growth(sequence) {
+            self.throttle.admit(bytes).await;
+        }
         let Some((batch, bytes, grows_store, queued_at)) = self.mark_sent(sequence, leadership, !is_local) else {
             return;
         };
@@ -165,6 +169,13 @@ impl Proposer {
         if links.raft.client_write_ff(batch, Some(responder)).await.is_err() {
             self.fail(sequence, ProposeError::Stopped);
         }
+    }
+
+    /// The size of a batch, if it grows the store.
+    fn growth(&self, sequence: u64) -> Option<usize> {
+        let mut in_flight = self.in_flight.lock();
+        let proposal = in_flight.get_mut(sequence)?;
+        proposal.grows_store.then_some(proposal.bytes)
     }
 
     /// Records the leader that a batch is sent to. `None`: the batch has been completed meanwhile, or is too old.

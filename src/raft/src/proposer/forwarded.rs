@@ -24,6 +24,9 @@ impl Proposer {
         since: Option<Moment>,
     ) -> ForwardStatus {
         let bytes = batch.len();
+        if grows_store {
+            self.throttle.admit(bytes).await;
+        }
         if self.stopped.load(Ordering::Acquire) || self.paused.load(Ordering::Acquire) {
             return ForwardStatus::NotLeader;
         }

@@ -4,7 +4,7 @@ use super::{Disks, options, runtime, until};
 use futures_util::FutureExt;
 use quorate_raft::node::NodeIdentity;
 use quorate_raft::node::peer_requests::Service;
-use quorate_raft::peer::{BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Response, Snapshot};
+use quorate_raft::peer::{Backlog, BoxFuture, Lane, Network, PROTOCOL, PeerError, Reply, Request, Response, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_raft::{Node, Options};
 use quorate_types::proto::quorate::peer::Hello;
@@ -97,7 +97,13 @@ impl Network for Endpoint {
         rx
     }
 
-    fn snapshot(&self, to: u64, _vote: Vote, _snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
+    fn snapshot(
+        &self,
+        to: u64,
+        _vote: Vote,
+        _snapshot: Snapshot,
+        _backlog: Backlog,
+    ) -> BoxFuture<Result<Vote, PeerError>> {
         Box::pin(std::future::ready(Err(PeerError::Lost { to })))
     }
 

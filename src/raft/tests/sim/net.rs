@@ -25,7 +25,7 @@ use lane::{CallQueue, Lane};
 use parking_lot::Mutex;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::clocks::Clocks;
-use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
+use quorate_raft::peer::{self, Backlog, BoxFuture, Network, PeerError, Reason, Reply, Request, Snapshot};
 use quorate_raft::runtime::{Process, watch};
 use quorate_raft::types::Vote;
 use quorate_types::proto::quorate::peer::{Forward, Hello};
@@ -294,7 +294,13 @@ impl Network for Links {
         response
     }
 
-    fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
+    fn snapshot(
+        &self,
+        to: u64,
+        vote: Vote,
+        snapshot: Snapshot,
+        _backlog: Backlog,
+    ) -> BoxFuture<Result<Vote, PeerError>> {
         let sent = snapshot::send(self.net.clone(), self.hello(to), vote, snapshot);
         let on_refused = self.on_refused.clone();
         Box::pin(async move {

@@ -7,7 +7,7 @@ use super::outgoing_lane::{CallSender, Lane};
 use super::send_snapshot;
 use crate::metrics::peers::{self as counted, Peers};
 use parking_lot::Mutex;
-use quorate_raft::peer::{self, BoxFuture, Network, PeerError, Reply, Request, Snapshot};
+use quorate_raft::peer::{self, Backlog, BoxFuture, Network, PeerError, Reply, Request, Snapshot};
 use quorate_raft::types::Vote;
 use quorate_types::Url;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +144,13 @@ impl Network for Links {
         self.send(to, lane, Call { request, reply: None });
     }
 
-    fn snapshot(&self, to: u64, vote: Vote, snapshot: Snapshot) -> BoxFuture<Result<Vote, PeerError>> {
+    fn snapshot(
+        &self,
+        to: u64,
+        vote: Vote,
+        snapshot: Snapshot,
+        backlog: Backlog,
+    ) -> BoxFuture<Result<Vote, PeerError>> {
         // A snapshot has a connection of its own, without a handshake. It must not replace the data of another lineage.
         if !self.connected(Duration::ZERO).contains(&to) {
             let reason = "it has not completed a handshake".to_owned();
@@ -158,10 +164,11 @@ impl Network for Links {
             dialer: self.dialer.clone(),
             metrics: metrics.clone(),
             urls: urls.unwrap_or_default(),
+            directories: self.local.directories.clone(),
         };
         Box::pin(async move {
             let transfer = metrics.sends_snapshot();
-            let sent = sending.send(vote, snapshot).await;
+            let sent = sending.send(vote, snapshot, backlog).await;
             match &sent {
                 Ok(_) => transfer.done(),
                 Err(_) => metrics.send_failed(1),

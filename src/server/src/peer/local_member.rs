@@ -5,6 +5,7 @@ use super::incoming_state::PeerPort;
 use quorate_raft::peer::PROTOCOL;
 use quorate_raft::peer::clocks::Clocks;
 use quorate_types::proto::quorate::peer::Hello;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Whether a member may have a data directory of this incarnation. A member whose directory was wiped has lost votes
@@ -30,6 +31,8 @@ pub struct LocalMember {
     pub port: PeerPort,
     /// Receives the clock readings in the peers' responses.
     pub clocks: Arc<Clocks>,
+    /// The directories of the store and the log.
+    pub directories: Vec<PathBuf>,
 }
 
 impl LocalMember {

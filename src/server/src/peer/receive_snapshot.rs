@@ -4,15 +4,16 @@ use super::frames::{self, Reader};
 use super::incoming_state::PeerPort;
 use super::protocol::{head, trailers};
 use super::snapshot_slot::SlotGuard;
+use super::transfer_priority::Urgency;
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use quorate_raft::node::peer_requests::IncomingSnapshot;
 use quorate_raft::peer::Reason;
-use quorate_runtime::background_thread;
 use quorate_store::Incoming;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -77,7 +78,7 @@ async fn take_in(port: PeerPort, mut reader: Reader) -> Result<pb::Vote, pb::Ref
 
 /// Reads the head of the transfer, and checks whether its sender may send a snapshot.
 async fn arrive(port: &PeerPort, reader: &mut Reader) -> Result<(IncomingSnapshot, Arc<Peer>), pb::Refused> {
-    let Body::Head(head) = part(reader).await? else {
+    let Body::Head(head) = part(reader, &Urgency::default()).await? else {
         return Err(malformed("a snapshot begins with its head".to_owned()));
     };
     let from = head.hello.as_ref().map_or(0, |hello| hello.from);
@@ -92,24 +93,29 @@ async fn take_from(
     mut guard: SlotGuard,
 ) -> Result<pb::Vote, pb::Refused> {
     let begun = Instant::now();
-    let mut incoming = begin(&arrival, &guard).await?;
+    let mut incoming = Some(begin(&arrival, &guard).await?);
     info!("applying snapshot: receiving from the leader");
     let (parts, mut queue) = mpsc::channel(PIECES);
-    let writing = background_thread::spawn("take snapshot", move || {
-        while let Some(part) = queue.blocking_recv() {
-            match part {
-                Part::Piece(piece) => incoming.push(piece)?,
-                Part::End => return incoming.finish().map(Some),
-            }
+    let urgency = Urgency::default();
+    let writing = urgency.run("take snapshot", move || {
+        match (queue.blocking_recv(), incoming.take()) {
+            (Some(Part::Piece(piece)), Some(mut file)) => match file.push(piece) {
+                Ok(()) => {
+                    incoming = Some(file);
+                    ControlFlow::Continue(())
+                }
+                Err(error) => ControlFlow::Break(Err(error)),
+            },
+            (Some(Part::End), Some(file)) => ControlFlow::Break(file.finish().map(Some)),
+            _ => ControlFlow::Break(Ok(None)),
         }
-        Ok(None)
     });
     let mut bytes = 0;
     let whole = loop {
         let part = tokio::select! {
             biased;
             () = guard.cancelled() => Err(replaced()),
-            part = part(&mut reader) => part,
+            part = part(&mut reader, &urgency) => part,
         };
         match part {
             Ok(Body::Piece(piece)) => {
@@ -131,9 +137,9 @@ async fn take_from(
     let written = writing.await;
     whole?;
     let received = match written {
-        Ok(Ok(received)) => received,
-        Ok(Err(error)) => return Err(not_taken(&error)),
-        Err(error) => return Err(not_taken(&error)),
+        Ok(Some(Ok(received))) => received,
+        Ok(Some(Err(error))) => return Err(not_taken(&error)),
+        Ok(None) | Err(_) => return Err(not_taken(&"the writing thread has failed")),
     };
     let received = received.ok_or_else(replaced)?;
     peer.saved(begun.elapsed());
@@ -186,11 +192,17 @@ fn malformed(text: String) -> pb::Refused {
     }
 }
 
-async fn part(reader: &mut Reader) -> Result<Body, pb::Refused> {
+/// Reads the next part, and raises `urgency` if the part says so.
+async fn part(reader: &mut Reader, urgency: &Urgency) -> Result<Body, pb::Refused> {
     match tokio::time::timeout(STALL_TIMEOUT, reader.next::<pb::SnapshotPart>()).await {
         Err(_) => Err(malformed("the snapshot transfer made no progress".to_owned())),
         Ok(None) => Err(malformed("the snapshot was cut off".to_owned())),
         Ok(Some(Err(error))) => Err(malformed(error.to_string())),
-        Ok(Some(Ok(part))) => part.body.ok_or_else(|| malformed("a part has no content".to_owned())),
+        Ok(Some(Ok(part))) => {
+            if part.urgent {
+                urgency.raise();
+            }
+            part.body.ok_or_else(|| malformed("a part has no content".to_owned()))
+        }
     }
 }

@@ -4,15 +4,17 @@
 use super::dial::{Dialer, PeerStream};
 use super::frames::{self, Reader};
 use super::protocol::{self, SNAPSHOT_PATH};
+use super::transfer_priority::{Urgency, watch_backlog};
 use crate::metrics::peers::Peer;
 use bytes::Bytes;
-use quorate_raft::peer::{PeerError, Snapshot, message};
+use quorate_raft::peer::{Backlog, PeerError, Snapshot, message};
 use quorate_raft::snapshot::SnapshotData;
 use quorate_raft::types::Vote;
-use quorate_runtime::background_thread;
 use quorate_runtime::tls::Alpn;
 use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body, snapshot_response};
+use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -40,12 +42,23 @@ pub struct SnapshotSender {
     pub dialer: Dialer,
     pub metrics: Arc<Peer>,
     pub urls: Vec<Url>,
+    /// The directories of the store and the log.
+    pub directories: Vec<PathBuf>,
 }
 
 impl SnapshotSender {
     /// Returns the peer's vote when the peer has installed the snapshot, or has refused it because its own vote is
     /// newer.
-    pub async fn send(self, vote: Vote, snapshot: Snapshot) -> Result<Vote, PeerError> {
+    pub async fn send(self, vote: Vote, snapshot: Snapshot, backlog: Backlog) -> Result<Vote, PeerError> {
+        let urgency = Urgency::default();
+        let watching = watch_backlog(backlog, urgency.clone(), self.directories.clone());
+        tokio::select! {
+            sent = self.transfer(vote, snapshot, urgency) => sent,
+            never = watching => match never {},
+        }
+    }
+
+    async fn transfer(self, vote: Vote, snapshot: Snapshot, urgency: Urgency) -> Result<Vote, PeerError> {
         let to = self.to;
         let unreachable = |reason: String| PeerError::Unreachable { to, reason };
         let SnapshotData::Image(image) = snapshot.snapshot else {
@@ -68,15 +81,18 @@ impl SnapshotSender {
         let (pieces, mut read) = mpsc::channel(READ_AHEAD);
         let metrics = self.metrics;
         let read_by = metrics.clone();
-        let reading = background_thread::spawn("send snapshot", move || {
-            let begun = Instant::now();
-            for piece in image.read() {
-                let piece = piece.map(|piece| (piece.len(), part(Body::Piece(piece))));
-                if pieces.blocking_send(piece).is_err() {
-                    return;
-                }
+        let mut unread = image.read();
+        let told = urgency.clone();
+        let reading = urgency.run("send snapshot", move || {
+            let Some(piece) = unread.next() else {
+                read_by.streamed(begun.elapsed());
+                return ControlFlow::Break(());
+            };
+            let piece = piece.map(|piece| (piece.len(), part(Body::Piece(piece), &told)));
+            match pieces.blocking_send(piece) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(_) => ControlFlow::Break(()),
             }
-            read_by.streamed(begun.elapsed());
         });
         let mut responses = std::pin::pin!(async {
             let response = response.await.map_err(lost)?;
@@ -93,7 +109,7 @@ impl SnapshotSender {
             }
         });
         let sending = async {
-            send(&metrics, &mut stream, part(Body::Head(head)))
+            send(&metrics, &mut stream, part(Body::Head(head), &urgency))
                 .await
                 .ok_or(PeerError::Lost { to })?;
             let mut bytes = 0;
@@ -105,7 +121,7 @@ impl SnapshotSender {
                 pace.wait_for(len).await;
                 send(&metrics, &mut stream, piece).await.ok_or(PeerError::Lost { to })?;
             }
-            send(&metrics, &mut stream, part(Body::End(bytes)))
+            send(&metrics, &mut stream, part(Body::End(bytes), &urgency))
                 .await
                 .ok_or(PeerError::Lost { to })?;
             Ok::<u64, PeerError>(bytes)
@@ -175,8 +191,11 @@ impl RateLimiter {
     }
 }
 
-fn part(body: Body) -> Bytes {
-    frames::frame(&pb::SnapshotPart { body: Some(body) })
+fn part(body: Body, urgency: &Urgency) -> Bytes {
+    frames::frame(&pb::SnapshotPart {
+        body: Some(body),
+        urgent: urgency.is_raised(),
+    })
 }
 
 /// Sends `bytes` in whole frames, each when the peer's window has room for it, because a peer need not copy a message

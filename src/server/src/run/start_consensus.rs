@@ -208,6 +208,7 @@ impl Starting {
                 },
                 port: self.peers.clone(),
                 clocks: clocks.clone(),
+                directories: config.wal_dir.iter().chain([&config.data_dir]).cloned().collect(),
             },
             self.dialer.clone(),
             self.observers.peers.clone(),

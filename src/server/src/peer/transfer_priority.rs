@@ -1,0 +1,143 @@
+//! Decides what a snapshot transfer may take from the clients.
+//!
+//! While a transfer runs, the leader can't purge its log, nor reuse the pages of the store that the snapshot reads. So
+//! the busier the cluster is, the more a slow transfer costs.
+//!
+//! ```text
+//!   spare CPU time only ── the backlog reaches 8 MiB ──► urgent: both members work at normal priority,
+//!                                                        and the leader limits writes by its free disk space
+//! ```
+
+use quorate_raft::peer::Backlog;
+use quorate_runtime::background_thread;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+const URGENT_BACKLOG_BYTES: u64 = 8 << 20;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The log alone may use the free space up in this time. The store takes a few times as much. The limit falls with the
+/// free space, so writers slow down long before the disk is full.
+const FREE_SPACE_LASTS_SECS: u64 = 300;
+
+/// At a lower rate, lease grants and other small writes would time out behind the large ones.
+const WRITE_BYTES_PER_SEC_MIN: u64 = 1 << 20;
+
+/// Whether a transfer is urgent. Clones share the state, which never goes back.
+#[derive(Clone, Default)]
+pub(super) struct Urgency(Arc<AtomicBool>);
+
+impl Urgency {
+    pub fn raise(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_raised(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Repeats `step` on another thread until it breaks. The result is `None` if `step` panicked.
+    ///
+    /// The work moves to a second thread when it becomes urgent, because an unprivileged thread can't raise its
+    /// priority again.
+    pub fn run<T: Send + 'static>(
+        &self,
+        name: &str,
+        mut step: impl FnMut() -> ControlFlow<T> + Send + 'static,
+    ) -> JoinHandle<Option<T>> {
+        let urgency = self.clone();
+        let in_background = background_thread::spawn(name, move || {
+            while !urgency.is_raised() {
+                step()?;
+            }
+            ControlFlow::Continue(step)
+        });
+        tokio::spawn(async move {
+            let mut step = match in_background.await.ok()? {
+                ControlFlow::Break(result) => return Some(result),
+                ControlFlow::Continue(step) => step,
+            };
+            let rest = move || loop {
+                if let ControlFlow::Break(result) = step() {
+                    return result;
+                }
+            };
+            spawn_blocking(|| quorate_store::without_yielding(rest)).await.ok()
+        })
+    }
+}
+
+/// Runs beside the sender of a snapshot. `directories` hold the log and the store.
+pub(super) async fn watch_backlog(backlog: Backlog, urgency: Urgency, directories: Vec<PathBuf>) -> Infallible {
+    while backlog.bytes() < URGENT_BACKLOG_BYTES {
+        sleep(POLL_INTERVAL).await;
+    }
+    urgency.raise();
+    info!("the log grows during a snapshot transfer; the transfer now runs at normal priority");
+    let mut has_warned = false;
+    loop {
+        let directories = directories.clone();
+        let free_bytes = spawn_blocking(move || free_bytes(&directories)).await.ok().flatten();
+        let bytes_per_sec = free_bytes.map(write_limit);
+        if let Some(bytes_per_sec) = bytes_per_sec {
+            backlog.limit_growth(bytes_per_sec);
+        }
+        let before = backlog.bytes();
+        sleep(POLL_INTERVAL).await;
+        let rate = (backlog.bytes() - before) as f64 / POLL_INTERVAL.as_secs_f64();
+        if !has_warned && bytes_per_sec.is_some_and(|limit| rate > 0.9 * limit as f64) {
+            has_warned = true;
+            warn!(
+                free_bytes,
+                bytes_per_sec, "slowing writes down, so that the disk does not fill up during a snapshot transfer"
+            );
+        }
+    }
+}
+
+fn write_limit(free_bytes: u64) -> u64 {
+    (free_bytes / FREE_SPACE_LASTS_SECS).max(WRITE_BYTES_PER_SEC_MIN)
+}
+
+/// The least free space of the directories. `None`: no file system reports it.
+fn free_bytes(directories: &[PathBuf]) -> Option<u64> {
+    let volumes = directories.iter().filter_map(|path| rustix::fs::statvfs(path).ok());
+    volumes
+        .filter(|volume| volume.f_blocks > 0)
+        .map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize))
+        .min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_os::thread;
+
+    #[tokio::test]
+    async fn urgent_work_continues_at_normal_priority() {
+        let urgency = Urgency::default();
+        let shared = urgency.clone();
+        let mut priorities = Vec::new();
+        let step = move || {
+            priorities.push(thread::priority());
+            match priorities.len() {
+                2 => shared.raise(),
+                4 => return ControlFlow::Break(priorities.clone()),
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        };
+        let priorities = urgency.run("transfer", step).await.unwrap().unwrap();
+        let low = background_thread::spawn("other", thread::priority).await.unwrap();
+        let normal = thread::priority();
+        assert_eq!(priorities, [low, low, normal, normal]);
+    }
+}
