@@ -174,7 +174,7 @@ spec:
               app.kubernetes.io/instance: kv
       containers:
         - name: quorate
-          image: "quorate:0.3.0"
+          image: "quorate:0.4.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -314,7 +314,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: certificates
-              image: "quorate:0.3.0"
+              image: "quorate:0.4.0"
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false
@@ -425,7 +425,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: certificates
-          image: "quorate:0.3.0"
+          image: "quorate:0.4.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -4161,7 +4161,7 @@ spec:
               app.kubernetes.io/instance: quorate-operator
       containers:
         - name: controller
-          image: "quorate-controller:0.3.0"
+          image: "quorate-controller:0.4.0"
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -4169,7 +4169,7 @@ spec:
             capabilities:
               drop: [ALL]
           args:
-            - "--image=quorate:0.3.0"
+            - "--image=quorate:0.4.0"
             - --cluster-domain=cluster.local
             - --listen=0.0.0.0:8080
             - --log-level=info

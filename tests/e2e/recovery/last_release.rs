@@ -1,4 +1,4 @@
-//! Members of the last release know no lineage. They work beside present ones, and can't end those after a recovery.
+//! Members of the last release work beside present ones. After a recovery, the two agree on whose lineage differs.
 
 use quorate_kit::requires;
 use quorate_kit::tools::{self, require};
@@ -40,7 +40,7 @@ fn a_member_of_the_last_release_neither_ends_nor_is_ended_after_a_recovery() {
     site.set_force(0, false);
     site.restore(&[0, 1], &snapshot);
     site.start(&[0, 1]);
-    site.wait_log(0, "has another data directory");
+    site.wait_log(1, "were not restored from the same snapshot");
     site.check(&[0, 1]);
     site.stop(&[2]);
     site.nodes[2].config.binary = binary();

@@ -140,11 +140,11 @@ pub fn previous(settings: &Settings) -> String {
         release.get(&["statefulset", NAME]).unwrap()["spec"]["updateStrategy"]["type"],
         "RollingUpdate"
     );
-    object.wait_status("Reconciling"); // which only the new controller reports
+    object.wait_status("Reconciling");
     assert_eq!(pods(&object), object_pods, "a new controller must restart no member");
     object.assert_all_have(1, "kept", "yes");
 
-    // The binding of the previous release must now outlive the StatefulSet.
+    // The binding of the previous release must outlive the StatefulSet.
     release.uninstall();
     release.wait_pods(0);
     release.get(&["configmap", "kv-cluster"]).unwrap();
