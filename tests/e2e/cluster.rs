@@ -9,6 +9,7 @@
 //! - [`stale_writes`]: writes whose client gave up while the member was paused or cut off;
 //! - [`slow`]: long round trips and slow syncs;
 //! - [`snapshots`]: members that lack entries which the leader has purged from its log;
+//! - [`releases`]: members of the last release and of this build, side by side;
 //! - [`corruption_check`]: a member whose data differs from that of the others;
 //! - [`defrag`]: defragmentation under load;
 //! - [`certificate`]: one self-signed certificate for all members.
@@ -19,6 +20,7 @@ mod defrag;
 mod deposed_leader;
 mod faults;
 mod leaders;
+mod releases;
 mod requests;
 mod slow;
 mod snapshots;

@@ -34,7 +34,7 @@ fn fill(cluster: &Cluster, through: usize, count: usize, bytes: usize) {
 
 /// Writes until the leader has purged what a stopped member lacks. This takes some seconds, because the store commits
 /// once a second, and the log is purged once a second, up to the last commit but one.
-fn write_until_purged(cluster: &Cluster, through: usize) {
+pub(super) fn write_until_purged(cluster: &Cluster, through: usize) {
     fill(cluster, through, 200, 20_000);
     for _ in 0..12 {
         fill(cluster, through, 20, 100);
@@ -43,7 +43,7 @@ fn write_until_purged(cluster: &Cluster, through: usize) {
 }
 
 /// Number of snapshots that the member has begun to receive since its start.
-fn transfers_begun(cluster: &Cluster, member: usize) -> usize {
+pub(super) fn transfers_begun(cluster: &Cluster, member: usize) -> usize {
     let log = cluster[member].log();
     log.matches("applying snapshot: receiving from the leader").count()
 }

@@ -1,0 +1,60 @@
+//! Members of the last release and of this build in one cluster.
+
+use quorate_kit::tools::{self, require};
+use quorate_kit::{Cluster, Load};
+
+use super::move_to;
+use super::snapshots::{transfers_begun, write_until_purged};
+use crate::concurrency;
+use crate::support::binary;
+
+const OLD: usize = 0;
+const NEW: usize = 1;
+const THIRD: usize = 2;
+
+fn elect(cluster: &mut Cluster, member: usize) {
+    let leader = cluster.wait_leader();
+    if leader != member {
+        move_to(cluster, leader, member);
+    }
+}
+
+/// Each release leads, sends its snapshot to the other, and is killed as the leader. The third member runs the sender's
+/// release, so the election after the kill needs the votes of both releases.
+#[test]
+fn two_releases_serve_through_leader_changes_and_snapshots_in_both_directions() {
+    let Some(old) = require(tools::LastRelease) else { return };
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&old)
+        .members(3)
+        .flag("--snapshot-count=50")
+        .flag("--snapshot-catchup-entries=10")
+        .prepare();
+    cluster[NEW].config.binary = binary();
+    cluster.start_all();
+    let load = Load::on(&cluster).clients(3).watchers(3).start();
+    for (sender, receiver) in [(OLD, NEW), (NEW, OLD)] {
+        if sender == NEW {
+            cluster[THIRD].terminate();
+            cluster[THIRD].config.binary = binary();
+            cluster[THIRD].restart();
+        }
+        elect(&mut cluster, sender);
+        load.wait_acknowledged(50);
+
+        cluster[receiver].kill();
+        write_until_purged(&cluster, sender);
+        cluster[receiver].restart();
+        assert!(transfers_begun(&cluster, receiver) > 0, "{}", cluster[receiver].tail());
+        load.wait_acknowledged(50);
+
+        elect(&mut cluster, sender);
+        cluster[sender].kill();
+        elect(&mut cluster, receiver);
+        load.wait_acknowledged(50);
+        cluster[sender].restart();
+    }
+    load.wait_acknowledged(50);
+    load.finish().check();
+    cluster.wait_equal();
+}
