@@ -394,7 +394,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: kv-certificates-588c463b
+  name: kv-certificates-a51f2378
   namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
