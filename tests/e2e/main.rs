@@ -10,6 +10,7 @@
 //!   [`http`]: the HTTP endpoints;
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
 //! - [`inspect`]: usage, activity, the audit log, rate limits and quotas; [`console`]: the web console;
+//! - [`browsers`]: requests of foreign web pages;
 //! - [`users`]: users, and what they may do;
 //! - [`malformed_requests`], [`connections`]: requests and connections that no normal client makes.
 //!
@@ -44,6 +45,7 @@
 
 mod auto;
 mod bootstrap;
+mod browsers;
 mod change_stream;
 mod client;
 mod cluster;

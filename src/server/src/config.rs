@@ -36,6 +36,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_edge::http::Cors;
 use quorate_runtime::logging::{self, Level, Record};
 use quorate_runtime::tls::TlsVersion;
 
@@ -178,8 +179,8 @@ pub struct Config {
     /// `--bcrypt-cost`
     pub bcrypt_cost: u32,
 
-    /// `--cors`: origins; none: any
-    pub cors: Option<Vec<String>>,
+    /// `--cors`
+    pub cors: Cors,
     /// `--host-whitelist`: host names; none: any
     pub host_whitelist: Option<Vec<String>>,
 

@@ -13,9 +13,11 @@ use super::websocket;
 /// `--cors`: the origins whose pages may use the client port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Cors {
+    /// The flag is not given: all origins that the [`BrowserGuard`](super::BrowserGuard) admits.
     #[default]
+    Unset,
     Any,
-    /// Exact `Origin` values, scheme and port included.
+    /// Origins, with scheme and port.
     Only(HashSet<String>),
 }
 
@@ -38,7 +40,7 @@ impl Cors {
         let Some(origin) = request.headers().get(ORIGIN) else {
             return CorsVerdict::Silent;
         };
-        if origin.to_str().is_ok_and(|origin| origins.contains(origin)) {
+        if origin.to_str().is_ok_and(|origin| is_listed(origins, origin)) {
             return CorsVerdict::Allow(origin.clone());
         }
         match *request.method() {
@@ -48,6 +50,12 @@ impl Cors {
             _ => CorsVerdict::Forbid,
         }
     }
+}
+
+/// The flag requires a port, but browsers leave out the default one.
+fn is_listed(origins: &HashSet<String>, origin: &str) -> bool {
+    let default_port = if origin.starts_with("https:") { 443 } else { 80 };
+    origins.contains(origin) || origins.contains(&format!("{origin}:{default_port}"))
 }
 
 const ALLOWED_METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE";
@@ -129,7 +137,7 @@ mod tests {
     fn foreign_origin_write_is_refused() {
         let cors = Cors::Only(only(&["http://a.example:80"]));
         let listed = [("origin", "http://a.example:80")];
-        let foreign = [("origin", "http://a.example")];
+        let foreign = [("origin", "http://a.example:81")];
         assert_eq!(
             cors.check(&request(Method::POST, &listed)),
             CorsVerdict::Allow(HeaderValue::from_static("http://a.example:80"))

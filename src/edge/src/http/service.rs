@@ -17,9 +17,14 @@ use quorate_types::Status;
 
 use super::cors::{Cors, CorsVerdict, HostWhitelist, allow_headers, misdirected_text};
 use super::response::{not_found, plain_error};
-use super::{RequestBody, paths};
+use super::{BrowserGuard, RequestBody, paths};
 use crate::admission::Refusal;
 use crate::peer_info::PeerInfo;
+
+const CROSS_SITE: &str = "pages of other sites may use neither the browser's position on loopback nor its client \
+    certificate; to allow a page on the client URLs, add its origin to --cors, as scheme://host:port";
+const REBOUND: &str = "browsers may not reach loopback under this host name, because a foreign page could have rebound \
+    it; use localhost, or add http://NAME:PORT to --cors, or let the reverse proxy set the header Via";
 
 /// Rules of the client port that other ports don't have.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +38,7 @@ struct Access {
 pub struct HttpService {
     router: Router,
     access: Option<Arc<Access>>,
+    guard: Option<Arc<BrowserGuard>>,
     body_bytes_max: usize,
     handlers: Vec<(&'static str, Arc<dyn Handler>)>,
     early: Option<&'static str>,
@@ -67,6 +73,7 @@ impl HttpService {
         Self {
             router: router.fallback(not_found),
             access: None,
+            guard: None,
             body_bytes_max,
             handlers: Vec::new(),
             early: None,
@@ -114,10 +121,28 @@ impl HttpService {
         found.map(|(_, handler)| handler)
     }
 
-    /// Adds the rules for browsers.
+    /// Adds CORS headers, and the rules of `--cors` and `--host-whitelist`.
     pub fn with_access(mut self, cors: Cors, hosts: HostWhitelist) -> Self {
         self.access = Some(Arc::new(Access { cors, hosts }));
         self
+    }
+
+    /// Refuses foreign pages that rely on the browser's position or certificate. `None` refuses none.
+    pub fn with_guard(mut self, guard: Option<Arc<BrowserGuard>>) -> Self {
+        self.guard = guard;
+        self
+    }
+
+    /// Why the guard refuses a request.
+    fn guard_refusal<B>(&self, request: &http::Request<B>, peer: &PeerInfo) -> Option<&'static str> {
+        let guard = self.guard.as_ref()?;
+        if guard.is_rebound(request, peer) {
+            return Some(REBOUND);
+        }
+        let cors_decides = self.access.as_ref().is_some_and(|access| access.cors != Cors::Unset);
+        let handler = self.handler(request.uri().path());
+        let handler_decides = handler.is_some_and(|handler| !handler.follows_cors());
+        (!cors_decides && !handler_decides && guard.is_cross_site(request, peer)).then_some(CROSS_SITE)
     }
 
     /// Responds to one request. Without TLS the host name is checked.
@@ -126,18 +151,22 @@ impl HttpService {
             future: Box::pin(ready(response)),
             allows: None,
         };
+        if peer.tls.is_none()
+            && let Some(access) = &self.access
+            && let Some(host) = access.hosts.refused(&request)
+        {
+            let text = misdirected_text(&host);
+            return refused(plain_error(StatusCode::MISDIRECTED_REQUEST, text.trim_end()));
+        }
+        if let Some(text) = self.guard_refusal(&request, peer) {
+            return refused(plain_error(StatusCode::FORBIDDEN, text));
+        }
         let Some(access) = &self.access else {
             return Call {
                 future: self.route(request, peer),
                 allows: None,
             };
         };
-        if peer.tls.is_none()
-            && let Some(host) = access.hosts.refused(&request)
-        {
-            let text = misdirected_text(&host);
-            return refused(plain_error(StatusCode::MISDIRECTED_REQUEST, text.trim_end()));
-        }
         let handler = self.handler(request.uri().path());
         let allows = match access.cors.check(&request) {
             _ if handler.is_some_and(|handler| !handler.follows_cors()) => None,

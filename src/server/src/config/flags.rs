@@ -1,6 +1,6 @@
 //! The table of all flags. The command line, the environment, the configuration file and `--help` use it.
 //!
-//! Names and defaults are etcd 3.7.1's.
+//! Names and defaults are etcd 3.7.1's, except the default of `--cors`.
 
 use super::value::Kind;
 use FileKey::{At, Nowhere, Same};
@@ -225,7 +225,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Security, Full, "cipher-suites", Kind::List, "", Same, "Comma-separated TLS 1.2 cipher suites. Empty: all secure ones. Insecure suites are ignored."),
     flag(Security, Full, "tls-min-version", Kind::Text, "TLS1.2", Same, "Lowest TLS version: TLS1.2 or TLS1.3."),
     flag(Security, Full, "tls-max-version", Kind::Text, "", Same, "Highest TLS version. Empty: the highest supported one."),
-    flag(Security, Full, "cors", Kind::Cors, "*", Same, "Comma-separated origins from which browsers may send requests. *: any."),
+    flag(Security, Full, "cors", Kind::Cors, "", Same, "Comma-separated origins from which browsers may send requests, as scheme://host:port. *: any. Empty: any, but pages of other sites are refused on loopback and with a client certificate."),
     flag(Security, Full, "host-whitelist", Kind::Text, "*", Same, "Comma-separated host names that are accepted in plaintext HTTP requests. *: any."),
 
     flag(Auth, Full, "auth-token", Kind::Text, "simple", Same, "Type of the tokens that users get when they log in: simple, or jwt with its options, as in jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m. Empty: none, so that only certificates name a user."),

@@ -7,6 +7,7 @@ mod logging;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_edge::http::Cors;
 use quorate_runtime::logging::{Level, Record};
 use quorate_runtime::tls::TlsVersion;
 use quorate_types::go::GoDuration;
@@ -88,7 +89,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         },
         auth_token: auth_token.clone().unwrap_or(AuthToken::None),
         bcrypt_cost: bcrypt_cost(settings.uint("bcrypt-cost"), notices),
-        cors: only(&settings.text("cors")),
+        cors: cors(&settings.text("cors")),
         host_whitelist: only(&settings.text("host-whitelist")),
         quota_backend: quota(settings.int("quota-backend-bytes"), notices),
         auto_disarm_nospace: settings.bool("auto-disarm-nospace"),
@@ -344,6 +345,15 @@ fn bcrypt_cost(given: u64, notices: &mut Vec<Record>) -> u32 {
             notices.push(record);
             BCRYPT_COST
         }
+    }
+}
+
+/// An empty value counts as none, because etcd's sample configuration file has the key without a value.
+fn cors(text: &str) -> Cors {
+    match only(text) {
+        Some(origins) => Cors::Only(origins.into_iter().collect()),
+        None if text.is_empty() => Cors::Unset,
+        None => Cors::Any,
     }
 }
 

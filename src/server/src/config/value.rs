@@ -67,7 +67,7 @@ impl Kind {
             Kind::Urls => Value::Urls(parse_list(text)?),
             Kind::List => Value::List(unique(text.split(',').map(str::to_owned))),
             Kind::Cors => {
-                if text != "*" {
+                if !matches!(text, "" | "*") {
                     parse_list(text)?;
                 }
                 Value::Text(text.to_owned())

@@ -80,8 +80,11 @@ async fn serve(port: PeerPort, io: Box<dyn Io>, peer: Arc<PeerInfo>, stop: Stop)
                 Poll::Ready(Some(Ok((request, mut respond)))) => {
                     progressed = true;
                     let path = request.uri().path().to_owned();
+                    // A browser may hold a certificate that this port accepts, and lends it to every page.
+                    let is_from_page = request.headers().contains_key(http::header::ORIGIN);
                     let body = request.into_body();
                     match path.as_str() {
+                        _ if is_from_page => drop(respond.send_response(not_found(), true)),
                         LINK_PATH => links.extend(Responder::open(port.clone(), body, &mut respond)),
                         SNAPSHOT_PATH => {
                             let hold = receiving.clone();

@@ -8,7 +8,7 @@ use crate::api::v2::{self, V2};
 use crate::api::v3::Services;
 use crate::config::{Config, ConsoleMode, ServeDiscovery};
 use crate::peer::incoming_state::PeerPort;
-use quorate_edge::http::{Cors, HostWhitelist, HttpService};
+use quorate_edge::http::{BrowserGuard, Cors, HostWhitelist, HttpService};
 use quorate_edge::listen::{self, BindError, Binding, Gate, ListenUrl, Server, Service, SocketOptions};
 use quorate_edge::rpc::Rpc;
 use quorate_runtime::tls::ServerTls;
@@ -62,6 +62,8 @@ pub(super) struct Ports {
     /// Client ports accept no requests until it opens.
     pub gate: Gate,
     pub http: HttpService,
+    /// Applies to the HTTP requests of all ports.
+    pub guard: Option<Arc<BrowserGuard>>,
     /// HTTP requests have client ports of their own (`--listen-client-http-urls`).
     pub split: bool,
     /// The client ports serve no gRPC at all.
@@ -80,15 +82,16 @@ impl Ports {
             client_http,
             probes,
         } = bound;
+        let guarded = |http: HttpService| http.with_guard(self.guard.clone());
         let entered = self.peer_runtime.enter();
         for binding in peers {
-            let http = ops::peer(self.ops.clone());
+            let http = guarded(ops::peer(self.ops.clone()));
             let service = Service::peer(Arc::new(self.peers.clone()), http, self.peer_tls.clone());
             self.peer_server.serve(binding, service);
         }
         drop(entered);
         for binding in probes {
-            let http = ops::metrics(self.ops.clone());
+            let http = guarded(ops::metrics(self.ops.clone()));
             self.server
                 .serve(binding, Service::metrics(http, self.metrics_tls.clone()));
         }
@@ -97,23 +100,47 @@ impl Ports {
             false => (client_http, clients),
         };
         for binding in clients {
-            let (rpc, http) = (self.rpc.clone(), (!self.split).then(|| self.http.clone()));
+            let (rpc, http) = (self.rpc.clone(), (!self.split).then(|| guarded(self.http.clone())));
             let service = Service::client(rpc, http, self.tls.clone(), self.gate.clone());
             self.server.serve(binding, service);
         }
         for binding in only_http {
-            let service = Service::client_http(self.http.clone(), self.tls.clone(), self.gate.clone());
+            let service = Service::client_http(guarded(self.http.clone()), self.tls.clone(), self.gate.clone());
             self.server.serve(binding, service);
         }
     }
 }
 
+/// `None` with `--cors=*`, which admits all pages as etcd does.
+pub(super) fn browser_guard(config: &Config) -> Option<Arc<BrowserGuard>> {
+    let origins: Vec<Url> = match &config.cors {
+        Cors::Any => return None,
+        Cors::Unset => Vec::new(),
+        Cors::Only(origins) => origins.iter().filter_map(|origin| Url::parse(origin).ok()).collect(),
+    };
+    let listeners = [
+        &config.listen_client_urls,
+        &config.listen_client_http_urls,
+        &config.listen_metrics_urls,
+        &config.listen_peer_urls,
+    ];
+    let known = [
+        &config.advertise_client_urls,
+        &config.initial_advertise_peer_urls,
+        &origins,
+    ];
+    let names = known.into_iter().flatten().map(|url| &url.host);
+    let names = names.chain(config.host_whitelist.iter().flatten());
+    Some(Arc::new(BrowserGuard {
+        names: names
+            .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
+            .collect(),
+        ports: listeners.into_iter().flatten().map(|url| url.port).collect(),
+    }))
+}
+
 /// The HTTP service of the client ports.
 pub(super) fn client_http(config: &Config, ops: Ops, v2: Option<Arc<V2>>, gateway: Gateway) -> HttpService {
-    let cors = match &config.cors {
-        None => Cors::Any,
-        Some(only) => Cors::Only(only.iter().cloned().collect()),
-    };
     let hosts = match &config.host_whitelist {
         None => HostWhitelist::Any,
         Some(only) => HostWhitelist::Only(only.iter().cloned().collect()),
@@ -122,7 +149,7 @@ pub(super) fn client_http(config: &Config, ops: Ops, v2: Option<Arc<V2>>, gatewa
         Some(v2) if config.serve_discovery != ServeDiscovery::No => discovery::router(v2.clone()),
         _ => axum::Router::new(),
     };
-    let mut http = ops::client(ops, more).with_access(cors, hosts);
+    let mut http = ops::client(ops, more).with_access(config.cors.clone(), hosts);
     let v2 = v2.filter(|_| config.enable_v2);
     if config.console != ConsoleMode::Off {
         let console = Console {

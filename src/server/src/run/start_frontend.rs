@@ -84,6 +84,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
         peer_server: server.with_shared_limits(),
         server,
         http: client_http(config, &observers, &ops, &rpc, &waiters, &stopping),
+        guard: ports::browser_guard(config),
         rpc,
         split: !config.listen_client_http_urls.is_empty(),
         only_http: config.serve_discovery == ServeDiscovery::Only,

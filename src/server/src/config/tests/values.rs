@@ -1,5 +1,7 @@
 //! How settings become values of the `Config`.
 
+use quorate_edge::http::Cors;
+
 use super::super::flags::{Support, TABLE};
 use super::*;
 
@@ -40,7 +42,7 @@ fn defaults_are_etcds() {
             ttl: Duration::from_secs(300),
         },
         bcrypt_cost: 10,
-        cors: None,
+        cors: Cors::Unset,
         host_whitelist: None,
         quota_backend: Some(ByteSize(2_147_483_648)),
         auto_disarm_nospace: false,
@@ -198,9 +200,9 @@ fn every_supported_flag_takes_effect() {
         ),
         ("--bcrypt-cost=4", |c| c.bcrypt_cost == 4),
         ("--bcrypt-cost=99", |c| c.bcrypt_cost == 10),
-        ("--cors=*", |c| c.cors.is_none()),
+        ("--cors=*", |c| c.cors == Cors::Any),
         ("--cors=http://a.example:80,http://b.example:81", |c| {
-            c.cors.as_deref() == Some(&["http://a.example:80".to_owned(), "http://b.example:81".to_owned()])
+            c.cors == Cors::Only(["http://a.example:80".to_owned(), "http://b.example:81".to_owned()].into())
         }),
         ("--host-whitelist=a.example", |c| {
             c.host_whitelist.as_deref() == Some(&["a.example".to_owned()])
