@@ -3,7 +3,7 @@
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Load};
 
-use super::move_to;
+use super::move_leader;
 use super::snapshots::{transfers_begun, write_until_purged};
 use crate::concurrency;
 use crate::support::binary;
@@ -15,7 +15,10 @@ const THIRD: usize = 2;
 fn elect(cluster: &mut Cluster, member: usize) {
     let leader = cluster.wait_leader();
     if leader != member {
-        move_to(cluster, leader, member);
+        // A leader of 0.3.0 reports a timeout if the election takes longer than 200 ms, although the target wins.
+        let target = cluster.member_id(member);
+        let response = move_leader(cluster, leader, target);
+        assert_eq!(cluster.wait_leader(), member, "{response:?}");
     }
 }
 
