@@ -121,12 +121,19 @@ impl Plan {
         // Derived from other values and not drawn, because another draw would change the run of every seed.
         plan.multi_key = (plan.faults_ms % 3) as usize;
         plan.v2 = if plan.faults_ms % 4 == 1 { 3 } else { 0 };
-        plan.schedules = plan.faults_ms % 5 < 2;
-        if plan.faults_ms.is_multiple_of(5) {
+        let drawn_ms = plan.faults_ms;
+        plan.schedules = drawn_ms % 5 < 2;
+        if drawn_ms.is_multiple_of(5) {
+            // Only scheduled faults. Few clients make a run cheap, so it can have many episodes.
             plan.faults = Faults::default();
+            plan.clients = plan.clients.min(2);
+            plan.watchers = plan.watchers.min(1);
+            plan.multi_key = 0;
+            plan.v2 = 0;
+            plan.faults_ms *= 3;
         }
-        let number = plan.faults_ms / 8;
-        plan.slow = (plan.faults_ms.is_multiple_of(8)).then_some(Slow {
+        let number = drawn_ms / 8;
+        plan.slow = drawn_ms.is_multiple_of(8).then_some(Slow {
             links: number % 201,
             syncs: number * 7 % 1001,
             one: number.is_multiple_of(3),

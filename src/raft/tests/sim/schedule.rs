@@ -64,17 +64,20 @@ pub async fn run(world: Arc<World>) {
 async fn episodes(world: &Arc<World>) {
     let random = &world.faults;
     loop {
-        sleep(random.millis(0..world.plan.rest_ms / 2)).await;
+        sleep(random.millis(0..ELECTION.as_millis() as u64 / 2)).await;
         let event = *random.pick(&STRIKE_EVENTS).unwrap();
         let Some(parties) = wait_for(world, event, ELECTION / 4).await else {
             continue;
         };
-        let member = if random.chance(70) {
+        let member = if random.chance(80) {
             parties.caller
         } else {
             parties.peer
         };
         let held = strike(world, event, member).await;
+        if held.is_empty() {
+            continue;
+        }
         let event = *random.pick(&RELEASE_EVENTS).unwrap();
         let limit = if random.chance(20) {
             random.millis(1..ELECTION.as_millis() as u64)
@@ -194,13 +197,16 @@ async fn release_one_by_one(world: &World, member: u64, mut held: Vec<Channel>) 
     let mut kinds: Vec<(u64, Direction, bool)> = held.iter().map(kind).collect();
     kinds.sort_unstable();
     kinds.dedup();
-    kinds.retain(|(_, direction, _)| random.chance(if *direction == Direction::Responses { 50 } else { 20 }));
+    kinds.retain(|(_, direction, _)| random.chance(if *direction == Direction::Responses { 70 } else { 15 }));
     held.retain(|channel| kinds.contains(&kind(channel)));
-    let longest_pause = 4 << random.below(5);
-    for _ in 0..random.below(80) {
-        let Some(channel) = random.pick(&held) else { return };
+    let longest_pause = 8 << random.below(4);
+    for _ in 0..1 + random.below(30) {
         sleep(random.millis(0..longest_pause)).await;
-        world.env.net.release_one(*channel);
+        let mut blocking = held.clone();
+        blocking.retain(|channel| world.env.net.is_blocking(*channel));
+        if let Some(channel) = random.pick(&blocking) {
+            world.env.net.release_one(*channel);
+        }
     }
 }
 

@@ -65,10 +65,18 @@ pub struct Parties {
     pub peer: u64,
 }
 
+/// The state of a held channel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gate {
+    Closed,
+    /// Closed, and a message has arrived at it.
+    Blocking,
+    OpenForOne,
+}
+
 #[derive(Default)]
 pub(super) struct Holds {
-    /// How many more messages may pass each held channel.
-    released: BTreeMap<Channel, u64>,
+    held: BTreeMap<Channel, Gate>,
     waiters: Vec<(Event, oneshot::Sender<Parties>)>,
     /// Term and index of the last commit that was reported.
     committed: (u64, u64),
@@ -76,19 +84,24 @@ pub(super) struct Holds {
 
 impl Net {
     pub fn hold(&self, channel: Channel) {
-        self.holds.lock().released.insert(channel, 0);
+        self.holds.lock().held.entry(channel).or_insert(Gate::Closed);
     }
 
-    /// Lets one more message pass a held channel.
+    /// Whether a message waits at a held channel.
+    pub fn is_blocking(&self, channel: Channel) -> bool {
+        self.holds.lock().held.get(&channel) == Some(&Gate::Blocking)
+    }
+
+    /// Lets one message pass a held channel.
     pub fn release_one(&self, channel: Channel) {
-        if let Some(released) = self.holds.lock().released.get_mut(&channel) {
-            *released += 1;
+        if let Some(gate) = self.holds.lock().held.get_mut(&channel) {
+            *gate = Gate::OpenForOne;
         }
         self.changed.send_modify(|count| *count += 1);
     }
 
     pub fn release_all(&self) {
-        self.holds.lock().released.clear();
+        self.holds.lock().held.clear();
         self.changed.send_modify(|count| *count += 1);
     }
 
@@ -101,14 +114,13 @@ impl Net {
 
     /// Whether a message may pass now. If so, it counts as passed.
     pub(super) fn pass_hold(&self, channel: Channel) -> bool {
-        match self.holds.lock().released.get_mut(&channel) {
-            None => true,
-            Some(0) => false,
-            Some(released) => {
-                *released -= 1;
-                true
-            }
-        }
+        let mut holds = self.holds.lock();
+        let Some(gate) = holds.held.get_mut(&channel) else {
+            return true;
+        };
+        let passes = *gate == Gate::OpenForOne;
+        *gate = if passes { Gate::Closed } else { Gate::Blocking };
+        passes
     }
 
     pub fn report(&self, event: Event, parties: Parties) {
