@@ -59,7 +59,9 @@ impl OwnLog<'_> {
     /// Compares the fingerprints that a peer has sent.
     pub fn check_peer(self, theirs: &MemberState) -> Result<(), Contradiction> {
         if let Some(id) = theirs.committed.and_then(|committed| committed.id) {
-            check_order(self.committed(), from_message(id))?;
+            let other = from_message(id);
+            check_order(self.committed(), other)?;
+            self.check_committed_term(other)?;
         }
         for Fingerprint { id, checksum } in [theirs.committed, theirs.newest].into_iter().flatten() {
             let (Some(pos), Some(checksum)) = (id.map(from_message), checksum) else {
@@ -84,24 +86,32 @@ impl OwnLog<'_> {
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
             check_order(committed, to_pos(id))?;
         }
-        // Not `committed`: after a snapshot, the log may still have uncommitted entries that the store has passed.
-        let committed_in_log = self.wal.committed().map_or(0, |pos| pos.index);
         let last = self.wal.state().1.map_or(0, |pos| pos.index);
         let is_repeated = |entry: &&Entry| position(entry.log_id.index) <= last;
         for sent in request.entries.iter().take_while(is_repeated) {
             let other = to_pos(sent.log_id);
-            let Some(own) = self.entry(other.index) else { continue };
-            if own.pos != other && other.index <= committed_in_log {
-                let committed = own.pos;
-                return Err(Contradiction::Terms { committed, other });
-            }
-            if own.pos == other
-                && matches!(&sent.payload, EntryPayload::Normal(batch) if batch.payload() != own.payload)
-            {
+            self.check_committed_term(other)?;
+            let EntryPayload::Normal(batch) = &sent.payload else {
+                continue;
+            };
+            let is_other_batch = |own: quorate_wal::Entry| own.pos == other && own.payload != batch.payload();
+            if self.entry(other.index).is_some_and(is_other_batch) {
                 return Err(Contradiction::Content(other));
             }
         }
         Ok(())
+    }
+
+    /// Checks that no entry of another term is committed here at the index of `other`.
+    fn check_committed_term(self, other: LogPos) -> Result<(), Contradiction> {
+        // Not `self.committed()`: after a snapshot, the log may still have uncommitted entries that the store has passed.
+        if self.wal.committed().is_none_or(|pos| pos.index < other.index) {
+            return Ok(());
+        }
+        match self.entry(other.index).map(|own| own.pos) {
+            Some(committed) if committed != other => Err(Contradiction::Terms { committed, other }),
+            _ => Ok(()),
+        }
     }
 
     /// The log's record of the committed entry is not synced, so the store may be ahead of it.

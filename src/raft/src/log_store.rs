@@ -262,9 +262,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Entries for a follower must continue its log without a gap.
         let read = self.read(self.bounds(&(start..end)), self.read_bytes);
         match read.and_then(|entries| from_start(entries, start)) {
-            // openraft purges without waiting for the replication streams that it has closed, and any error here would
+            // openraft purges and truncates without waiting for the replication streams that it has closed, and any error here would
             // end consensus. It takes no entries for a heartbeat, after which such a stream ends.
-            Err(_) if start < self.stored().start => Ok(Vec::new()),
+            Err(_) if !self.stored().contains(&start) => Ok(Vec::new()),
             entries => entries,
         }
     }

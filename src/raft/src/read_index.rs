@@ -281,7 +281,14 @@ impl Barrier {
                 }
             }
             let number = self.rounds_begun.fetch_add(1, Ordering::SeqCst) + 1;
-            match links.read_index(leadership).await {
+            let applied_before = *applied.borrow();
+            let result = match links.read_index(leadership).await {
+                // A true leader has committed all that this member has applied. This one runs on an older copy of its
+                // data, and its positions mean nothing in this member's log.
+                ReadIndexResult::Position(upto) if upto < applied_before => ReadIndexResult::Unconfirmed,
+                result => result,
+            };
+            match result {
                 ReadIndexResult::Position(upto) => {
                     failing_since = None;
                     if leadership.leader == Some(links.quorum.member) {

@@ -86,6 +86,14 @@ impl OwnHashes {
             };
             // After the barrier, this member has applied every compaction that the other one had applied.
             member.node.barrier().pass().await.ok()?;
+            // A sole voter passes the barrier at once, although a learner may have applied more.
+            let last_entry = member.handshake.last_entry().index;
+            member
+                .node
+                .applied()
+                .wait_for(|applied| *applied >= last_entry)
+                .await
+                .ok()?;
             let lacks_compaction = member.store.compacted() < compacted_there;
             return lacks_compaction.then_some((Digest::OtherRevisions, None));
         }

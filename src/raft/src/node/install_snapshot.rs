@@ -5,7 +5,7 @@
 
 use super::Shared;
 use crate::peer::Snapshot;
-use crate::types::{TypeConfig, Vote};
+use crate::types::{LogId, TypeConfig, Vote};
 use openraft::error::RaftError;
 use openraft::raft::AppendEntriesRequest;
 #[cfg(feature = "planted")]
@@ -26,7 +26,7 @@ impl Shared {
     pub(super) async fn install_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, RaftError<TypeConfig>> {
         self.installing.fetch_add(1, Ordering::SeqCst);
         let _installing = Installing(&self.installing);
-        self.wait_for_queued_commands(vote).await?;
+        self.wait_for_queued_commands(vote, snapshot.meta.last_log_id).await?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await?;
         Ok(response.vote)
     }
@@ -37,7 +37,10 @@ impl Shared {
     }
 
     /// openraft responds to an empty append only after all earlier commands, and when the leader's vote is stored.
-    async fn wait_for_queued_commands(&self, vote: Vote) -> Result<(), RaftError<TypeConfig>> {
+    ///
+    /// The append reports the snapshot's last entry as committed. If this member has accepted that entry from the same
+    /// leader, openraft then skips the snapshot. Installing it would move openraft's record of the log backwards.
+    async fn wait_for_queued_commands(&self, vote: Vote, last: Option<LogId>) -> Result<(), RaftError<TypeConfig>> {
         #[cfg(feature = "planted")]
         if planted_bugs::is(Bug::InstallBehindSync) {
             return Ok(());
@@ -46,7 +49,7 @@ impl Shared {
             vote,
             prev_log_id: None,
             entries: Vec::new(),
-            leader_commit: None,
+            leader_commit: last,
         };
         self.raft.append_entries(empty).await.map(drop)
     }

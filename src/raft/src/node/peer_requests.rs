@@ -434,9 +434,13 @@ impl IncomingSnapshot {
             resync.complete(Resync::Ready(Box::new(received)));
             return Ok(vote);
         }
-        let installed = self.install_in_place(received).await?;
-        resync.complete(Resync::Installed);
-        Ok(installed)
+        let store = self.shared.store.clone();
+        let vote = self.install_in_place(received).await?;
+        // openraft ignores a snapshot if the log has got as far meanwhile. The transfer then fails, and is repeated.
+        if store.installed() == Some(applied) {
+            resync.complete(Resync::Installed);
+        }
+        Ok(vote)
     }
 
     async fn install_in_place(self, received: Received) -> Result<pb::Vote, Refusal> {

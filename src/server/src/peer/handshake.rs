@@ -171,14 +171,15 @@ impl Handshake {
 
     /// Either log may be the one that counts, so both members only refuse. The one without a leader steps aside later.
     fn check_log(&self, peer: u64, theirs: &MemberState) -> Result<(), Refused> {
-        let Err(contradiction) = self.log().check_peer(theirs) else {
+        if self.log().check_peer(theirs).is_ok() {
             return Ok(());
-        };
+        }
+        // The text names no entry, because a refusal counts as lasting only while its text stays the same.
         Err(Refused {
             reason: Reason::Diverged.into(),
             text: format!(
                 "the logs of members {} and {} contradict each other, because older copies of data directories were \
-                 put back: {contradiction}. If that leaves no quorum, start the member whose data count with \
+                 put back. If that leaves no quorum, start the member whose data count with \
                  --force-new-cluster",
                 self.identity.member,
                 MemberId(peer)

@@ -236,6 +236,13 @@ impl Lane {
         match response.body {
             Some(Response::Welcome(welcome)) => {
                 let accepted = self.accept(&welcome, state);
+                // Often only one of the two members can compare the logs, so its finding counts like the peer's.
+                if let Err(SessionEnd::Refused(refused)) = &accepted
+                    && refused.reason() == Reason::Diverged
+                {
+                    handshake.refused(self.to, state, refused);
+                    return accepted;
+                }
                 // It has no reason code, because the refusal is this member's and proves nothing against it.
                 let refusal = accepted.as_ref().err().map(|ended| Refused {
                     text: ended.to_string(),
