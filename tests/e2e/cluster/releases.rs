@@ -3,8 +3,8 @@
 use quorate_kit::tools::{self, require};
 use quorate_kit::{Cluster, Load};
 
-use super::move_leader;
 use super::snapshots::{transfers_begun, write_until_purged};
+use super::{millis, move_leader};
 use crate::concurrency;
 use crate::support::binary;
 
@@ -35,7 +35,7 @@ fn two_releases_serve_through_leader_changes_and_snapshots_in_both_directions() 
         .prepare();
     cluster[NEW].config.binary = binary();
     cluster.start_all();
-    let load = Load::on(&cluster).clients(3).watchers(3).start();
+    let load = Load::on(&cluster).clients(3).watchers(3).thinking(millis(10)).start();
     for (sender, receiver) in [(OLD, NEW), (NEW, OLD)] {
         if sender == NEW {
             cluster[THIRD].terminate();
