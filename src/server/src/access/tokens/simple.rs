@@ -8,8 +8,7 @@
 //!
 //! The last three parts are HMAC-SHA256 in Base64. A copy of a member's disk has the key, too. So the *binding* covers
 //! the user's password hash, whose new salt the copy can't know after a password change. The *lineage* tells a cluster
-//! from one that was forced from its disk. Members of the last release ignore both parts, and issue tokens without
-//! them.
+//! from one that was forced from its disk. Members of release 0.2.0 ignore both parts, and issue tokens without them.
 //!
 //! A token is valid for a time after its last use, as far as a member has seen it. When a member sees it for the first
 //! time, the time in the token counts instead, by the member's own clock; one in the future counts as now. So clocks
