@@ -92,6 +92,7 @@ impl Node {
             let voted = shared.voted.term();
             let query = request(LeaseRequest { id, applied, voted });
             let reply = tokio::select! {
+                biased;
                 response = timeout(LEADER_TIMEOUT, self.call_leader(query)) => response.ok().flatten(),
                 // The new leader may be reachable.
                 changed = leadership.changed() => match changed {
