@@ -3,6 +3,7 @@
 mod http;
 
 use std::fs::{self, File, TryLockError};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,9 +78,7 @@ impl Store {
     fn of_directory(directory: PathBuf, create: bool) -> anyhow::Result<Self> {
         let location = directory.display().to_string();
         if create {
-            // Only for this user, because a backup has all keys and password hashes.
-            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
-            created.with_context(|| format!("create {location}"))?;
+            create_durably(&directory).with_context(|| format!("create {location}"))?;
         }
         fs::read_dir(&directory).with_context(|| format!("open {location}"))?;
         Ok(Self {
@@ -192,6 +191,16 @@ impl Store {
         let listed = entries.try_collect().await.map_err(flatten);
         listed.with_context(|| format!("list {}", self.location))
     }
+}
+
+/// Creates a directory and its missing parents. A new directory survives a power cut only if its parent is synced.
+fn create_durably(directory: &std::path::Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory.ancestors().take_while(|path| !path.exists()).count();
+    // Only for this user, because a backup has all keys and password hashes.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+    let mut parents = directory.ancestors().skip(1).take(missing);
+    parents.try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 /// A request to the store has failed. The object may be intact.

@@ -215,3 +215,23 @@ fn a_cluster_that_went_back_in_time_never_continues_the_backup() {
     }
     assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), backed_up);
 }
+
+/// A cut can't show this on ext4, whose journal commits the new directories with the next sync of any file.
+#[test]
+fn the_parents_of_a_new_backup_are_synced() {
+    requires!(program("strace"));
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let output = Command::new("strace")
+        .args(["-f", "-y", "-e", "trace=fsync", "-o", "syncs"])
+        .arg(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")))
+        .args(["backup", "run", "--once", "backups/kv", "--endpoints", &url(&node)])
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let syncs = fs::read_to_string(dir.path().join("syncs")).unwrap();
+    let top = dir.path().canonicalize().unwrap();
+    let top = top.display();
+    assert_has(&syncs, &[&format!("<{top}>"), &format!("<{top}/backups>")]);
+}
