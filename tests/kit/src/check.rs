@@ -10,18 +10,21 @@
 //! - [`linear`]: searches for an order of all operations on a key that explains every response, with the algorithm of
 //!   Wing and Gong and Lowe's cache of visited states
 //! - [`watch`]: checks that watchers got every event once and in order
+//! - [`list`]: checks that the pages of a list show one recent revision
 //!
 //! An operation with an unknown outcome may have been applied at any time after its call, or never. A complete record
 //! of all events ([`Truth`]) shows which of them were applied.
 
 pub mod history;
 pub mod linear;
+pub mod list;
 pub mod revisions;
 #[cfg(test)]
 mod sample;
 pub mod watch;
 
 pub use history::{Change, Event, History, Kv, Op, Outcome, Previous, Request, Response, Time};
+pub use list::{List, Page};
 pub use watch::{Batch, Keys, Truth, Watcher};
 
 /// Describes why no correct store can have produced the history.
