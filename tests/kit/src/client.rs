@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest,
-    TxnResponse,
+    AuthenticateRequest, AuthenticateResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use tonic::{Code, ConnectError, Status};
 
@@ -30,6 +30,7 @@ pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
 pub const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// When a request may be sent again.
@@ -43,6 +44,12 @@ pub enum Retry {
     IfUnavailable,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct User {
+    pub name: &'static str,
+    pub password: &'static str,
+}
+
 /// A client of several endpoints. Clones are cheap: they share the connections and the turn on the endpoints.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -50,6 +57,7 @@ pub struct Client {
     turn: Arc<AtomicUsize>,
     limit: Duration,
     retries: bool,
+    token: Option<String>,
 }
 
 impl Client {
@@ -60,6 +68,7 @@ impl Client {
             turn: Arc::default(),
             limit: LIMIT,
             retries: true,
+            token: None,
         }
     }
 
@@ -79,6 +88,23 @@ impl Client {
     pub fn without_retries(mut self) -> Self {
         self.retries = false;
         self
+    }
+
+    /// Sends this token with every request, or none.
+    pub fn with_token(mut self, token: Option<&str>) -> Self {
+        self.token = token.map(str::to_owned);
+        self
+    }
+
+    /// Returns a new token of `user`.
+    pub async fn log_in(&self, user: User) -> Result<String, Status> {
+        let request = AuthenticateRequest {
+            name: user.name.into(),
+            password: user.password.into(),
+        };
+        let path = "/etcdserverpb.Auth/Authenticate";
+        let response: AuthenticateResponse = self.call(path, &request, Retry::IfUnavailable).await?;
+        Ok(response.token)
     }
 
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<PutResponse, Status> {
@@ -173,7 +199,11 @@ impl Client {
     /// The endpoint whose turn it is.
     pub(crate) fn next(&self) -> Rpc {
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
-        endpoints[self.turn.fetch_add(1, Ordering::Relaxed) % endpoints.len()].clone()
+        let rpc = &endpoints[self.turn.fetch_add(1, Ordering::Relaxed) % endpoints.len()];
+        match &self.token {
+            Some(token) => rpc.with_token(token),
+            None => rpc.clone(),
+        }
     }
 
     fn len(&self) -> usize {
@@ -202,8 +232,11 @@ pub fn certainly_not_applied(status: &Status) -> bool {
 }
 
 /// Whether no server processed the request: the client could not connect or did not send it, or the server refused the
-/// stream or had announced with GOAWAY that it would close the connection.
+/// stream, had announced with GOAWAY that it would close the connection, or is a learner.
 pub fn was_not_processed(status: &Status) -> bool {
+    if status.message() == "etcdserver: rpc not supported for learner" {
+        return true;
+    }
     causes(status).any(|cause| {
         let unsent = |error: &hyper::Error| error.is_canceled();
         let turned_away = |error: &h2::Error| {

@@ -4,10 +4,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use prost::Message;
-use quorate_types::proto::etcdserverpb::{HashKvRequest, HashKvResponse, StatusRequest, StatusResponse};
+use quorate_types::proto::etcdserverpb::{
+    HashKvRequest, HashKvResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
+};
 use tonic::Status;
 
 use super::{Cluster, LIMIT};
+use crate::client::RANGE;
 use crate::{background, rpc};
 
 /// A healthy member responds sooner. The limit keeps one that does not respond from delaying the results of the others.
@@ -101,9 +104,33 @@ impl Cluster {
     /// Waits until all running members have the same revision and the same data, and returns that revision. Nothing may
     /// write meanwhile, because the members would hardly ever report the same revision.
     pub fn wait_equal(&mut self) -> i64 {
+        self.wait_equal_without(&[])
+    }
+
+    /// Like [`Self::wait_equal`], with a learner among the members. It serves no hash, so its keys are compared.
+    pub fn wait_equal_with_learner(&mut self, learner: usize) {
+        self.wait_equal_without(&[learner]);
+        let leader = self.wait_leader();
+        let everything = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        self.wait_for("the learner to hold the leader's keys", |cluster| {
+            let responses = cluster.query::<RangeResponse>(&[leader, learner], RANGE, &everything);
+            let responses = responses.into_iter().collect::<Result<Vec<_>, _>>();
+            let responses = responses.map_err(|status| status.to_string())?;
+            let differ = || format!("{:?} and {:?} differ", responses[0].header, responses[1].header);
+            (responses[0].kvs == responses[1].kvs).then_some(()).ok_or_else(differ)
+        });
+    }
+
+    fn wait_equal_without(&mut self, apart: &[usize]) -> i64 {
         let what = "all running members to hold the same data at the same revision";
         self.wait_for(what, |cluster| {
-            let running = cluster.running();
+            let mut running = cluster.running();
+            running.retain(|member| !apart.contains(member));
             let request = HashKvRequest::default(); // revision 0 asks for the latest
             let path = "/etcdserverpb.Maintenance/HashKV";
             let responses = cluster.query::<HashKvResponse>(&running, path, &request);
