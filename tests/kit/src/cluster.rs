@@ -16,6 +16,7 @@
 //! Members are numbered from 0 in the order in which they were added. A number is never used again, even after its
 //! member is removed. `cluster[n]` is the [`Node`] with the methods that kill, pause, stop, wipe and restart it.
 
+mod auth;
 mod change;
 mod directory;
 mod options;
@@ -32,6 +33,7 @@ use crate::node::{Config, Node};
 use crate::tls::Material;
 use crate::{Binary, Etcdctl, Rpc, ports};
 
+pub use auth::ROOT;
 use directory::ClusterDir;
 pub use options::Options;
 
@@ -53,6 +55,8 @@ pub struct Cluster {
     connections: HashMap<usize, Rpc>,
     /// The token of a user with the role `root`, if authentication is enabled.
     token: Option<String>,
+    /// The token of clients, after [`Self::enable_auth`].
+    root_token: Option<String>,
     place: ClusterDir,
 }
 
@@ -74,6 +78,7 @@ impl Cluster {
             removed: BTreeSet::new(),
             connections: HashMap::new(),
             token: None,
+            root_token: None,
             place,
             options,
         };
@@ -194,7 +199,7 @@ impl Cluster {
 
     /// Like [`Self::client`], but with the endpoints of `members` only.
     pub fn client_of(&self, members: &[usize]) -> Client {
-        Client::new(members.iter().map(|member| self[*member].rpc()).collect())
+        Client::new(members.iter().map(|member| self[*member].rpc()).collect()).with_token(self.root_token())
     }
 
     /// Kills all processes with SIGKILL, one directly after the other.

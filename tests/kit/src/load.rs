@@ -15,30 +15,41 @@
 //! The clients put, get, compare-and-swap and delete keys under a prefix that no other load uses. Each client has one
 //! request in flight at a time, and uses a single member unless it retries, so that every member serves some clients.
 //! A *reference watcher* gets every change of these keys. [`crate::check`] compares its events with the responses that
-//! the clients got, and with the events of the other watchers.
+//! the clients got, and with the events of the other watchers. [`Load::kubernetes`] adds kube-apiserver's traffic.
 
+mod kubernetes;
 mod requests;
 mod watching;
+mod worker;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::RangeRequest;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use tokio::task::JoinHandle;
 
-use crate::check::{self, History, Keys, Kv, Op, Outcome, Request, Response, Truth, Watcher};
-use crate::client::Client;
+use crate::check::{self, History, Keys, Op, Outcome, Request, Truth, Violation, Watcher};
+use crate::client::{Client, User};
 use crate::node::Config;
 use crate::tls::{ClientFiles, Material};
 use crate::wait::{until, until_async};
 use crate::{Cluster, Rpc, background};
 
+use kubernetes::ApiServer;
+pub use kubernetes::Traffic;
 pub use watching::Watching;
+use worker::Worker;
+
+/// The keys of all loads begin with this.
+pub(crate) const PREFIX: &str = "load/";
+/// The user of loads on a cluster with authentication.
+pub(crate) const USER: User = User {
+    name: "load",
+    password: "load-password",
+};
 
 /// The environment variable with the seed of loads for which the test sets none.
 const SEED: &str = "QUORATE_SEED";
@@ -68,6 +79,11 @@ pub struct Load {
     think: Duration,
     timeout: Duration,
     retries: bool,
+    kubernetes: bool,
+    /// Root's token, if the cluster has authentication.
+    root_token: Option<String>,
+    /// The token of [`USER`], once the load has logged in.
+    token: Option<String>,
     seed: u64,
     /// The directory for the history, which is written if the check fails.
     dir: PathBuf,
@@ -83,6 +99,7 @@ pub struct Running {
     member_clients: Vec<MemberClient>,
     reference: Watching,
     watchers: Vec<Watching>,
+    api_server: Option<ApiServer>,
 }
 
 /// A client, and which members it uses: only the one with number `first`, or all of them, starting with `first`.
@@ -99,6 +116,8 @@ struct Shared {
     began: Instant,
     stop: AtomicBool,
     acknowledged: AtomicU64,
+    /// The highest revision whose compaction may have been requested during this load.
+    compacting: AtomicI64,
     recorded: Mutex<Recorded>,
 }
 
@@ -106,6 +125,9 @@ struct Shared {
 struct Recorded {
     ops: Vec<Op>,
     errors: Vec<String>,
+    traffic: Traffic,
+    /// Responses that a client found wrong by itself.
+    violations: Vec<Violation>,
 }
 
 /// Everything that a load recorded.
@@ -115,6 +137,8 @@ pub struct Record {
     /// The error of each operation that failed or whose outcome is unknown.
     pub errors: Vec<String>,
     pub watchers: Vec<Watcher>,
+    pub traffic: Traffic,
+    violations: Vec<Violation>,
     reference: Watcher,
     seed: u64,
     dir: PathBuf,
@@ -146,7 +170,10 @@ impl Load {
     /// A load on the given members only.
     pub fn through(cluster: &Cluster, members: &[usize]) -> Self {
         let members = members.iter().map(|member| Endpoint::of(&cluster[*member].config));
-        Self::at(members.collect(), cluster.dir())
+        Self {
+            root_token: cluster.root_token().map(str::to_owned),
+            ..Self::at(members.collect(), cluster.dir())
+        }
     }
 
     /// A load on members that are no [`Cluster`] of the kit. If its check fails, the history is written to `dir`.
@@ -159,6 +186,9 @@ impl Load {
             think: Duration::from_millis(4),
             timeout: Duration::from_secs(3),
             retries: false,
+            kubernetes: false,
+            root_token: None,
+            token: None,
             seed: std::env::var(SEED)
                 .ok()
                 .and_then(|seed| seed.parse().ok())
@@ -201,6 +231,13 @@ impl Load {
         self
     }
 
+    /// Adds kube-apiserver's traffic: guarded deletes, paged lists that are followed by several watches on one stream,
+    /// and compactions. Nothing else may need the cluster's history, not even another load.
+    pub fn kubernetes(mut self) -> Self {
+        self.kubernetes = true;
+        self
+    }
+
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
         self
@@ -212,11 +249,16 @@ impl Load {
         background::wait_for(self.begin())
     }
 
-    async fn begin(self) -> Running {
+    async fn begin(mut self) -> Running {
+        if self.root_token.is_some() {
+            let anonymous = self.client(0);
+            let token = until_async("a login", END_TIMEOUT, || async { anonymous.log_in(USER).await.ok() }).await;
+            self.token = Some(token);
+        }
         let unique = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .map_or(0, |since| since.as_nanos());
-        let prefix = format!("load/{:x}-{unique:x}/", self.seed);
+        let prefix = format!("{PREFIX}{:x}-{unique:x}/", self.seed);
         let keys = Keys::prefix(prefix.clone());
         let all = self.client(0);
         let revision = until_async("a member to serve a read", END_TIMEOUT, || async {
@@ -232,6 +274,7 @@ impl Load {
             began: Instant::now(),
             stop: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
+            compacting: AtomicI64::new(0),
             recorded: Mutex::default(),
         });
         let mut member_clients = Vec::new();
@@ -250,24 +293,19 @@ impl Load {
         };
         let mut watch = |name: String, first| Watching::start(name, way(first, true), keys.clone(), revision + 1);
         let reference = watch("of everything".to_owned(), 0);
-        let watchers = (0..self.watchers)
+        let watchers: Vec<Watching> = (0..self.watchers)
             .map(|number| watch(format!("{number}"), number))
             .collect();
         let clients = (0..self.clients)
             .map(|number| {
-                let worker = Worker {
-                    number,
-                    client: way(number, self.retries).within(self.timeout),
-                    random: StdRng::seed_from_u64(self.seed.wrapping_add(number as u64)),
-                    keys: self.keys,
-                    think: self.think,
-                    shared: shared.clone(),
-                    known: vec![None; self.keys],
-                    written: 0,
-                };
-                tokio::spawn(worker.run())
+                let client = way(number, self.retries).within(self.timeout);
+                tokio::spawn(Worker::new(&self, number, client, shared.clone()).run())
             })
             .collect();
+        let api_server = self.kubernetes.then(|| {
+            let progress = watchers.iter().chain([&reference]).map(Watching::progress).collect();
+            ApiServer::start(&self, &shared, progress, |first| way(first, true).within(self.timeout))
+        });
         Running {
             load: self,
             shared,
@@ -275,17 +313,18 @@ impl Load {
             member_clients,
             reference,
             watchers,
+            api_server,
         }
     }
 
     /// A client of all members that starts with the one with number `first`.
     fn client(&self, first: usize) -> Client {
         let members = self.members.iter().cycle().skip(first % self.members.len());
-        Client::new(members.take(self.members.len()).map(Endpoint::rpc).collect())
+        Client::new(members.take(self.members.len()).map(Endpoint::rpc).collect()).with_token(self.token.as_deref())
     }
 
     fn client_at(&self, member: usize) -> Client {
-        Client::new(vec![self.members[member % self.members.len()].rpc()])
+        Client::new(vec![self.members[member % self.members.len()].rpc()]).with_token(self.token.as_deref())
     }
 }
 
@@ -301,6 +340,14 @@ impl Running {
         until(&format!("{more} more responses"), END_TIMEOUT, || {
             (self.acknowledged() >= enough).then_some(())
         });
+    }
+
+    /// Lets the test compact at `revision`: waits until the load's watchers have passed it.
+    pub fn allow_compaction(&self, revision: i64) {
+        self.shared.compacting.fetch_max(revision, Ordering::SeqCst);
+        for watcher in self.watchers.iter().chain([&self.reference]) {
+            watcher.wait_until(revision, END_TIMEOUT);
+        }
     }
 
     /// Gives all clients and watchers the current members of `cluster`, after the test has added or removed some.
@@ -324,6 +371,9 @@ impl Running {
     /// Stops all clients, reads every key once more, and waits until the watchers have got all events. The cluster must
     /// be healthy again.
     pub fn finish(mut self) -> Record {
+        if let Some(api_server) = self.api_server.take() {
+            api_server.finish();
+        }
         self.shared.stop.store(true, Ordering::Relaxed);
         let clients = std::mem::take(&mut self.clients);
         background::wait_for(async move {
@@ -331,22 +381,14 @@ impl Running {
                 client.await.unwrap();
             }
         });
-        let number = self.load.clients;
-        let mut last = Worker {
-            number,
-            client: {
-                let _runtime = background::handle().enter();
-                self.load.client(0)
-            },
-            random: StdRng::seed_from_u64(self.load.seed),
-            keys: self.load.keys,
-            think: Duration::ZERO,
-            shared: self.shared.clone(),
-            known: vec![None; self.load.keys],
-            written: 0,
+        let client = {
+            let _runtime = background::handle().enter();
+            self.load.client(0)
         };
+        let mut last = Worker::new(&self.load, self.load.clients, client, self.shared.clone());
+        let keys = self.load.keys;
         let end = background::wait_for(async move {
-            for key in 0..last.keys {
+            for key in 0..keys {
                 last.perform(key, Request::Get { serializable: false }).await;
             }
             // One last write. Once a watcher has its event, it has all earlier events too.
@@ -372,6 +414,8 @@ impl Running {
         Record {
             history: History { ops: recorded.ops },
             errors: recorded.errors,
+            traffic: recorded.traffic,
+            violations: recorded.violations,
             watchers,
             reference,
             seed: self.load.seed,
@@ -392,18 +436,35 @@ impl Record {
     /// # Panics
     /// When the history is not possible with a correct store. It is then written to the cluster's directory.
     pub fn check(&self) {
-        let truth = Truth::from_watcher(&self.reference);
-        let verified = truth.and_then(|truth| check::all(&self.history, Some(&truth), &self.watchers));
-        if let Err(violation) = verified {
-            let path = self.dir.join("history.txt");
-            let written = std::fs::write(&path, self.text());
-            panic!(
-                "{violation}\nseed {}, history in {}: {written:?}",
-                self.seed,
-                path.display()
-            );
+        if let Err(violation) = self.verify() {
+            panic!("{violation}");
         }
         assert!(self.responded() > 0, "no request succeeded: {:?}", self.errors.first());
+    }
+
+    /// Like [`Self::check`], but returns the violation.
+    pub fn verify(&self) -> Result<(), Violation> {
+        self.find_violation().map_err(|violation| {
+            let path = self.dir.join("history.txt");
+            let written = std::fs::write(&path, self.text());
+            let seed = self.seed;
+            Violation(format!(
+                "{violation}\nseed {seed}, history in {}: {written:?}",
+                path.display()
+            ))
+        })
+    }
+
+    fn find_violation(&self) -> Result<(), Violation> {
+        let truth = Truth::from_watcher(&self.reference)?;
+        check::all(&self.history, Some(&truth), &self.watchers)?;
+        for list in &self.traffic.lists {
+            check::list::check(list, &self.history, &truth)?;
+        }
+        for watcher in &self.traffic.watchers {
+            check::watch::check(watcher, &truth)?;
+        }
+        self.violations.first().cloned().map_or(Ok(()), Err)
     }
 
     pub fn responded(&self) -> usize {
@@ -443,7 +504,8 @@ impl Record {
         let mut ops: Vec<&Op> = self.history.ops.iter().collect();
         ops.sort_by_key(|op| op.called);
         let mut text: String = ops.into_iter().map(|op| format!("{op:?}\n")).collect();
-        for watcher in std::iter::once(&self.reference).chain(&self.watchers) {
+        let others = self.watchers.iter().chain(&self.traffic.watchers);
+        for watcher in std::iter::once(&self.reference).chain(others) {
             text += &format!("watcher {} from {}\n", watcher.name, watcher.from);
             for batch in &watcher.batches {
                 text += &format!("@{} {:?}\n", batch.revision, batch.events);
@@ -453,87 +515,15 @@ impl Record {
     }
 }
 
-/// One client.
-struct Worker {
-    number: usize,
-    client: Client,
-    random: StdRng,
-    keys: usize,
-    think: Duration,
-    shared: Arc<Shared>,
-    /// The modification revision of each key as this client last saw it.
-    known: Vec<Option<i64>>,
-    written: u64,
-}
-
-impl Worker {
-    async fn run(mut self) {
-        while !self.shared.stop.load(Ordering::Relaxed) {
-            let key = self.random.random_range(0..self.keys);
-            let request = match self.random.random_range(0..100) {
-                0..35 => Request::Get { serializable: false },
-                35..40 => Request::Get { serializable: true },
-                40..70 => Request::Put(self.new_value()),
-                70..92 => Request::Swap(self.known[key], self.new_value()),
-                _ => Request::Delete,
-            };
-            let pause = match self.perform(key, request).await {
-                Outcome::Done(..) => self.think,
-                Outcome::Failed | Outcome::Unknown => self.think.max(AFTER_FAILURE),
-            };
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    /// A value that no other write of this load uses.
-    fn new_value(&mut self) -> Bytes {
-        self.written += 1;
-        format!("{}-{}", self.number, self.written).into()
-    }
-
-    async fn perform(&mut self, number: usize, request: Request) -> Outcome {
-        let key = Bytes::from(format!("{}{number}", self.shared.prefix));
-        let called = self.shared.now();
-        let done = requests::perform(&self.client, &key, &request).await;
-        let returned = self.shared.now();
-        let outcome = match &done {
-            Ok((revision, response)) => {
-                self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
-                self.known[number] = known(*revision, response);
-                Outcome::Done(*revision, response.clone())
-            }
-            Err(status) if crate::client::certainly_not_applied(status) || matches!(request, Request::Get { .. }) => {
-                Outcome::Failed
-            }
-            Err(_) => Outcome::Unknown,
-        };
-        let mut recorded = lock(&self.shared.recorded);
-        let op = Op {
-            client: self.number,
-            key,
-            called,
-            returned,
-            request,
-            outcome: outcome.clone(),
-        };
-        if let Err(status) = done {
-            recorded.errors.push(format!("{op:?}: {status:?}"));
-        }
-        recorded.ops.push(op);
-        outcome
-    }
-}
-
-/// The key's modification revision after this response, as far as the client knows.
-fn known(revision: i64, response: &Response) -> Option<i64> {
-    match response {
-        Response::Got(found) | Response::NotSwapped(found) => found.as_ref().map(|kv: &Kv| kv.mod_revision),
-        Response::Put(_) | Response::Swapped => Some(revision),
-        Response::Deleted(_) | Response::NotDeleted => None,
-    }
-}
-
 impl Shared {
+    fn key(&self, number: usize) -> Bytes {
+        format!("{}{number}", self.prefix).into()
+    }
+
+    fn violated(&self, what: String) {
+        lock(&self.recorded).violations.push(Violation(what));
+    }
+
     fn now(&self) -> check::Time {
         self.began.elapsed().as_nanos() as u64
     }

@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     /// Sends the request to one of the running members.
-    fn call<A: Message + Default + 'static>(
+    pub(super) fn call<A: Message + Default + 'static>(
         &mut self,
         path: &'static str,
         request: impl Message + 'static,

@@ -56,6 +56,11 @@ impl Options {
         self
     }
 
+    /// Prepares for [`Cluster::enable_auth`]: logins are quick, and tokens outlive the longest test.
+    pub fn with_logins(self) -> Self {
+        self.flag("--bcrypt-cost=4").flag("--auth-token-ttl=86400")
+    }
+
     pub fn heartbeat_ms(self, ms: u32) -> Self {
         self.flag(&format!("--heartbeat-interval={ms}"))
     }

@@ -60,13 +60,7 @@ pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> 
 async fn swap(client: &Client, key: &Bytes, expected: Option<i64>, value: &Bytes) -> Result<(i64, Response), Status> {
     let operation = |request| RequestOp { request: Some(request) };
     let request = TxnRequest {
-        compare: vec![Compare {
-            result: compare::CompareResult::Equal.into(),
-            target: compare::CompareTarget::Mod.into(),
-            key: key.clone(),
-            target_union: Some(compare::TargetUnion::ModRevision(expected.unwrap_or(0))),
-            ..Compare::default()
-        }],
+        compare: vec![unchanged(key, expected.unwrap_or(0))],
         success: vec![operation(request_op::Request::RequestPut(put(key, value)))],
         failure: vec![operation(request_op::Request::RequestRange(get(key)))],
     };
@@ -84,14 +78,52 @@ async fn swap(client: &Client, key: &Bytes, expected: Option<i64>, value: &Bytes
     }
 }
 
-fn get(key: &Bytes) -> RangeRequest {
+/// Deletes `key` if its modification revision is `expected`, and reads it otherwise, as kube-apiserver does.
+pub(super) async fn guarded_delete(client: &Client, key: &Bytes, expected: i64) -> Result<(i64, Response), Status> {
+    let operation = |request| RequestOp { request: Some(request) };
+    let delete = DeleteRangeRequest {
+        key: key.clone(),
+        prev_kv: true,
+        ..DeleteRangeRequest::default()
+    };
+    let request = TxnRequest {
+        compare: vec![unchanged(key, expected)],
+        success: vec![operation(request_op::Request::RequestDeleteRange(delete))],
+        failure: vec![operation(request_op::Request::RequestRange(get(key)))],
+    };
+    let txn_response = client.txn(&request).await?;
+    let response = match txn_response.responses.into_iter().next().and_then(|done| done.response) {
+        Some(response_op::Response::ResponseDeleteRange(deleted)) => {
+            Response::Deleted(Previous::Was(deleted.prev_kvs.into_iter().next().map(kv)))
+        }
+        Some(response_op::Response::ResponseRange(range)) => Response::Got(found(range)),
+        other => {
+            return Err(Status::internal(format!(
+                "wrong response to a guarded delete: {other:?}"
+            )));
+        }
+    };
+    Ok((revision(txn_response.header)?, response))
+}
+
+fn unchanged(key: &Bytes, mod_revision: i64) -> Compare {
+    Compare {
+        result: compare::CompareResult::Equal.into(),
+        target: compare::CompareTarget::Mod.into(),
+        key: key.clone(),
+        target_union: Some(compare::TargetUnion::ModRevision(mod_revision)),
+        ..Compare::default()
+    }
+}
+
+pub(super) fn get(key: &Bytes) -> RangeRequest {
     RangeRequest {
         key: key.clone(),
         ..RangeRequest::default()
     }
 }
 
-fn put(key: &Bytes, value: &Bytes) -> PutRequest {
+pub(super) fn put(key: &Bytes, value: &Bytes) -> PutRequest {
     PutRequest {
         key: key.clone(),
         value: value.clone(),
@@ -112,7 +144,7 @@ pub(super) fn kv(kv: mvccpb::KeyValue) -> Kv {
     }
 }
 
-fn revision(header: Option<ResponseHeader>) -> Result<i64, Status> {
+pub(super) fn revision(header: Option<ResponseHeader>) -> Result<i64, Status> {
     header
         .map(|header| header.revision)
         .ok_or_else(|| Status::internal("the response has no header"))

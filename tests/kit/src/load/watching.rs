@@ -28,6 +28,10 @@ pub struct Watching {
     task: JoinHandle<()>,
 }
 
+/// Shows another task how far a watcher is.
+#[derive(Debug)]
+pub(super) struct Progress(Arc<Mutex<Log>>);
+
 #[derive(Debug)]
 struct Log {
     watcher: Watcher,
@@ -54,6 +58,10 @@ impl Watching {
         Self { log, task }
     }
 
+    pub(super) fn progress(&self) -> Progress {
+        Progress(self.log.clone())
+    }
+
     /// Waits until the watcher has got all events up to `revision`, and returns everything that it got.
     pub fn wait_until(&self, revision: i64, limit: Duration) -> Watcher {
         let name = lock(&self.log).watcher.name.clone();
@@ -68,6 +76,12 @@ impl Watching {
                 (log.watcher.complete_until() >= revision).then(|| log.watcher.clone())
             },
         )
+    }
+}
+
+impl Progress {
+    pub(super) fn complete_until(&self) -> i64 {
+        lock(&self.0).watcher.complete_until()
     }
 }
 
@@ -91,17 +105,7 @@ async fn follow(client: Client, log: Arc<Mutex<Log>>) {
 
 /// Opens one watch stream and records its responses until it ends.
 async fn one_stream(client: &Client, log: &Mutex<Log>) -> Interrupted {
-    let create = {
-        let watcher = &lock(log).watcher;
-        WatchCreateRequest {
-            key: watcher.keys.first.clone(),
-            range_end: watcher.keys.end.clone().unwrap_or_default(),
-            start_revision: watcher.complete_until() + 1,
-            prev_kv: true,
-            progress_notify: true,
-            ..WatchCreateRequest::default()
-        }
-    };
+    let create = resume(&lock(log).watcher);
     let request = WatchRequest {
         request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
     };
@@ -124,13 +128,31 @@ async fn one_stream(client: &Client, log: &Mutex<Log>) -> Interrupted {
         if response.created {
             continue; // its header's revision does not mean that all events up to there were sent
         }
-        let revision = response.header.map_or(0, |header| header.revision);
-        let events = response.events.into_iter().map(event).collect::<Option<Vec<_>>>();
-        let Some(events) = events else {
+        let Some(batch) = batch(response) else {
             return Interrupted::Ended("an event without a key".to_owned());
         };
-        lock(log).watcher.batches.push(Batch { revision, events });
+        lock(log).watcher.batches.push(batch);
     }
+}
+
+/// The request for the events that `watcher` has yet to get.
+pub(super) fn resume(watcher: &Watcher) -> WatchCreateRequest {
+    WatchCreateRequest {
+        key: watcher.keys.first.clone(),
+        range_end: watcher.keys.end.clone().unwrap_or_default(),
+        start_revision: watcher.complete_until() + 1,
+        prev_kv: true,
+        progress_notify: true,
+        ..WatchCreateRequest::default()
+    }
+}
+
+/// `None` if an event has no key.
+pub(super) fn batch(response: WatchResponse) -> Option<Batch> {
+    Some(Batch {
+        revision: response.header.map_or(0, |header| header.revision),
+        events: response.events.into_iter().map(event).collect::<Option<_>>()?,
+    })
 }
 
 fn event(event: mvccpb::Event) -> Option<Event> {
