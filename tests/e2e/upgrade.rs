@@ -15,7 +15,12 @@ fn a_rolling_upgrade_and_its_rollback_lose_nothing() {
     let Some(old) = require(tools::LastRelease) else { return };
     let _permit = concurrency::shared();
     let mut cluster = Cluster::of(&old).members(3).start();
-    let load = Load::on(&cluster).clients(4).watchers(2).retrying().start();
+    let load = Load::on(&cluster)
+        .kubernetes()
+        .clients(4)
+        .watchers(2)
+        .retrying()
+        .start();
     let mut keys = 0;
     for release in [binary(), old] {
         for member in 0..3 {

@@ -1,5 +1,7 @@
 //! Kills, pauses and network faults under a load. The recorded history must be linearizable.
 //!
+//! In the rounds of faults, the load logs in and has Kubernetes' traffic.
+//!
 //! A round causes one fault, lets the load run for a while, ends the fault, and waits until all members agree on a
 //! leader and writes succeed. `QUORATE_ROUNDS` sets the number of rounds. `QUORATE_SEED` repeats a run with the seed
 //! that it printed.
@@ -35,7 +37,7 @@ enum InjectedFault {
     DeafenFollower,
     /// Nothing passes between the leader and one follower. All other links work.
     Partial,
-    /// Each member is connected only to its two neighbours.
+    /// Among the voters, each is connected only to its two neighbours.
     Ring,
     /// Every member is isolated, so there is no quorum.
     IsolateAll,
@@ -68,10 +70,12 @@ const INJECTED_FAULTS: [InjectedFault; 18] = [
     InjectedFault::ShutFollower,
 ];
 
-fn round(cluster: &mut Cluster, trouble: InjectedFault, random: &mut StdRng) {
+fn round(cluster: &mut Cluster, learner: Option<usize>, trouble: InjectedFault, random: &mut StdRng) {
     let leader = cluster.wait_leader();
-    let follower = *others(cluster, leader).choose(random).unwrap();
     let all = cluster.members();
+    let voters: Vec<usize> = all.iter().copied().filter(|member| Some(*member) != learner).collect();
+    let followers: Vec<usize> = voters.iter().copied().filter(|voter| *voter != leader).collect();
+    let follower = *followers.choose(random).unwrap();
     match trouble {
         InjectedFault::KillLeader => cluster[leader].kill(),
         InjectedFault::KillFollower => cluster[follower].kill(),
@@ -85,9 +89,9 @@ fn round(cluster: &mut Cluster, trouble: InjectedFault, random: &mut StdRng) {
         InjectedFault::DeafenFollower => cluster.links().deafen(follower),
         InjectedFault::Partial => cluster.links().cut_between(leader, follower),
         InjectedFault::Ring => {
-            let size = all.len();
-            for (place, one) in all.iter().enumerate() {
-                for (there, other) in all.iter().enumerate() {
+            let size = voters.len();
+            for (place, one) in voters.iter().enumerate() {
+                for (there, other) in voters.iter().enumerate() {
                     let apart = place.abs_diff(there);
                     if apart > 1 && apart < size - 1 {
                         cluster.links().cut(*one, *other);
@@ -96,7 +100,7 @@ fn round(cluster: &mut Cluster, trouble: InjectedFault, random: &mut StdRng) {
             }
             // Three members are all neighbours of each other, so cut one of the links.
             if size == 3 {
-                cluster.links().cut_between(all[0], all[1]);
+                cluster.links().cut_between(voters[0], voters[1]);
             }
         }
         InjectedFault::IsolateAll => all.iter().for_each(|member| cluster.links().isolate(*member)),
@@ -125,14 +129,19 @@ fn round(cluster: &mut Cluster, trouble: InjectedFault, random: &mut StdRng) {
     cluster.start_all();
 }
 
-fn run(size: usize, rounds: usize, first: usize) {
+fn run(size: usize, has_learner: bool, rounds: usize, first: usize) {
     let seed = from_env("QUORATE_SEED", rand::random::<u64>());
     println!("QUORATE_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = members(size).with_links().with_client_tls().with_peer_tls().start();
+    let options = members(size).with_links().with_client_tls().with_peer_tls();
+    let mut cluster = options.with_logins().start();
+    let learner = has_learner.then(|| cluster.add_learner());
+    cluster.start_all();
+    cluster.enable_auth();
     let mut done = 0;
     while done < rounds {
         let load = Load::on(&cluster)
+            .kubernetes()
             .clients(2 * size)
             .keys(2 * size)
             .watchers(size)
@@ -143,7 +152,7 @@ fn run(size: usize, rounds: usize, first: usize) {
         for _ in 0..ROUNDS_PER_CHECK.min(rounds - done) {
             let trouble = INJECTED_FAULTS[(first + done) % INJECTED_FAULTS.len()];
             println!("round {done}: {trouble:?}");
-            round(&mut cluster, trouble, &mut random);
+            round(&mut cluster, learner, trouble, &mut random);
             cluster.wait_leader();
             load.wait_acknowledged(50);
             done += 1;
@@ -152,25 +161,29 @@ fn run(size: usize, rounds: usize, first: usize) {
         record.check();
         let (responded, failed, unknown) = (record.responded(), record.failed(), record.unknown());
         println!("{done} rounds: {responded} completed, {failed} failed, {unknown} unknown");
-        cluster.wait_equal();
+        if let Some(learner) = learner {
+            cluster.wait_equal_with_learner(learner);
+        } else {
+            cluster.wait_equal();
+        }
     }
 }
 
 /// With mutual TLS, responses stay linearizable and watchers miss no event, whatever faults the links and processes
-/// have.
+/// have. A learner follows the three voters.
 #[test]
 fn three_members_are_linearizable_under_faults() {
     requires!(Procfs);
     let _permit = concurrency::shared();
-    run(3, from_env("QUORATE_ROUNDS", 8), 0);
+    run(3, true, from_env("QUORATE_ROUNDS", 8), 0);
 }
 
-/// The same faults with five members.
+/// The same faults with five voters and no learner.
 #[test]
 fn five_members_are_linearizable_under_faults() {
     requires!(Procfs);
     let _permit = concurrency::shared();
-    run(5, from_env("QUORATE_ROUNDS", 5), 8);
+    run(5, false, from_env("QUORATE_ROUNDS", 5), 8);
 }
 
 /// The network is slow, resets connections and flips bits, and there is no TLS that would detect this. Members reject

@@ -57,7 +57,7 @@ fn watch_never_goes_back_after_snapshot() {
     let mut cluster = short_log().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
-    let load = Load::on(&cluster).clients(6).watchers(6).start();
+    let load = Load::on(&cluster).kubernetes().clients(6).watchers(6).start();
     load.wait_acknowledged(50);
     // Only the peers are cut off. The watchers stay connected to the member and wait.
     cluster.links().isolate(rest[0]);

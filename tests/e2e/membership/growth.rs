@@ -15,6 +15,7 @@ const BETWEEN: u64 = 60;
 
 fn load(cluster: &Cluster) -> Load {
     Load::on(cluster)
+        .kubernetes()
         .clients(6)
         .keys(4)
         .watchers(1)
