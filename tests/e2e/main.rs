@@ -32,6 +32,7 @@
 //!   [`corruption`]: members whose data can't be read;
 //! - [`membership`]: how a cluster is created, grows and shrinks, and which peers it refuses;
 //! - [`cluster`]: faults, leadership, snapshots and slow networks;
+//! - [`power`]: power cuts on real file systems;
 //! - [`snapshot`]: snapshots that etcd restores; [`recovery`]: one member continues without the others;
 //! - [`change_stream`]: exact imports, standbys and continuous backups;
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
@@ -89,6 +90,7 @@ mod older;
 mod overload;
 mod pauses;
 mod pki;
+mod power;
 mod pressure;
 mod quoratectl;
 mod recovery;
