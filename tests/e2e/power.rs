@@ -5,12 +5,14 @@
 //! `QUORATE_CUTS` sets the number of rounds of each search, and `QUORATE_SEED` its random choices.
 //!
 //! - [`members`], [`commands`]: the activities; [`timing`]: the moment of the cut;
-//! - [`site`]: the members and their [`disk`]s; [`ledger`]: the data that stays through all rounds.
+//! - [`site`]: the members and their [`disk`]s; [`ledger`]: the data that stays through all rounds;
+//! - [`planted`]: missing syncs that the search must find.
 
 mod commands;
 mod disk;
 mod ledger;
 mod members;
+mod planted;
 mod site;
 mod timing;
 
