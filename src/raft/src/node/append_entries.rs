@@ -9,6 +9,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 /// A healthy disk syncs within this time the appends that are pending when a heartbeat arrives.
@@ -28,7 +29,10 @@ impl Shared {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
         let is_heartbeat = is_awaited && request.entries.is_empty();
         let (vote, known) = (request.vote, request.prev_log_id);
-        let mut response = pin!(self.raft.append_entries(request));
+        // The request must enter openraft's queue at this first poll. If the task had used up its budget, tokio would
+        // put it off, and wake the waiting appends in reverse order. The leader would then get a conflict for an entry
+        // that it has just seen acknowledged.
+        let mut response = pin!(unconstrained(self.raft.append_entries(request)));
         if !is_heartbeat {
             return response.await;
         }
@@ -51,5 +55,55 @@ impl Shared {
 
     fn is_durable(&self, entry: LogId) -> bool {
         self.flushed.holds(position(entry.index)) && contains(&self.wal, entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::RaftRuntime;
+    use crate::types::{Entry, Vote, log_id};
+    use crate::{Node, Options};
+    use futures_util::StreamExt;
+    use futures_util::stream::FuturesUnordered;
+    use openraft::EntryPayload;
+    use openraft::entry::RaftEntry;
+    use quorate_store::Store;
+    use quorate_wal::Wal;
+    use quorate_wal::disk::FaultyDisk;
+    use std::sync::Arc;
+    use tokio::task::coop::{consume_budget, has_budget_remaining};
+
+    /// A connection that reads large appends uses up its task's budget before it handles them.
+    #[test]
+    fn appends_keep_their_order_in_a_task_without_budget() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut stored = quorate_store::Options::default();
+        stored.backend.reserve_bytes = 0;
+        let (store, applier) = Store::open(&dir.path().join("store"), stored, Box::new(())).unwrap();
+        let (wal, _) = Wal::open(quorate_wal::Options::new("/wal"), Arc::new(FaultyDisk::new())).unwrap();
+        let joining = Options {
+            founders: Default::default(),
+            ..Options::single_member(7)
+        };
+        let node = Node::start(RaftRuntime::start().unwrap(), joining, wal, store, applier).unwrap();
+        let shared = node.shared.clone();
+        let connection = async move {
+            let append = |index: u64| AppendEntriesRequest {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: index.checked_sub(1).map(|prev| log_id(1, prev)),
+                entries: vec![Entry::new(log_id(1, index), EntryPayload::Blank)],
+                leader_commit: None,
+            };
+            let appends: FuturesUnordered<_> = (0..4).map(|index| shared.append(append(index), true)).collect();
+            while has_budget_remaining() {
+                consume_budget().await;
+            }
+            appends.map(Result::unwrap).collect::<Vec<_>>().await
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let responses = runtime.block_on(runtime.spawn(connection)).unwrap();
+        assert!(responses.iter().all(AppendEntriesResponse::is_success), "{responses:?}");
+        node.stop(Duration::from_secs(60));
     }
 }
