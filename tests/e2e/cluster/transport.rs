@@ -97,10 +97,12 @@ fn a_member_that_writes_for_long_keeps_its_connection() {
     let before = failures(&cluster);
     disk.freeze();
     let client = cluster.client_of(&[leader]).within(LIMIT);
-    wait_for(async move { client.put("long", vec![b'x'; bytes]).await.unwrap() });
+    let put = wait_for(async move { client.put("long", vec![b'x'; bytes]).await });
     // The leader waits for two election timeouts before it closes a connection.
     std::thread::sleep(Duration::from_secs(5));
     disk.thaw();
+    // Not earlier, because a failed test could not end a member whose disk is frozen.
+    put.unwrap();
     cluster.wait_equal();
     assert_eq!(failures(&cluster), before);
     // End the members before their disk is unmounted.
