@@ -7,7 +7,6 @@
 //! Members compare [`Fingerprint`]s when they connect, and a follower checks each append and snapshot. A contradiction
 //! is reported only with proof, so an entry that can't be compared is neither equal nor different.
 
-use crate::runtime::blocking;
 use crate::types::{Entry, LogId, TypeConfig, position};
 use crate::{batch, offline};
 use bytes::Bytes;
@@ -115,7 +114,7 @@ impl OwnLog<'_> {
     }
 
     /// The log's record of the committed entry is not synced, so the store may be ahead of it.
-    fn committed(self) -> LogPos {
+    pub(crate) fn committed(self) -> LogPos {
         let applied = self.store.durable().last;
         let recorded = self.wal.committed().filter(|pos| pos.index >= applied.index);
         recorded.unwrap_or(LogPos {
@@ -143,12 +142,7 @@ impl OwnLog<'_> {
         if index <= purged.map_or(0, |pos| pos.index) || index > last?.index {
             return None;
         }
-        let read = || self.wal.read(index..index + 1, 1);
-        let found = if self.wal.is_cached(index) {
-            read()
-        } else {
-            blocking(read)
-        };
+        let found = self.wal.read(index..index + 1, 1);
         found.ok()?.into_iter().find(|entry| entry.pos.index == index)
     }
 }

@@ -195,6 +195,8 @@ pub(crate) struct Shared {
     /// Read-locked while a peer's request is handled. [`Node::stop`] locks it for writing, to wait for the requests in
     /// progress and to refuse new ones.
     pub request_gate: RwLock<()>,
+    /// The position of the last entry that was known to be committed when this process started.
+    committed_at_start: u64,
     /// The number of snapshots that wait to be installed, or are being installed.
     installing: AtomicU64,
     on_removed: Arc<dyn Fn() + Send + Sync>,

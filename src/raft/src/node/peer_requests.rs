@@ -11,6 +11,7 @@ use crate::snapshot::received_snapshot;
 use crate::types::{Entry, LogId, TypeConfig, Vote, position};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
+use openraft::vote::leader_id_std::LeaderId;
 #[cfg(feature = "planted")]
 use quorate_store::planted_bugs::{self, Bug};
 use quorate_store::{Incoming, Received};
@@ -307,7 +308,7 @@ impl Service {
         };
         let is_proof =
             |commit: LogId| commit.leader_id.term == request.vote.leader_id.term && contradiction.is_proven_by(commit);
-        if request.leader_commit.is_some_and(is_proof) {
+        if request.leader_commit.is_some_and(is_proof) && self.shared.is_new_leader(&request.vote) {
             return Err(self.shared.report_divergence(contradiction));
         }
         Err(refusal(Reason::NotReady, contradiction.to_string()))
@@ -368,6 +369,17 @@ impl Shared {
             wal: &self.wal,
             store: &self.store,
         }
+    }
+
+    /// Whether this member has no reason to trust its own log more than this leader. One message never stops a member
+    /// that follows another leader, or that has committed this leader's entries since its start.
+    fn is_new_leader(&self, vote: &Vote) -> bool {
+        let LeaderId { term, voted_for } = vote.leader_id;
+        let committed = self.own_log().committed();
+        let is_deposed = term < self.voted.term();
+        let follows_other = self.view.leader().is_some_and(|leader| leader != voted_for);
+        let has_followed = committed.term == term && committed.index > self.committed_at_start;
+        !(is_deposed || follows_other || has_followed)
     }
 
     /// Ends all linearizable reads, because the leader's positions mean nothing in this member's log.
@@ -451,8 +463,7 @@ impl IncomingSnapshot {
         }
         // A snapshot has only committed entries, so a contradiction needs no further proof.
         if let Err(contradiction) = self.shared.own_log().check_id(self.last) {
-            // A deposed leader does not speak for a quorum.
-            if self.term() < self.shared.voted.term() {
+            if !self.shared.is_new_leader(&self.vote) {
                 return Err(refusal(Reason::NotReady, contradiction.to_string()));
             }
             return Err(self.shared.report_divergence(contradiction));

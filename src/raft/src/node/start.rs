@@ -5,6 +5,7 @@ use super::{
     LeaderView, Node, NodeIdentity, Options, Shared, disk_stall, election_timer, lease_checkpoints, lease_expiry,
     log_purge, membership, quorum_warnings, unreachable_leader, v2_ticks,
 };
+use crate::divergence::OwnLog;
 use crate::feature_levels::Levels;
 use crate::lessor::{CHECKPOINT_PERIOD, Lessor, Monotonic};
 use crate::log_space::LogSpace;
@@ -200,6 +201,11 @@ impl Node {
         let raft = Raft::new(member, config, peers, log.clone(), machine)
             .await
             .map_err(StartError::raft)?;
+        let own_log = OwnLog {
+            wal: &wal,
+            store: &store,
+        };
+        let committed_at_start = own_log.committed().index;
         let shared = Arc::new(Shared {
             raft: raft.clone(),
             wal,
@@ -233,6 +239,7 @@ impl Node {
             left: watch::Sender::new(false),
             stopping: AtomicBool::new(false),
             request_gate: RwLock::default(),
+            committed_at_start,
             installing: Default::default(),
             on_removed: options.on_removed,
             on_diverged: options.on_diverged,

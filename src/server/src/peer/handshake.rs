@@ -130,9 +130,17 @@ impl Handshake {
             may_force: self.may_force.load(Ordering::Relaxed),
             last: Some(LogId { term, index }),
             witnessed: self.witnessed(peer),
-            committed: Some(self.log().committed_fingerprint()),
-            newest: Some(self.log().newest_fingerprint()),
+            committed: None,
+            newest: None,
         })
+    }
+
+    /// The state for a hello or a welcome. Pongs have no fingerprints, because an entry may be large and on disk.
+    pub fn greeting_for(&self, peer: u64) -> Box<MemberState> {
+        let mut state = self.state_for(peer);
+        state.committed = Some(self.log().committed_fingerprint());
+        state.newest = Some(self.log().newest_fingerprint());
+        state
     }
 
     fn witnessed(&self, member: u64) -> Option<Witnessed> {

@@ -59,6 +59,7 @@ impl PeerPort {
             _ => false,
         };
         let state = has_state.then(|| match self.running.get() {
+            Some((_, handshake)) if matches!(body, Response::Welcome(_)) => handshake.greeting_for(peer),
             Some((_, handshake)) => handshake.state_for(peer),
             None => Box::new(pb::MemberState {
                 opening: self.has_data.load(Ordering::Relaxed),

@@ -218,7 +218,7 @@ impl Session {
     fn queue_numbered(&mut self, number: u64, request: Request) {
         let request = pb::Request {
             number,
-            state: matches!(request, Request::Hello(_)).then(|| self.handshake.state_for(self.to)),
+            state: matches!(request, Request::Hello(_)).then(|| self.handshake.greeting_for(self.to)),
             body: Some(request),
         };
         frames::put(&mut self.out, &request);
