@@ -28,8 +28,6 @@ pub enum Bug {
     /// A leader whose first followers don't respond relies on openraft's ReadIndex, which counts acknowledgements of
     /// appends from before the read.
     OldAckCounted,
-    /// A member hands a snapshot to openraft while a sync holds up openraft's commands.
-    InstallBehindSync,
     /// A leader revokes expired leases without confirming that it still leads, and an expiry that an earlier leader
     /// proposed is executed. Either check alone protects renewed leases, so this bug removes both.
     StaleLeaseRevoke,

@@ -8,8 +8,6 @@ use crate::peer::Snapshot;
 use crate::types::{LogId, TypeConfig, Vote};
 use openraft::error::RaftError;
 use openraft::raft::AppendEntriesRequest;
-#[cfg(feature = "planted")]
-use quorate_store::planted_bugs::{self, Bug};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counts an installation until it is dropped.
@@ -41,10 +39,6 @@ impl Shared {
     /// The append reports the snapshot's last entry as committed. If this member has accepted that entry from the same
     /// leader, openraft then skips the snapshot. Installing it would move openraft's record of the log backwards.
     async fn wait_for_queued_commands(&self, vote: Vote, last: Option<LogId>) -> Result<(), RaftError<TypeConfig>> {
-        #[cfg(feature = "planted")]
-        if planted_bugs::is(Bug::InstallBehindSync) {
-            return Ok(());
-        }
         let empty = AppendEntriesRequest {
             vote,
             prev_log_id: None,

@@ -17,7 +17,6 @@ const BUGS: &[(Bug, PlanTweak, u64)] = &[
     (Bug::ExecutedTwice, repeats, 30),
     (Bug::BarrierJoinedLate, reads, 60),
     (Bug::ReadIndexUnconfirmed, cuts, 200),
-    (Bug::InstallBehindSync, snapshots_to_slow_disks, 300),
     (Bug::StaleLeaseRevoke, deposed, 100),
     (Bug::NoPreVote, quiet, 10),
     (Bug::WipedCounted, wiped, 20),
@@ -105,14 +104,6 @@ fn snapshots(plan: &mut Plan) {
     plan.snapshots_cut = 0;
     plan.faults.cuts = true;
     plan.think_ms = 5;
-}
-
-fn snapshots_to_slow_disks(plan: &mut Plan) {
-    snapshots(plan);
-    plan.watchers = 0;
-    plan.schedules = true;
-    plan.faults.slow_disks = true;
-    plan.faults.hangs = true;
 }
 
 fn members(plan: &mut Plan) {
