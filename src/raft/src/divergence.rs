@@ -26,6 +26,9 @@ pub enum Contradiction {
     Terms { committed: LogPos, other: LogPos },
     #[error("the logs have two different entries {} of term {}", .0.index, .0.term)]
     Content(LogPos),
+    /// Only from the check of an append, which must not pass without the comparison.
+    #[error("entry {} can't be read, so it can't be compared", .0.index)]
+    Unreadable(LogPos),
 }
 
 impl Contradiction {
@@ -35,6 +38,7 @@ impl Contradiction {
         match self {
             Self::Terms { other, .. } => other.index <= position(commit.index),
             Self::Content(_) => true,
+            Self::Unreadable(_) => false,
         }
     }
 }
@@ -85,16 +89,19 @@ impl OwnLog<'_> {
         for id in request.prev_log_id.into_iter().chain(ids).chain(request.leader_commit) {
             check_order(committed, to_pos(id))?;
         }
-        let last = self.wal.state().1.map_or(0, |pos| pos.index);
-        let is_repeated = |entry: &&Entry| position(entry.log_id.index) <= last;
-        for sent in request.entries.iter().take_while(is_repeated) {
+        let committed_in_log = self.wal.committed().map_or(0, |pos| pos.index);
+        let (purged, last) = self.wal.state();
+        let stored = purged.map_or(0, |pos| pos.index) + 1..=last.map_or(0, |pos| pos.index);
+        let is_repeated = |entry: &&Entry| stored.contains(&position(entry.log_id.index));
+        for sent in request.entries.iter().filter(is_repeated) {
             let other = to_pos(sent.log_id);
-            self.check_committed_term(other)?;
-            let EntryPayload::Normal(batch) = &sent.payload else {
-                continue;
-            };
-            let is_other_batch = |own: quorate_wal::Entry| own.pos == other && own.payload != batch.payload();
-            if self.entry(other.index).is_some_and(is_other_batch) {
+            let own = self.entry(other.index).ok_or(Contradiction::Unreadable(other))?;
+            if own.pos != other && other.index <= committed_in_log {
+                let committed = own.pos;
+                return Err(Contradiction::Terms { committed, other });
+            }
+            let is_other_batch = matches!(&sent.payload, EntryPayload::Normal(batch) if batch.payload() != own.payload);
+            if own.pos == other && is_other_batch {
                 return Err(Contradiction::Content(other));
             }
         }
