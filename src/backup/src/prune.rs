@@ -21,7 +21,7 @@ pub struct Obsolete {
 pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete> {
     ensure!(
         catalog.problems.is_empty(),
-        "nothing was deleted, because {}. Delete a damaged description of a base yourself; `backup run` replaces the head",
+        "nothing was deleted, because {}. Delete a corrupt description of a base yourself; `backup run` replaces the head",
         catalog.problems.join("; ")
     );
     let older = catalog

@@ -67,7 +67,7 @@ pub fn with_older_bases<T>(
         let (base, done) = (target.usable_base(catalog), attempt());
         match (base, target.usable_base(catalog)) {
             (Some(base), Some(older)) if done.is_err() && base != older => {
-                reporter.note(&format!("warning: {} is damaged; using an older base", base.data));
+                reporter.note(&format!("warning: {} is corrupt; using an older base", base.data));
             }
             _ => return done,
         }
