@@ -199,7 +199,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Clustering, Full, "discovery-srv", Kind::Text, "", Same, "DNS domain whose SRV records name the founding members."),
     flag(Clustering, Full, "discovery-srv-name", Kind::Text, "", Same, "Suffix of the SRV service names: with x, the records are _etcd-server-x._tcp.DOMAIN."),
 
-    flag(Security, Full, "require-tls", Kind::Bool, "false", Same, "Refuse to start with a plaintext URL that others than this machine can reach. Quorate only."),
+    flag(Security, Full, "require-tls", Kind::Bool, "false", Same, "Refuse to start with a plaintext URL that other hosts can reach. Quorate only."),
     flag(Security, Full, "metrics-client-cert-auth", Kind::Bool, "true", Same, "Require client certificates on the metrics URLs, too, where the client URLs require them. Probes of a kubelet have none. Quorate only."),
     flag(Security, Full, "cert-file", Kind::Text, "", at!("client-transport-security"."cert-file"), "Certificate file for client connections."),
     flag(Security, Full, "key-file", Kind::Text, "", at!("client-transport-security"."key-file"), "Key file for client connections."),

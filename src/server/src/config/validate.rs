@@ -110,7 +110,7 @@ fn check_required_tls(config: &Config) -> Result<(), Exit> {
     ] {
         if let Some(url) = urls.iter().find(is_open) {
             return Err(Exit::refused(format_args!(
-                "--require-tls: {flag} has {url}, which others than this machine can reach without TLS; use https, or \
+                "--require-tls: {flag} has {url}, which other hosts can reach without TLS; use https, or \
                  listen on 127.0.0.1"
             )));
         }

@@ -422,7 +422,7 @@ fn plaintext_that_others_can_reach_is_refused_if_tls_is_required() {
         ("--listen-metrics-urls", "http://10.0.0.1:1"),
     ] {
         let text = refusal(&[&format!("{flag}={url}"), "--advertise-client-urls=http://127.0.0.1:1"]).unwrap();
-        let expected = format!("--require-tls: {flag} has {url}, which others than this machine can reach without TLS");
+        let expected = format!("--require-tls: {flag} has {url}, which other hosts can reach without TLS");
         assert!(text.starts_with(&expected), "{text}");
     }
 }
