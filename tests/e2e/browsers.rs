@@ -187,8 +187,11 @@ fn a_foreign_page_is_refused_with_a_client_certificate() {
     let node = Node::start(config);
     for version in ["--http1.1", "--http2"] {
         for (origin, expected) in [(FOREIGN.1, "403"), ("http://localhost:3000", "200")] {
-            let output = Command::new("curl")
-                .args(["-s", "--max-time", "10", "-w", "%{http_code}", "-d", KEY, version])
+            // The body comes late, so that a refusal is ready before the request has ended.
+            let output = Command::new("sh")
+                .args(["-c", r#"(sleep 0.3; echo "$0") | curl "$@""#, KEY])
+                .args(["-s", "--max-time", "10", "-w", "%{http_code}", version])
+                .args(["-X", "POST", "-T", "-", "-H", "Expect:"])
                 .args(["-H", &format!("Origin: {origin}")])
                 .arg("--cacert")
                 .arg(&material.ca)

@@ -3,14 +3,21 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::{Buf, Bytes};
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::{BodyExt, Limited};
 use quorate_types::Status;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::admission::{Received, Refusal, Ticket, Upload};
+
+/// How much of a body that the handler has not read is discarded; Go's value.
+const DRAIN_BYTES_MAX: usize = 256 * 1024;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The body of a request. It offers no way to read bytes without a limit, a deadline and reserved memory:
 ///
@@ -62,7 +69,7 @@ impl RequestBody {
     }
 
     /// The receiver gets the rest of the body if the handler drops it before its end.
-    pub(super) fn return_rest(&mut self) -> Option<oneshot::Receiver<Body>> {
+    pub(crate) fn return_rest(&mut self) -> Option<oneshot::Receiver<Body>> {
         self.source.body.as_ref()?;
         let (sender, receiver) = oneshot::channel();
         self.source.rest = Some(sender);
@@ -170,6 +177,23 @@ impl Drop for Source {
             let _ = rest.send(body);
         }
     }
+}
+
+/// Discards the rest of a body, such as the last chunk after a JSON text. Returns whether the body has ended.
+pub(crate) async fn drain(body: Body) -> bool {
+    if body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
+        return false;
+    }
+    let mut body = Limited::new(body, DRAIN_BYTES_MAX);
+    let reaches_end = async {
+        while let Some(frame) = body.frame().await {
+            if frame.is_err() {
+                return false;
+            }
+        }
+        true
+    };
+    timeout(DRAIN_TIMEOUT, reaches_end).await.unwrap_or(false)
 }
 
 /// The body of a response. It keeps its request open, and counts its parts until the client has read them.

@@ -22,7 +22,6 @@ use bytes::Bytes;
 use http::header::{CONNECTION, EXPECT, UPGRADE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -31,10 +30,10 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_runtime::pause_detection;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Sleep, timeout};
+use tokio::time::Sleep;
 
 use self::socket::{Phase, Socket, State};
-use super::body::ResponseBody;
+use super::body::{ResponseBody, drain};
 use super::service::header_bytes;
 use super::websocket::{self, Upgrade};
 use super::{HttpService, RequestBody};
@@ -45,9 +44,6 @@ use crate::stop::Stop;
 
 /// Most bytes of a request's head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// How much of a body that the handler has not read is discarded to keep the connection; Go's value.
-const DRAIN_BYTES_MAX: usize = 256 * 1024;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// State shared by the requests of one connection.
 pub(crate) struct Http1 {
@@ -199,24 +195,6 @@ impl Http1 {
             _busy: busy,
         }))
     }
-}
-
-/// Discards the rest of a body, such as the last chunk after a JSON text. Returns whether the body has ended, so that
-/// the connection can carry another request.
-async fn drain(body: Body) -> bool {
-    if body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
-        return false;
-    }
-    let mut body = Limited::new(body, DRAIN_BYTES_MAX);
-    let reaches_end = async {
-        while let Some(frame) = body.frame().await {
-            if frame.is_err() {
-                return false;
-            }
-        }
-        true
-    };
-    timeout(DRAIN_TIMEOUT, reaches_end).await.unwrap_or(false)
 }
 
 /// Marks the connection as busy until this is dropped.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http::header::CONTENT_LENGTH;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
 
@@ -18,8 +18,9 @@ use super::connection_state::{ConnectionState, HeaderCharge};
 use super::payload::Payload;
 use super::send::{CHUNK_BYTES, send_pieces};
 use crate::admission::{Refusal, Ticket};
-use crate::http::body::ResponseBody;
+use crate::http::body::{ResponseBody, drain};
 use crate::http::{HttpService, RequestBody};
+use crate::peer_info::PeerInfo;
 
 /// Waits for a free permit and serves one request. Errors are ignored, because they mean that the client has
 /// disconnected.
@@ -47,7 +48,7 @@ pub(crate) async fn serve(
             let announced = request.headers().get(CONTENT_LENGTH);
             let remaining = announced.and_then(|len| len.to_str().ok()?.parse().ok());
             let request = request.map(|stream| RequestBody::new(ticket, Body::new(Http2Body { stream, remaining })));
-            service.call(request, &conn.peer).await
+            respond_after_upload(&service, request, &conn.peer).await
         });
         // The reset comes first, so that a request that arrives together with its reset is not executed.
         std::future::poll_fn(|cx| match respond.poll_reset(cx) {
@@ -99,6 +100,22 @@ pub(crate) async fn serve(
     }
     let _ = stream.send_data(Payload::bytes(Bytes::new()), true);
     drop(turn);
+}
+
+/// A response that overtakes the end of its request is followed by a reset. That is correct HTTP/2, but some releases
+/// of curl then report the reset and drop the response.
+async fn respond_after_upload(
+    service: &HttpService,
+    mut request: Request<RequestBody>,
+    peer: &Arc<PeerInfo>,
+) -> Response<Body> {
+    let rest = request.body_mut().return_rest();
+    let response = service.call(request, peer).await;
+    let is_overloaded = response.status() == StatusCode::TOO_MANY_REQUESTS;
+    if !is_overloaded && let Some(rest) = rest.and_then(|mut rest| rest.try_recv().ok()) {
+        Box::pin(drain(rest)).await;
+    }
+    response
 }
 
 /// A request body that lets the client send more as it is read.
