@@ -44,7 +44,7 @@ pub(crate) type OnRows = Box<dyn FnMut(Vec<StreamRow>) -> Result<(), Error> + Se
 impl Import {
     /// Writes to `disk`, which must be empty.
     pub fn new(disk: Arc<dyn Disk>, cache_bytes: usize, commit_bytes: usize, on_rows: OnRows) -> Result<Self, Error> {
-        let direct = Arc::new(DirectWriter::new(disk.clone()));
+        let direct = Arc::new(DirectWriter::with_few_syncs(disk.clone()));
         let opened = database::open(WaitingDisk::new(direct, 0), cache_bytes)?;
         Ok(Self {
             disk,
@@ -190,6 +190,7 @@ impl Import {
         }
         self.commit(Some(header))?;
         self.db.close().during("close the file of a received snapshot")?;
+        self.disk.sync().during("sync the file of a received snapshot")?;
         Ok(self.disk)
     }
 }

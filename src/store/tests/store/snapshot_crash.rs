@@ -77,7 +77,10 @@ fn a_failing_transfer_leaves_the_store_alone() {
         workload.step(&store, &mut applier);
         store.flush().unwrap();
     }
-    assert!(failed > 5, "{failed} syncs");
+    assert_eq!(
+        failed, 2,
+        "the file is synced at its end and when it is opened, and not with each commit"
+    );
     let small = MemDisk::default();
     small.set_capacity(64 << 10);
     location.set_next_disk(small);

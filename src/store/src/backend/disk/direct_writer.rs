@@ -20,10 +20,15 @@ const BLOCKS: usize = 256;
 const EXTENT: u64 = (BLOCK * BLOCKS) as u64;
 /// So many extents are held in memory. The next one causes a write without a sync.
 const EXTENTS_MAX: usize = 32;
+/// With [`DirectWriter::with_few_syncs`], this much is written between two syncs. It bounds the last sync on a file
+/// system that has no direct writes.
+const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug)]
 pub(in crate::backend) struct DirectWriter {
     disk: Arc<dyn Disk>,
+    /// A sync reaches the disk only after this many bytes were written.
+    sync_after_bytes: u64,
     write_buffer: Mutex<WriteBuffer>,
 }
 
@@ -35,6 +40,7 @@ struct WriteBuffer {
     extents: BTreeMap<u64, Extent>,
     /// Buffers for reuse.
     spare: Vec<Extent>,
+    unsynced_bytes: u64,
     yielding: Yielding,
 }
 
@@ -51,7 +57,17 @@ impl DirectWriter {
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         Self {
             disk,
+            sync_after_bytes: 0,
             write_buffer: Mutex::default(),
+        }
+    }
+
+    /// For a file that a crash discards. [`Disk::sync`] writes everything, but **makes nothing durable**: the caller
+    /// syncs `disk` itself at the end. redb syncs several times in each commit, which takes long on a busy disk.
+    pub fn with_few_syncs(disk: Arc<dyn Disk>) -> Self {
+        Self {
+            sync_after_bytes: UNSYNCED_BYTES_MAX,
+            ..Self::new(disk)
         }
     }
 
@@ -118,6 +134,7 @@ impl Disk for DirectWriter {
                 extent.put(&*self.disk, len, position, data)?;
             }
         }
+        write_buffer.unsynced_bytes += data.len() as u64;
         write_buffer.yielding.pass(data.len());
         Ok(())
     }
@@ -139,7 +156,13 @@ impl Disk for DirectWriter {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.write_buffer.lock().write_out(&*self.disk)?;
+        let mut write_buffer = self.write_buffer.lock();
+        write_buffer.write_out(&*self.disk)?;
+        if write_buffer.unsynced_bytes < self.sync_after_bytes {
+            return Ok(());
+        }
+        write_buffer.unsynced_bytes = 0;
+        drop(write_buffer);
         self.disk.sync()
     }
 
