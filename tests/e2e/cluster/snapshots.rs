@@ -1,5 +1,6 @@
 //! Members that lack entries which the leader has purged, and so need a snapshot.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
@@ -34,7 +35,7 @@ fn fill(cluster: &Cluster, through: usize, count: usize, bytes: usize) {
 
 /// Writes until the leader has purged what a stopped member lacks. This takes some seconds, because the store commits
 /// once a second, and the log is purged once a second, up to the last commit but one.
-pub(super) fn write_until_purged(cluster: &Cluster, through: usize) {
+pub fn write_until_purged(cluster: &Cluster, through: usize) {
     fill(cluster, through, 200, 20_000);
     for _ in 0..12 {
         fill(cluster, through, 20, 100);
@@ -222,6 +223,39 @@ fn writers_slow_down_before_a_transfer_fills_the_disk() {
     }
     cluster.links().heal_all();
     cluster[behind].wait_ready();
+    cluster.wait_equal();
+    cluster.kill_all();
+}
+
+#[test]
+fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
+    requires!(Procfs, Mounts);
+    let _permit = concurrency::shared();
+    let (leader, behind) = (0, 2);
+    let mut cluster = short_log().prepare();
+    let data_dir = cluster[behind].config.data_dir();
+    std::fs::create_dir_all(&data_dir).unwrap();
+    let _disk = Tmpfs::mount(&data_dir, 280);
+    cluster.start_all();
+    let first = cluster.wait_leader();
+    move_to(&mut cluster, first, leader);
+    cluster.links().isolate(behind);
+    write_until_purged(&cluster, leader);
+    let ballast = data_dir.join("ballast");
+    let mut file = std::fs::File::create(&ballast).unwrap();
+    while file.write_all(&[1; 1 << 20]).is_ok() {}
+    file.set_len(file.metadata().unwrap().len() - (1 << 20)).unwrap();
+    drop(file);
+
+    cluster.links().heal_all();
+    for member in [behind, leader] {
+        wait::until("the cause in the log", LIMIT, || {
+            let log = cluster[member].log();
+            let names_cause = |line: &str| line.contains("snapshot") && line.contains("No space left on device");
+            log.lines().any(names_cause).then_some(())
+        });
+    }
+    std::fs::remove_file(ballast).unwrap();
     cluster.wait_equal();
     cluster.kill_all();
 }

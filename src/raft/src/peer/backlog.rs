@@ -24,8 +24,13 @@ impl Backlog {
         self.log.appended_bytes() - self.appended_before
     }
 
-    /// Lets the backlog grow at most at this rate, for the next second.
+    /// Lets the backlog grow at most at this rate, for the next second. Writes that wait too long fail.
     pub fn limit_growth(&self, bytes_per_sec: u64) {
-        self.throttle.limit(bytes_per_sec);
+        self.throttle.hard.limit(bytes_per_sec);
+    }
+
+    /// Like [`Backlog::limit_growth`], but delays no write by more than half a second.
+    pub fn slow_growth(&self, bytes_per_sec: u64) {
+        self.throttle.soft.limit(bytes_per_sec);
     }
 }

@@ -9,6 +9,7 @@ use crate::batch::{Batch, Origin};
 use crate::leadership::{Leadership, LeadershipWatch};
 use crate::peer::{BoxFuture, Lane, Network, PeerError, Request, Response};
 use crate::types::{FnResponder, TypeConfig};
+use crate::write_throttle::Admission;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::Raft;
@@ -131,8 +132,12 @@ impl Proposer {
     ) {
         let is_local = leadership.leader == Some(self.id.member);
         // Before `mark_sent`, because the batch may expire while it waits.
-        if is_local && let Some(bytes) = self.growth(sequence) {
-            self.throttle.admit(bytes).await;
+        if is_local
+            && let Some((batch, age)) = self.growing_batch(sequence)
+            && self.throttle.admit(&batch, age).await == Admission::TooOld
+        {
+            self.fail(sequence, ProposeError::Unknown);
+            return;
         }
         let Some((batch, bytes, grows_store, queued_at)) = self.mark_sent(sequence, leadership, !is_local) else {
             return;
@@ -171,11 +176,13 @@ impl Proposer {
         }
     }
 
-    /// The size of a batch, if it grows the store.
-    fn growth(&self, sequence: u64) -> Option<usize> {
+    /// A batch and its age, if it grows the store.
+    fn growing_batch(&self, sequence: u64) -> Option<(Batch, Duration)> {
         let mut in_flight = self.in_flight.lock();
         let proposal = in_flight.get_mut(sequence)?;
-        proposal.grows_store.then_some(proposal.bytes)
+        proposal
+            .grows_store
+            .then(|| (proposal.batch.clone(), proposal.queued_at.elapsed()))
     }
 
     /// Records the leader that a batch is sent to. `None`: the batch has been completed meanwhile, or is too old.

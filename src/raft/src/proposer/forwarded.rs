@@ -3,6 +3,7 @@
 use super::Proposer;
 use crate::batch::Batch;
 use crate::types::{FnResponder, TypeConfig};
+use crate::write_throttle::Admission;
 use openraft::Raft;
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
@@ -25,7 +26,10 @@ impl Proposer {
     ) -> ForwardStatus {
         let bytes = batch.len();
         if grows_store {
-            self.throttle.admit(bytes).await;
+            let age = since.and_then(|since| self.clocks.age(since));
+            if self.throttle.admit(&batch, age.unwrap_or_default()).await == Admission::TooOld {
+                return ForwardStatus::TooOld;
+            }
         }
         if self.stopped.load(Ordering::Acquire) || self.paused.load(Ordering::Acquire) {
             return ForwardStatus::NotLeader;

@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tracing::warn;
 
 /// A connection is given up after this many election timeouts without a response, but not before [`IDLE_TIMEOUT_MIN`].
 const IDLE_TIMEOUT_ELECTIONS: u32 = 2;
@@ -171,7 +172,10 @@ impl Network for Links {
             let sent = sending.send(vote, snapshot, backlog).await;
             match &sent {
                 Ok(_) => transfer.done(),
-                Err(_) => metrics.send_failed(1),
+                Err(error) => {
+                    warn!(to = format_args!("{to:x}"), %error, "failed to send database snapshot");
+                    metrics.send_failed(1);
+                }
             }
             sent
         })

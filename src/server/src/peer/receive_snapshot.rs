@@ -138,6 +138,10 @@ async fn take_from(
     whole?;
     let received = match written {
         Ok(Some(Ok(received))) => received,
+        // With its causes, because they name a full disk.
+        Ok(Some(Err(quorate_store::Error::Backend(error)))) => {
+            return Err(not_taken(&format_args!("{:#}", anyhow::Error::new(error))));
+        }
         Ok(Some(Err(error))) => return Err(not_taken(&error)),
         Ok(None) | Err(_) => return Err(not_taken(&"the writing thread has failed")),
     };

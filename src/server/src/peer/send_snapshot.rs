@@ -16,6 +16,7 @@ use quorate_types::proto::quorate::peer::{self as pb, snapshot_part::Body, snaps
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -51,14 +52,21 @@ impl SnapshotSender {
     /// newer.
     pub async fn send(self, vote: Vote, snapshot: Snapshot, backlog: Backlog) -> Result<Vote, PeerError> {
         let urgency = Urgency::default();
-        let watching = watch_backlog(backlog, urgency.clone(), self.directories.clone());
+        let sent_bytes = AtomicU64::new(0);
+        let watching = watch_backlog(backlog, &sent_bytes, urgency.clone(), self.directories.clone());
         tokio::select! {
-            sent = self.transfer(vote, snapshot, urgency) => sent,
+            sent = self.transfer(vote, snapshot, &sent_bytes, urgency) => sent,
             never = watching => match never {},
         }
     }
 
-    async fn transfer(self, vote: Vote, snapshot: Snapshot, urgency: Urgency) -> Result<Vote, PeerError> {
+    async fn transfer(
+        self,
+        vote: Vote,
+        snapshot: Snapshot,
+        sent_bytes: &AtomicU64,
+        urgency: Urgency,
+    ) -> Result<Vote, PeerError> {
         let to = self.to;
         let unreachable = |reason: String| PeerError::Unreachable { to, reason };
         let SnapshotData::Image(image) = snapshot.snapshot else {
@@ -120,6 +128,7 @@ impl SnapshotSender {
                 bytes += len as u64;
                 pace.wait_for(len).await;
                 send(&metrics, &mut stream, piece).await.ok_or(PeerError::Lost { to })?;
+                sent_bytes.store(bytes, Ordering::Relaxed);
             }
             send(&metrics, &mut stream, part(Body::End(bytes), &urgency))
                 .await

@@ -4,23 +4,24 @@
 //! the busier the cluster is, the more a slow transfer costs.
 //!
 //! ```text
-//!   spare CPU time only ── the backlog reaches 8 MiB ──► urgent: both members work at normal priority,
-//!                                                        and the leader limits writes by its free disk space
+//!   spare CPU time only ── the backlog reaches 2 MiB ──► urgent: both members work at normal priority, and the leader
+//!                                                        limits writes by the transfer's rate and its free disk space
 //! ```
 
 use quorate_raft::peer::Backlog;
 use quorate_runtime::background_thread;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-const URGENT_BACKLOG_BYTES: u64 = 8 << 20;
+const URGENT_BACKLOG_BYTES: u64 = 2 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -30,6 +31,16 @@ const FREE_SPACE_LASTS_SECS: u64 = 300;
 
 /// At a lower rate, lease grants and other small writes would time out behind the large ones.
 const WRITE_BYTES_PER_SEC_MIN: u64 = 1 << 20;
+
+/// Writers get this fraction of the transfer's rate. Normal priority alone gives the transfer one thread's share of a
+/// saturated machine, and the receiver must fetch and apply the backlog before it counts.
+const TRANSFER_BYTES_PER_WRITTEN_BYTE: u64 = 32;
+
+/// A slow link limits writers to no less than this, because it does not get faster when they wait.
+const WRITE_BYTES_PER_SEC_ON_SLOW_LINK: u64 = 2 << 20;
+
+/// The transfer's rate is measured over this many polls, which make a second.
+const POLLS_PER_SEC: usize = 10;
 
 /// Whether a transfer is urgent. Clones share the state, which never goes back.
 #[derive(Clone, Default)]
@@ -75,9 +86,16 @@ impl Urgency {
     }
 }
 
-/// Runs beside the sender of a snapshot. `directories` hold the log and the store.
-pub(super) async fn watch_backlog(backlog: Backlog, urgency: Urgency, directories: Vec<PathBuf>) -> Infallible {
+/// Runs beside the sender of a snapshot, which counts `sent_bytes`. `directories` hold the log and the store.
+pub(super) async fn watch_backlog(
+    backlog: Backlog,
+    sent_bytes: &AtomicU64,
+    urgency: Urgency,
+    directories: Vec<PathBuf>,
+) -> Infallible {
+    let mut transfer_rate = Rate::default();
     while backlog.bytes() < URGENT_BACKLOG_BYTES {
+        transfer_rate.record(sent_bytes.load(Ordering::Relaxed));
         sleep(POLL_INTERVAL).await;
     }
     urgency.raise();
@@ -86,25 +104,60 @@ pub(super) async fn watch_backlog(backlog: Backlog, urgency: Urgency, directorie
     loop {
         let directories = directories.clone();
         let free_bytes = spawn_blocking(move || free_bytes(&directories)).await.ok().flatten();
-        let bytes_per_sec = free_bytes.map(write_limit);
-        if let Some(bytes_per_sec) = bytes_per_sec {
-            backlog.limit_growth(bytes_per_sec);
+        transfer_rate.record(sent_bytes.load(Ordering::Relaxed));
+        let transfer_bytes_per_sec = transfer_rate.per_sec();
+        let for_transfer = limit_for_transfer(transfer_bytes_per_sec);
+        if let Some(limit) = for_transfer {
+            backlog.slow_growth(limit);
         }
+        let for_disk = free_bytes.map(limit_for_disk);
+        if let Some(limit) = for_disk {
+            backlog.limit_growth(limit);
+        }
+        let bytes_per_sec = for_transfer.into_iter().chain(for_disk).min();
         let before = backlog.bytes();
         sleep(POLL_INTERVAL).await;
         let rate = (backlog.bytes() - before) as f64 / POLL_INTERVAL.as_secs_f64();
         if !has_warned && bytes_per_sec.is_some_and(|limit| rate > 0.9 * limit as f64) {
             has_warned = true;
             warn!(
+                bytes_per_sec,
+                transfer_bytes_per_sec,
                 free_bytes,
-                bytes_per_sec, "slowing writes down, so that the disk does not fill up during a snapshot transfer"
+                "slowing writes down, so that a snapshot transfer ends soon and the disk does not fill up"
             );
         }
     }
 }
 
-fn write_limit(free_bytes: u64) -> u64 {
+fn limit_for_disk(free_bytes: u64) -> u64 {
     (free_bytes / FREE_SPACE_LASTS_SECS).max(WRITE_BYTES_PER_SEC_MIN)
+}
+
+/// `None` if the receiver has stalled, because it gains nothing from slower writers.
+fn limit_for_transfer(transfer_bytes_per_sec: u64) -> Option<u64> {
+    let share = transfer_bytes_per_sec / TRANSFER_BYTES_PER_WRITTEN_BYTE;
+    (transfer_bytes_per_sec > 0).then_some(share.max(WRITE_BYTES_PER_SEC_ON_SLOW_LINK))
+}
+
+/// The growth of a counter that is recorded once per poll.
+#[derive(Default)]
+struct Rate {
+    counts: VecDeque<u64>,
+}
+
+impl Rate {
+    fn record(&mut self, count: u64) {
+        if self.counts.len() > POLLS_PER_SEC {
+            self.counts.pop_front();
+        }
+        self.counts.push_back(count);
+    }
+
+    fn per_sec(&self) -> u64 {
+        let ends = self.counts.front().zip(self.counts.back());
+        ends.map_or(0, |(oldest, newest)| newest - oldest)
+    }
 }
 
 /// The least free space of the directories. `None`: no file system reports it.
@@ -120,6 +173,24 @@ fn free_bytes(directories: &[PathBuf]) -> Option<u64> {
 mod tests {
     use super::*;
     use quorate_os::thread;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn writers_get_a_share_of_a_transfer_that_advances() {
+        assert_eq!(limit_for_transfer(128 * MIB), Some(4 * MIB));
+        assert_eq!(limit_for_transfer(MIB), Some(2 * MIB), "on a slow link");
+        assert_eq!(limit_for_transfer(0), None, "to a stalled receiver");
+    }
+
+    #[test]
+    fn the_rate_is_that_of_the_last_second() {
+        let mut rate = Rate::default();
+        (0..=30).for_each(|poll| rate.record(poll * 100));
+        assert_eq!(rate.per_sec(), 1000);
+        (0..POLLS_PER_SEC).for_each(|_| rate.record(3000));
+        assert_eq!(rate.per_sec(), 0);
+    }
 
     #[tokio::test]
     async fn urgent_work_continues_at_normal_priority() {
