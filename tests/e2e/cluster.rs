@@ -23,7 +23,7 @@ mod leaders;
 mod releases;
 mod requests;
 mod slow;
-mod snapshots;
+pub mod snapshots;
 mod stale_writes;
 mod stop_wait;
 mod transport;

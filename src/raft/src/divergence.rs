@@ -6,17 +6,24 @@
 //!
 //! Members compare [`Fingerprint`]s when they connect, and a follower checks each append and snapshot. A contradiction
 //! is reported only with proof, so an entry that can't be compared is neither equal nor different.
+//!
+//! A purged entry has no fingerprint. But a store records the newest batch of each member, and every start of a member
+//! proposes one. So a store that is further ahead, and yet lacks a batch of another store, is of another history.
 
-use crate::types::{Entry, LogId, TypeConfig, position};
+#[cfg(test)]
+mod tests;
+
+use crate::types::{Entry, LogId, TypeConfig, position, to_pos};
 use crate::{batch, offline};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
-use quorate_store::Store;
-use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState};
+use quorate_store::{Received, Store};
+use quorate_types::MemberId;
+use quorate_types::proto::quorate::peer::{self as pb, Fingerprint, MemberState, NewestBatch};
 use quorate_wal::{LogPos, Wal};
 
-/// The first entry that is known to differ between two logs.
+/// The proof that two logs differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Contradiction {
     #[error(
@@ -26,6 +33,8 @@ pub enum Contradiction {
     Terms { committed: LogPos, other: LogPos },
     #[error("the logs have two different entries {} of term {}", .0.index, .0.term)]
     Content(LogPos),
+    #[error("the store that has applied more entries lacks a batch of member {0} that the other has applied")]
+    MissingBatch(MemberId),
     /// Only from the check of an append, which must not pass without the comparison.
     #[error("entry {} can't be read, so it can't be compared", .0.index)]
     Unreadable(LogPos),
@@ -37,7 +46,7 @@ impl Contradiction {
     pub(crate) fn is_proven_by(self, commit: LogId) -> bool {
         match self {
             Self::Terms { other, .. } => other.index <= position(commit.index),
-            Self::Content(_) => true,
+            Self::Content(_) | Self::MissingBatch(_) => true,
             Self::Unreadable(_) => false,
         }
     }
@@ -77,9 +86,25 @@ impl OwnLog<'_> {
         Ok(())
     }
 
-    /// Compares an entry of a leader's log with the last one that is committed here.
-    pub(crate) fn check_id(self, id: LogId) -> Result<(), Contradiction> {
-        check_order(self.committed(), to_pos(id))
+    /// Compares another store's newest batch of a member with the newest one here.
+    pub fn check_batch(self, member: MemberId, other: Option<NewestBatch>) -> Result<(), Contradiction> {
+        // A store has no record of a removed member, so a missing one proves nothing.
+        let Some((own, other)) = self.store.newest_batch(member.0).zip(other) else {
+            return Ok(());
+        };
+        if lacks(own, other) || lacks(other, own) {
+            return Err(Contradiction::MissingBatch(member));
+        }
+        Ok(())
+    }
+
+    /// Compares a leader's snapshot, which ends with the entry `last`, with what is committed here.
+    pub(crate) fn check_snapshot(self, snapshot: &Received, last: LogId) -> Result<(), Contradiction> {
+        check_order(self.committed(), to_pos(last))?;
+        for member in self.store.members() {
+            self.check_batch(MemberId(member.id), snapshot.newest_batch(member.id))?;
+        }
+        Ok(())
     }
 
     /// Compares an append with this log. Reads entries only if the leader sends some that this member has already.
@@ -166,6 +191,11 @@ fn checksum(payload: Bytes) -> Option<u32> {
     }
 }
 
+/// Whether a store has an older batch than another one, although it has applied at least as many entries.
+fn lacks(store: NewestBatch, other: NewestBatch) -> bool {
+    store.applied_min >= other.applied_max && (store.boot, store.sequence) < (other.boot, other.sequence)
+}
+
 /// Terms never fall along a log. So no log has both entries if the one of the later term does not come later.
 fn check_order(committed: LogPos, other: LogPos) -> Result<(), Contradiction> {
     let is_too_early = other.term > committed.term && other.index <= committed.index;
@@ -176,30 +206,6 @@ fn check_order(committed: LogPos, other: LogPos) -> Result<(), Contradiction> {
     Ok(())
 }
 
-fn to_pos(id: LogId) -> LogPos {
-    LogPos {
-        term: id.leader_id.term,
-        index: position(id.index),
-    }
-}
-
 fn from_message(pb::LogId { term, index }: pb::LogId) -> LogPos {
     LogPos { term, index }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_contradict_each_other_if_a_term_would_fall_between_them() {
-        let committed = LogPos { term: 3, index: 10 };
-        let fits = |term, index| check_order(committed, LogPos { term, index }).is_ok();
-        for (term, index) in [(0, 0), (2, 9), (3, 9), (3, 10), (3, 11), (4, 11)] {
-            assert!(fits(term, index), "entry {index} of term {term}");
-        }
-        for (term, index) in [(4, 9), (4, 10), (2, 10), (2, 11)] {
-            assert!(!fits(term, index), "entry {index} of term {term}");
-        }
-    }
 }

@@ -10,7 +10,7 @@ mod voted_term;
 use crate::batch;
 use crate::runtime::blocking;
 use crate::sole_voter::SoleVoter;
-use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
+use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position, to_pos};
 use crate::vote_latencies::ElectionTimings;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{Stream, stream};
@@ -262,8 +262,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         // Entries for a follower must continue its log without a gap.
         let read = self.read(self.bounds(&(start..end)), self.read_bytes);
         match read.and_then(|entries| from_start(entries, start)) {
-            // openraft purges and truncates without waiting for the replication streams that it has closed, and any error here would
-            // end consensus. It takes no entries for a heartbeat, after which such a stream ends.
+            // openraft purges and truncates without waiting for the replication streams that it has closed, and any
+            // error here would end consensus. It takes no entries for a heartbeat, after which such a stream ends.
             Err(_) if !self.stored().contains(&start) => Ok(Vec::new()),
             entries => entries,
         }
@@ -412,13 +412,6 @@ async fn wait(synced: Synced) -> io::Result<()> {
 
 fn other(error: quorate_wal::Error) -> io::Error {
     io::Error::other(error)
-}
-
-fn to_pos(id: LogId) -> LogPos {
-    LogPos {
-        term: id.leader_id.term,
-        index: position(id.index),
-    }
 }
 
 fn from_pos(pos: LogPos) -> LogId {

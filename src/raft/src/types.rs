@@ -56,6 +56,14 @@ pub fn position(index: u64) -> u64 {
     index.saturating_add(1)
 }
 
+/// An id as the log stores it.
+pub(crate) fn to_pos(id: LogId) -> quorate_wal::LogPos {
+    quorate_wal::LogPos {
+        term: id.leader_id.term,
+        index: position(id.index),
+    }
+}
+
 /// Calls a closure with the result of a write. For a batch only failures matter, because its responses come from apply.
 pub struct FnResponder<T>(pub Box<dyn FnOnce(T) + Send>);
 

@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
+use quorate_types::proto::quorate::peer::NewestBatch;
 
 use crate::backend::disk::Location;
 use crate::backend::{self, Applied, Backend};
@@ -131,6 +132,19 @@ impl Shared {
     /// Index of the last entry whose effects are readable; 0 before the first.
     pub fn applied_index(&self) -> u64 {
         self.applied_index.load(Ordering::Acquire)
+    }
+
+    pub fn newest_batch(&self, member: u64) -> Option<NewestBatch> {
+        let applied_min = self.applied_index();
+        let (boot, sequence) = self.tables.read().origins.get(member)?;
+        // Apply records a batch before it publishes the index of its entry.
+        let applied_max = self.applied_index() + 1;
+        Some(NewestBatch {
+            boot,
+            sequence,
+            applied_min,
+            applied_max,
+        })
     }
 
     /// Makes what was applied visible to readers.

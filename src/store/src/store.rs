@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
 use quorate_types::proto::quorate::Standby;
+use quorate_types::proto::quorate::peer::NewestBatch;
 use quorate_types::{ClusterId, LeaseId, Lineage, MemberId, Revision};
 
 use crate::backend::{self, Applied, Durable, Sizes};
@@ -177,6 +178,11 @@ impl Store {
     /// removed.
     pub fn origin(&self, member: u64) -> Option<(u64, u64)> {
         self.root.current.load().tables.read().origins.get(member)
+    }
+
+    /// Like [`Store::origin`], with the applied index for which it holds.
+    pub fn newest_batch(&self, member: u64) -> Option<NewestBatch> {
+        self.root.current.load().newest_batch(member)
     }
 
     /// Whether the batch was applied, or can never be applied because a newer batch of its member was.

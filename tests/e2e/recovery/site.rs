@@ -136,6 +136,13 @@ impl Site {
         assert!(!log.contains("ready to serve"), "{log}");
     }
 
+    /// Removes a running member, and waits until it exits.
+    pub fn remove(&mut self, member: usize, via: usize) {
+        let id = self.report(member)["memberId"].as_str().unwrap().to_owned();
+        self.nodes[via].etcdctl().ok(&["member", "remove", &id]);
+        self.nodes[member].wait_exit(WAIT_TIMEOUT);
+    }
+
     /// Wipes a stopped member, and adds it to the cluster of `via` with a new id.
     pub fn replace(&mut self, member: usize, via: usize) {
         let (ctl, node) = (self.nodes[via].etcdctl(), &mut self.nodes[member]);

@@ -56,7 +56,8 @@ async fn a_stream_that_starts_below_the_log_is_an_error() {
     assert_eq!(read(&store, ..).await, indexes(4..10, true));
     assert_eq!(read(&store, 8..).await, indexes(8..10, true));
     assert_eq!(read(&store, 5..5).await, indexes(0..0, true));
-    // A replication stream that was closed before a purge or a truncation gets no entries, and no error that would end consensus.
+    // A replication stream that was closed before a purge or a truncation gets no entries, and no error that would
+    // end consensus.
     assert_eq!(store.limited_get_log_entries(2, 8).await.unwrap().len(), 0);
     assert_eq!(store.limited_get_log_entries(12, 14).await.unwrap().len(), 0);
     assert_eq!(store.limited_get_log_entries(4, 8).await.unwrap().len(), 4);

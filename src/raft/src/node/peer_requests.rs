@@ -456,13 +456,14 @@ impl IncomingSnapshot {
     }
 
     async fn install_in_place(self, received: Received) -> Result<pb::Vote, Refusal> {
+        let comparison = self.shared.own_log().check_snapshot(&received, self.last);
         let snapshot = received_snapshot(received)
             .map_err(|error| refusal(Reason::Malformed, format!("the snapshot can't be read: {error}")))?;
         if snapshot.meta.last_log_id != Some(self.last) {
             return Err(refusal(Reason::Malformed, "the snapshot does not match its head"));
         }
         // A snapshot has only committed entries, so a contradiction needs no further proof.
-        if let Err(contradiction) = self.shared.own_log().check_id(self.last) {
+        if let Err(contradiction) = comparison {
             if !self.shared.is_new_leader(&self.vote) {
                 return Err(refusal(Reason::NotReady, contradiction.to_string()));
             }

@@ -108,6 +108,10 @@ impl Handshake {
         self.node().is_some_and(|node| node.leader().is_some())
     }
 
+    fn is_serving(&self) -> bool {
+        self.serves.load(Ordering::Relaxed) && self.has_leader()
+    }
+
     pub fn last_entry(&self) -> LogPos {
         last_entry(&self.wal, &self.store)
     }
@@ -126,12 +130,14 @@ impl Handshake {
             lineage: self.lineage.get().unwrap_or_default().0,
             base: self.lineage.history().base.unwrap_or(0),
             opening: false,
-            serving: self.serves.load(Ordering::Relaxed) && self.has_leader(),
+            serving: self.is_serving(),
             may_force: self.may_force.load(Ordering::Relaxed),
             last: Some(LogId { term, index }),
             witnessed: self.witnessed(peer),
             committed: None,
             newest: None,
+            of_sender: self.store.newest_batch(self.identity.member.0),
+            of_receiver: self.store.newest_batch(peer),
         })
     }
 
@@ -161,7 +167,8 @@ impl Handshake {
             let reason = Reason::OtherLineage.into();
             return Err(Refused { reason, text });
         }
-        let Some(evidence) = theirs.witnessed.and_then(|witnessed| self.rollback_evidence(witnessed)) else {
+        let evidence = theirs.witnessed.and_then(|witnessed| self.rollback_evidence(witnessed));
+        let Some(evidence) = evidence.or_else(|| self.forgotten_member(MemberId(peer), &theirs)) else {
             return self.check_log(peer, &theirs);
         };
         // A majority that was rolled back together may have taken new writes since. Then the witness steps aside.
@@ -177,9 +184,35 @@ impl Handshake {
         })
     }
 
+    /// The evidence that this member's data are of a time before a peer was added. With its older member list, this
+    /// member can have a quorum of its own, so it would never step aside for the others.
+    fn forgotten_member(&self, peer: MemberId, theirs: &MemberState) -> Option<String> {
+        // Read first, because this member may be about to apply the peer's addition.
+        let applied = self.store.applied_index();
+        let status = self.store.member_status(peer);
+        let is_unknown = !status.is_member && !status.is_removed;
+        let is_own_directory = |witnessed: Witnessed| witnessed.incarnation == self.identity.incarnation;
+        if !(is_unknown && theirs.serving && self.is_serving() && theirs.witnessed.is_some_and(is_own_directory)) {
+            return None;
+        }
+        let has_passed_addition = theirs.of_sender.is_some_and(|batch| batch.applied_max <= applied);
+        // Nothing is committed without a sole voter, and one that serves has applied all its earlier entries.
+        let own = self.identity.member.0;
+        let is_sole_voter = self.node().is_some_and(|node| node.is_quorum(|id| id == own));
+        (has_passed_addition || is_sole_voter || !self.agrees_with(peer, theirs))
+            .then(|| format!("the cluster serves with member {peer}, which this member's data directory does not know"))
+    }
+
+    fn agrees_with(&self, peer: MemberId, theirs: &MemberState) -> bool {
+        let log = self.log();
+        log.check_peer(theirs).is_ok()
+            && log.check_batch(peer, theirs.of_sender).is_ok()
+            && log.check_batch(self.identity.member, theirs.of_receiver).is_ok()
+    }
+
     /// Either log may be the one that counts, so both members only refuse. The one without a leader steps aside later.
     fn check_log(&self, peer: u64, theirs: &MemberState) -> Result<(), Refused> {
-        if self.log().check_peer(theirs).is_ok() {
+        if self.agrees_with(MemberId(peer), theirs) {
             return Ok(());
         }
         // The text names no entry, because a refusal counts as lasting only while its text stays the same.

@@ -16,6 +16,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_types::proto::quorate::peer::NewestBatch;
 
 use super::load::{Restored, expected_bytes};
 use super::new_file::Slot;
@@ -131,6 +132,11 @@ impl Received {
 
     pub fn revision(&self) -> i64 {
         self.restored.shared.revision()
+    }
+
+    /// See [`crate::Store::newest_batch`].
+    pub fn newest_batch(&self, member: u64) -> Option<NewestBatch> {
+        self.restored.shared.newest_batch(member)
     }
 
     /// Gives the file the store's name, for the next process that opens the store. This one must have closed it:

@@ -1,0 +1,165 @@
+use super::*;
+use crate::batch::Batch;
+use crate::types::{Vote, log_id};
+use quorate_store::testing::{MemDisk, MemLocation};
+use quorate_store::{Applier, Origin};
+use quorate_wal::disk::FaultyDisk;
+use std::sync::{Arc, mpsc};
+
+/// An entry of a test log: its term, and a number that tells batches apart.
+type Written = (u64, u64);
+
+struct Member {
+    disk: FaultyDisk,
+    wal: Wal,
+    store: Store,
+    _applier: Applier,
+}
+
+impl Member {
+    fn new(written: &[Written], committed: usize) -> Self {
+        let disk = FaultyDisk::new();
+        let open = || {
+            Wal::open(quorate_wal::Options::new("/wal"), Arc::new(disk.clone()))
+                .unwrap()
+                .0
+        };
+        let entries = entries(written);
+        let stored = entries.iter().map(|entry| quorate_wal::Entry {
+            pos: to_pos(entry.log_id),
+            payload: batch::encode(&entry.payload),
+        });
+        let (sender, synced) = mpsc::channel();
+        let wal = open();
+        wal.append(stored.collect(), Box::new(move |outcome| sender.send(outcome).unwrap()));
+        synced.recv().unwrap().unwrap();
+        // The log is opened again, so that reads go to the disk.
+        drop(wal);
+        let wal = open();
+        wal.save_committed(to_pos(entries[committed - 1].log_id));
+
+        let mut options = quorate_store::Options::default();
+        options.backend.reserve_bytes = 0;
+        let location = Box::new(MemLocation::with(MemDisk::default()));
+        let (store, _applier) = Store::open_in(location, options, Box::new(())).unwrap();
+        Self {
+            disk,
+            wal,
+            store,
+            _applier,
+        }
+    }
+
+    fn log(&self) -> OwnLog<'_> {
+        OwnLog {
+            wal: &self.wal,
+            store: &self.store,
+        }
+    }
+
+    fn check(&self, peer: &Self) -> Result<(), Contradiction> {
+        self.log().check_peer(&MemberState {
+            committed: Some(peer.log().committed_fingerprint()),
+            newest: Some(peer.log().newest_fingerprint()),
+            ..Default::default()
+        })
+    }
+
+    fn check_append(&self, written: &[Written]) -> Result<(), Contradiction> {
+        self.log().check_append(&AppendEntriesRequest {
+            vote: Vote::new_committed(9, 1),
+            prev_log_id: None,
+            entries: entries(written),
+            leader_commit: None,
+        })
+    }
+}
+
+fn entries(written: &[Written]) -> Vec<Entry> {
+    let entry = |(index, &(term, sequence))| {
+        let origin = Origin {
+            member: 1,
+            boot: 1,
+            sequence,
+        };
+        Entry {
+            log_id: log_id(term, index),
+            payload: EntryPayload::Normal(Batch::seal(Batch::buffer(0), origin, 1)),
+        }
+    };
+    (0..).zip(written).map(entry).collect()
+}
+
+fn at(term: u64, index: u64) -> LogPos {
+    LogPos { term, index }
+}
+
+#[test]
+fn entries_contradict_each_other_if_a_term_would_fall_between_them() {
+    let fits = |term, index| check_order(at(3, 10), at(term, index)).is_ok();
+    for (term, index) in [(0, 0), (2, 9), (3, 9), (3, 10), (3, 11), (4, 11)] {
+        assert!(fits(term, index), "entry {index} of term {term}");
+    }
+    for (term, index) in [(4, 9), (4, 10), (2, 10), (2, 11)] {
+        assert!(!fits(term, index), "entry {index} of term {term}");
+    }
+}
+
+#[test]
+fn a_lagging_member_and_an_uncommitted_tail_contradict_nothing() {
+    let leader = Member::new(&[(1, 1), (1, 2), (3, 3), (3, 4)], 4);
+    let lagging = Member::new(&[(1, 1)], 1);
+    let deposed = Member::new(&[(1, 1), (1, 2), (2, 7), (2, 8), (2, 9)], 2);
+    for member in [&lagging, &deposed] {
+        assert_eq!(member.check(&leader), Ok(()));
+        assert_eq!(leader.check(member), Ok(()));
+        assert_eq!(member.check_append(&[(1, 1), (1, 2), (3, 3)]), Ok(()));
+    }
+}
+
+/// The two committed entries could be of one log, so only the longer log has the proof.
+#[test]
+fn an_earlier_committed_entry_of_another_term_is_a_contradiction() {
+    let longer = Member::new(&[(1, 1), (1, 2), (3, 3)], 3);
+    let shorter = Member::new(&[(1, 1), (2, 5)], 2);
+    let expected = Err(Contradiction::Terms {
+        committed: at(1, 2),
+        other: at(2, 2),
+    });
+    assert_eq!(longer.check(&shorter), expected);
+    assert_eq!(longer.check_append(&[(1, 1), (2, 5)]), expected);
+}
+
+#[test]
+fn two_batches_of_one_term_and_index_are_a_contradiction() {
+    let one = Member::new(&[(1, 1), (2, 2)], 1);
+    let other = Member::new(&[(1, 1), (2, 5)], 1);
+    let expected = Err(Contradiction::Content(at(2, 2)));
+    assert_eq!(one.check(&other), expected);
+    assert_eq!(one.check_append(&[(1, 1), (2, 5)]), expected);
+}
+
+#[test]
+fn a_repeated_entry_that_can_not_be_read_does_not_pass() {
+    let member = Member::new(&[(1, 1), (1, 2)], 2);
+    for path in member.disk.paths() {
+        member.disk.fail_reads(&path);
+    }
+    let refusal = member.check_append(&[(1, 1), (1, 2)]);
+    assert_eq!(refusal, Err(Contradiction::Unreadable(at(1, 1))));
+}
+
+#[test]
+fn only_a_store_that_is_certainly_not_behind_can_lack_a_batch() {
+    let reading = |boot, sequence, applied_min| NewestBatch {
+        boot,
+        sequence,
+        applied_min,
+        applied_max: applied_min + 1,
+    };
+    let restarted = reading(20, 1, 100);
+    assert!(lacks(reading(10, 900, 101), restarted));
+    assert!(!lacks(reading(10, 900, 100), restarted), "the batch may be entry 101");
+    assert!(!lacks(reading(20, 1, 500), restarted));
+    assert!(!lacks(reading(20, 2, 500), restarted));
+}
