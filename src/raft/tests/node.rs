@@ -247,3 +247,20 @@ fn a_log_that_ends_before_an_installed_snapshot_is_reset() {
         node.stop(Duration::from_secs(60));
     }
 }
+
+/// A true leader has committed all that a follower has applied. So a smaller ReadIndex is of another history.
+#[test]
+fn no_read_passes_on_a_read_index_below_the_applied_entry() {
+    let cluster = kit::cluster::Cluster::start(quorate_raft::lessor::CHECKPOINT_PERIOD);
+    let follower = &cluster.nodes[&cluster.followers()[0]];
+    cluster.runtime.block_on(async {
+        follower.propose(&put("k", "v", 0)).await.unwrap();
+        follower.barrier().pass().await.unwrap();
+        cluster.give_old_read_indexes();
+        let read = tokio::time::timeout(Duration::from_millis(500), follower.barrier().pass()).await;
+        assert!(read.is_err(), "the read has ended with {read:?}");
+        cluster.heal();
+        follower.barrier().pass().await.unwrap();
+    });
+    cluster.stop();
+}

@@ -237,6 +237,25 @@ fn frequent_checks_do_not_prevent_the_repair() {
     is_found_and_repaired(&mut cluster, member);
 }
 
+/// A sole voter needs no round trip for a read, so its learner may have applied a compaction before it.
+#[test]
+fn compactions_beside_a_learner_raise_no_alarm() {
+    let _permit = concurrency::shared();
+    let mut cluster = members(1).flag("--corrupt-check-time=20ms").start();
+    let learner = cluster.add_learner();
+    cluster.start_all();
+    for _ in 0..200 {
+        let written = write(&cluster, 0).unwrap();
+        let compact = CompactionRequest {
+            revision: written.header.unwrap().revision,
+            physical: false,
+        };
+        let _: CompactionResponse = query(&cluster[0].rpc(), "/etcdserverpb.KV/Compact", &compact).unwrap();
+    }
+    cluster.wait_equal_with_learner(learner);
+    write(&cluster, 0).unwrap();
+}
+
 /// Anybody may raise the alarm. A member whose data are right then continues serving reads, as in etcd.
 #[test]
 fn an_alarm_without_a_cause_stops_no_reads() {

@@ -9,6 +9,7 @@ use quorate_raft::types::Vote;
 use quorate_raft::{Node, Options};
 use quorate_types::proto::quorate::peer::Hello;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -24,6 +25,7 @@ struct MemoryNetwork {
     cut_off: Mutex<BTreeSet<u64>>,
     /// The number of requests of each member.
     sent: Mutex<BTreeMap<u64, usize>>,
+    has_old_read_indexes: AtomicBool,
 }
 
 impl MemoryNetwork {
@@ -73,6 +75,10 @@ impl Endpoint {
                             reason: refused.reason(),
                             text: refused.text,
                         }),
+                        Response::ReadIndex(mut given) if back.has_old_read_indexes.load(Ordering::SeqCst) => {
+                            given.index = given.index.min(1);
+                            Ok(Response::ReadIndex(given))
+                        }
                         given => Ok(given),
                     };
                     let arrives = back.service(to, from).is_some();
@@ -194,7 +200,13 @@ impl Cluster {
         self.wires.cut_off.lock().unwrap().insert(member);
     }
 
+    /// Makes the leader respond to ReadIndex like one that runs on a copy of its first day.
+    pub fn give_old_read_indexes(&self) {
+        self.wires.has_old_read_indexes.store(true, Ordering::SeqCst);
+    }
+
     pub fn heal(&self) {
+        self.wires.has_old_read_indexes.store(false, Ordering::SeqCst);
         self.wires.cut_off.lock().unwrap().clear();
     }
 
