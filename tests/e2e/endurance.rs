@@ -48,6 +48,7 @@ fn resources_level_off_under_faults() {
     let (began, mut samples) = (Instant::now(), Vec::new());
     while samples.len() < ROUNDS_MIN || began.elapsed() < duration {
         let load = Load::on(&cluster)
+            .kubernetes()
             .clients(6)
             .watchers(3)
             .thinking(Duration::from_millis(40))

@@ -194,6 +194,7 @@ fn hostile_network() {
     let _permit = concurrency::shared();
     let mut cluster = members(3).with_links().start();
     let load = Load::on(&cluster)
+        .kubernetes()
         .clients(6)
         .keys(6)
         .watchers(3)

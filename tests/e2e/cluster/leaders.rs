@@ -45,7 +45,12 @@ fn rolling_restart_loses_nothing() {
     let mut cluster = Cluster::of(&binary()).members(3).start();
     let leader = cluster.wait_leader();
     let first = cluster.status(leader).unwrap().raft_term;
-    let load = Load::on(&cluster).clients(12).watchers(3).retrying().start();
+    let load = Load::on(&cluster)
+        .kubernetes()
+        .clients(12)
+        .watchers(3)
+        .retrying()
+        .start();
     let mut restarts = 0;
     // Restart the first leader twice, so that leadership moves more than once.
     for member in [leader, others(&cluster, leader)[0], others(&cluster, leader)[1], leader] {
