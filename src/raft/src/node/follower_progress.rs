@@ -25,12 +25,7 @@ impl Node {
 
     /// Whether these members include a majority of the voters, of each half of a joint membership.
     pub fn is_quorum(&self, includes: impl Fn(u64) -> bool) -> bool {
-        let metrics = self.shared.raft.server_metrics();
-        let membership = metrics.borrow_watched().membership_config.clone();
-        let configs = membership.membership().get_joint_config();
-        let has_majority =
-            |voters: &BTreeSet<u64>| voters.iter().filter(|id| includes(**id)).count() * 2 > voters.len();
-        !configs.is_empty() && configs.iter().all(has_majority)
+        self.shared.is_quorum(includes)
     }
 
     /// True if this member has no leader, and reaches too few voters to elect one.

@@ -122,6 +122,16 @@ impl Shared {
         both.map(|(id, _)| *id).collect()
     }
 
+    /// See [`Node::is_quorum`].
+    pub(super) fn is_quorum(&self, includes: impl Fn(u64) -> bool) -> bool {
+        let metrics = self.raft.server_metrics();
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let configs = membership.membership().get_joint_config();
+        let has_majority =
+            |voters: &BTreeSet<u64>| voters.iter().filter(|id| includes(**id)).count() * 2 > voters.len();
+        !configs.is_empty() && configs.iter().all(has_majority)
+    }
+
     /// Whether raft's membership includes `member`, as far as this member knows.
     pub(crate) fn is_in_membership(&self, member: u64) -> bool {
         self.nodes().contains(&member)
@@ -262,7 +272,8 @@ fn next_step(
 
 impl Shared {
     /// Waits until this member is removed and raft's membership no longer includes it, or until [`REMOVAL_TIMEOUT`] is
-    /// over. Then calls `on_removed`.
+    /// over. Then calls `on_removed`. One of two voters waits without limit, because the other one would never have a
+    /// quorum again.
     pub(super) async fn watch_removal(self: Arc<Self>) {
         let own = MemberId(self.identity.member);
         let mut table = self.members_changed.subscribe();
@@ -272,8 +283,14 @@ impl Shared {
             }
         }
         // Peers report the removal as well, by refusing this member's requests: see `Service::admit`.
-        if timeout(REMOVAL_TIMEOUT, self.wait_removed(own.0)).await.is_err() {
-            warn!("this member is removed from the cluster, but raft's membership still includes it; exiting anyway");
+        while timeout(REMOVAL_TIMEOUT, self.wait_removed(own.0)).await.is_err() {
+            if self.is_quorum(|id| id != own.0) {
+                warn!(
+                    "this member is removed from the cluster, but raft's membership still includes it; exiting anyway"
+                );
+                break;
+            }
+            warn!("this member is removed from the cluster, but keeps running, because the other voter needs its vote");
         }
         (self.on_removed)();
     }

@@ -148,6 +148,16 @@ fn seeds_hold() {
     }
 }
 
+/// In these seeds, one of two voters is removed, and the two lose contact before raft's membership has changed. The
+/// removed one must still be there to vote when the network heals.
+#[test]
+fn a_removed_voter_waits_for_the_only_other_one() {
+    for seed in [543, 1009] {
+        let report = run(seed, false);
+        assert!(report.failure.is_none(), "{}", describe_failure(&report));
+    }
+}
+
 #[test]
 fn a_seed_gives_the_same_world_again() {
     for seed in 0..10 {
