@@ -60,7 +60,8 @@ fn members_are_defragmented_under_load() {
     };
     let ctl = Etcdctl::new(&urls.join(","));
     for _ in 0..3 {
-        assert_eq!(ctl.ok(&["defrag"]), finished(&urls));
+        // A defragmentation gets only spare CPU time, so it can outlast etcdctl's default of 5 s beside other tests.
+        assert_eq!(ctl.ok(&["--command-timeout=60s", "defrag"]), finished(&urls));
         load.wait_acknowledged(50);
     }
     for ((before, _), (after, _)) in before.iter().zip(sizes(&mut cluster)) {
