@@ -19,12 +19,9 @@ use quorate_backup::{Moment, format_time, lineages, prune, verify};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime, size};
 use crate::progress::Console;
-use crate::snapshot::size;
-use crate::source_flags::failure;
-use crate::{Output, UsageError, time_flags};
+use crate::time_flags;
 
 /// Back up continuously, and restore any moment
 ///
@@ -107,8 +104,8 @@ impl Arguments {
             (Some("json"), Command::List(_)) => true,
             _ => return Err(UsageError("--write-out can only be json, and only for `backup list`".to_owned()).into()),
         };
-        self.cluster.fill(Dialect::Quoratectl).map_err(failure)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        self.cluster.fill(Dialect::Quoratectl)?;
+        let runtime = runtime()?;
         match self.command {
             Command::Run(arguments) => runtime.block_on(arguments.run(&self.cluster, output)),
             Command::List(location) => {

@@ -10,7 +10,7 @@ mod workloads;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use quorate_load::closed_loop::Limit;
 use quorate_load::paced::Samples;
 use quorate_load::plot::{Chart, Series};
@@ -18,10 +18,8 @@ use quorate_types::go;
 use serde_json::{Value, json};
 
 use self::run::{Measurement, Target};
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, Output, UsageError};
 use crate::progress::note;
-use crate::{Output, UsageError};
 
 /// Load a cluster, and measure it
 ///
@@ -168,9 +166,7 @@ impl Arguments {
         if !(0.0..=1.0).contains(&self.reads) {
             return Err(usage_error("--reads is a share from 0 to 1".to_owned()));
         }
-        self.global
-            .fill(Dialect::Quoratectl)
-            .map_err(|failure| anyhow!(failure.text))?;
+        self.global.fill(Dialect::Quoratectl)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()

@@ -8,7 +8,7 @@ mod upstream;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -19,8 +19,7 @@ use quorate_types::console::{HEADER, READ_ONLY, SECURITY_HEADERS};
 use tokio::net::TcpListener;
 
 use self::upstream::Upstream;
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, print, runtime};
 use crate::signals::StopSignal;
 
 pub const PORT: u16 = 2383;
@@ -63,10 +62,8 @@ struct Proxy {
 
 impl Arguments {
     pub fn run(mut self) -> Result<()> {
-        self.global
-            .fill(Dialect::Quoratectl)
-            .map_err(|failure| anyhow!(failure.text))?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        self.global.fill(Dialect::Quoratectl)?;
+        let runtime = runtime()?;
         let ended = runtime.block_on(self.serve());
         // A read of the standard input can't be cancelled.
         runtime.shutdown_background();
@@ -84,7 +81,7 @@ impl Arguments {
             listener.with_context(|| format!("listen at 127.0.0.1:{}; --port=0 takes a free port", self.port))?;
         let mut stop = StopSignal::new()?;
         let link = format!("http://{}/console/#key={}\n", listener.local_addr()?, proxy.key);
-        crate::print(&mut std::io::stdout(), &link)?;
+        print(&mut std::io::stdout(), &link)?;
         let stdin_closed =
             async { tokio::task::spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink())).await };
         let routes = Router::new().fallback(handle).with_state(proxy);

@@ -1,8 +1,7 @@
 //! The commands of etcd's client, with its flags, environment, outputs and exit codes, so that scripts need no change.
 //! They are commands of `quoratectl`, and all that the program offers under the name `etcdctl`.
 //!
-//! * [`global_flags`] — the flags that all commands share, and the client that follows from them;
-//! * [`output`] — the formats, and how keys, headers and tables are shown; [`json`] — JSON as Go writes it;
+//! * [`output`] — the formats, and how keys, headers and tables are shown;
 //! * [`kv`], [`txn`], [`watch`], [`lease`], [`lock`], [`elect`] — commands for keys; the last two share [`wait_queue`];
 //! * [`member`], [`endpoint`], [`maintenance`], [`snapshot`], [`auth`], [`mirror`], [`check`] — those for clusters.
 
@@ -10,8 +9,6 @@ mod auth;
 mod check;
 mod elect;
 mod endpoint;
-mod global_flags;
-pub mod json;
 mod kv;
 mod lease;
 mod lock;
@@ -32,24 +29,13 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use prost::Message;
-use quorate_client::{Call, Client, Status, StatusExt};
-use quorate_types::Error;
+use quorate_client::{Call, Client};
 
-pub use self::global_flags::{GlobalFlags, command_first, prompt_password};
-pub use self::kv::prefix_end;
-pub use self::maintenance::kind;
 use self::output::{Format, Printer, Show};
-pub use self::snapshot::{has_v2_data, save as save_snapshot};
-use crate::error_style::{Dialect, usage_error};
-use crate::{bool_flags, completion, terminal};
-
-/// The exit codes of etcdctl.
-const FAILED: u8 = 1;
-const BAD_CONNECTION: u8 = 2;
-const BAD_INPUT: u8 = 3;
-const BAD_FEATURE: u8 = 4;
-const INTERRUPTED: u8 = 5;
-const BAD_ARGS: u8 = 128;
+use crate::common::error_style::usage_error;
+use crate::common::global_flags::{self, command_first};
+use crate::common::{CommandResult, Dialect, FAILED, Failure, GlobalFlags, runtime, terminal};
+use crate::{bool_flags, completion};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -127,53 +113,6 @@ enum Command {
     /// Show the flags that all commands take
     Options,
 }
-
-/// The exit code and message of a failed command.
-#[derive(Debug)]
-pub struct Failure {
-    code: u8,
-    pub text: String,
-}
-
-impl Failure {
-    pub fn new(code: u8, text: impl Into<String>) -> Self {
-        let text = text.into();
-        Self { code, text }
-    }
-
-    fn args(text: impl Into<String>) -> Self {
-        Self::new(BAD_ARGS, text)
-    }
-
-    /// The command has already printed why.
-    fn already_printed(code: u8) -> Self {
-        Self::new(code, "")
-    }
-}
-
-impl From<Status> for Failure {
-    fn from(status: Status) -> Self {
-        // etcdctl logs in while it connects.
-        let code = match status.is(Error::AuthFailed) {
-            true => BAD_CONNECTION,
-            false => FAILED,
-        };
-        match status.message() {
-            // Scripts look for the words of etcdctl. The reason follows them.
-            text if status.is_unreachable() => Self::new(code, format!("context deadline exceeded: {text}")),
-            text => Self::new(code, text),
-        }
-    }
-}
-
-/// The output has been closed.
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Self {
-        Self::new(FAILED, error.to_string())
-    }
-}
-
-pub type CommandResult = Result<(), Failure>;
 
 /// The global flags, client and outputs of a command.
 pub struct Session<'a> {
@@ -357,8 +296,7 @@ impl CommandLine {
             out,
             err,
         };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(self.command.run(session))
+        runtime()?.block_on(self.command.run(session))
     }
 }
 

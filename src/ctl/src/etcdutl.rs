@@ -7,8 +7,9 @@ use anyhow::anyhow;
 use clap::{CommandFactory, Parser};
 use serde_json::json;
 
+use crate::common::{Output, UsageError};
 use crate::snapshot::{Command, Format};
-use crate::{Output, UsageError, bool_flags, completion, offline};
+use crate::{bool_flags, completion, offline};
 
 /// Exit code for a wrong number of arguments, and for flags that don't go together.
 const BAD_ARGS: u8 = 128;

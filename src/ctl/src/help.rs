@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-use crate::terminal::help_entry;
+use crate::common::terminal::help_entry;
 
 const GROUPS: [(&str, &[&str]); 10] = [
     ("Keys", &["get", "put", "del", "txn", "watch", "lease", "lock", "elect"]),

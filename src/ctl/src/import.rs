@@ -13,17 +13,15 @@ mod v2;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use quorate_datadir::restore::{self, Input};
 use quorate_stream::plan;
 use quorate_types::proto::quorate::Bump;
 
 use self::flags::GivenFlags;
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
 use crate::new_member::{NewMember, report};
 use crate::source_flags::{self, SourceFlags};
-use crate::{Output, UsageError};
 
 /// How long an import waits for a cluster that is unavailable, unless it follows.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -139,15 +137,13 @@ impl Arguments {
             return self.import_data_dir(output);
         }
         self.given.check_for_clusters(&self.live, output)?;
-        self.destination
-            .fill(Dialect::Quoratectl)
-            .map_err(|failure| anyhow!(failure.text))?;
+        self.destination.fill(Dialect::Quoratectl)?;
         let (live, destination) = (&self.live, &self.destination);
         let source = live.source.settings(destination).unwrap_or_default();
         if live.stop_writes && (live.v2 || live.v2_to_v3) {
             bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime()?;
         let imported = runtime.block_on(async {
             let is_whole = |prefix: &str| prefix.is_empty() || live.v2 && v2::normalized(prefix).is_empty();
             let reason = match is_whole(&live.prefix) && is_whole(live.new_prefix()) {

@@ -15,26 +15,21 @@ use serde_json::Value;
 pub use self::du::Du;
 pub use self::log_level::LogLevel;
 pub use self::top::Top;
-use crate::UsageError;
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, UsageError, runtime};
 
 /// Completes the flags, and runs `command` with a client. Its second argument says whether the output is JSON.
 fn with_client(
     global: &mut GlobalFlags,
     command: impl AsyncFnOnce(&GlobalFlags, Client, bool) -> Result<()>,
 ) -> Result<()> {
-    global
-        .fill(Dialect::Quoratectl)
-        .map_err(|failure| anyhow!(failure.text))?;
+    global.fill(Dialect::Quoratectl)?;
     let is_json = match global.write_out.as_deref() {
         None | Some("simple" | "table") => false,
         Some("json") => true,
         Some(other) => return Err(UsageError(format!("--write-out is {other:?}: use simple or json")).into()),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let client = global.client().await.map_err(|failure| anyhow!(failure.text))?;
+    runtime()?.block_on(async {
+        let client = global.client().await?;
         command(global, client, is_json).await
     })
 }

@@ -15,7 +15,7 @@ use quorate_backup::format_time;
 use quorate_datadir::{Staging, Superseded};
 use serde_json::{Value, json};
 
-use crate::{Output, error_style};
+use crate::common::{Output, error_style};
 
 /// Kubernetes keeps only the end of a longer termination message.
 const RESULT_BYTES_MAX: usize = 4000;
@@ -54,8 +54,11 @@ struct Stage {
     token: String,
 }
 
+/// Runs a command line of `quoratectl`, which begins with the name of the program.
+type Dispatch = fn(&[OsString], &mut Output) -> Result<()>;
+
 /// `words` begins with `job`.
-pub fn run(words: &[OsString], output: &mut Output) -> Result<()> {
+pub fn run(words: &[OsString], dispatch: Dispatch, output: &mut Output) -> Result<()> {
     let arguments = Arguments::try_parse_from(words).map_err(|error| anyhow!(error_style::usage_error(&error)))?;
     if let Some(data_dir) = &arguments.drop_previous {
         for directory in Superseded::delete(data_dir, arguments.dry_run)? {
@@ -64,8 +67,8 @@ pub fn run(words: &[OsString], output: &mut Output) -> Result<()> {
         return Ok(());
     }
     let done = match &arguments.stage {
-        Some(stage) => stage.run(&arguments.command, output),
-        None => run_command(&arguments.command, &[], output).map(|result| result.to_string()),
+        Some(stage) => stage.run(dispatch, &arguments.command, output),
+        None => run_command(dispatch, &arguments.command, &[], output).map(|result| result.to_string()),
     };
     if let Some(file) = &arguments.result {
         let text = done.as_ref().map_or_else(|error| format!("{error:#}"), String::clone);
@@ -75,11 +78,10 @@ pub fn run(words: &[OsString], output: &mut Output) -> Result<()> {
     done.map(drop)
 }
 
-fn run_command(command: &[String], flags: &[String], output: &mut Output) -> Result<Value> {
+fn run_command(dispatch: Dispatch, command: &[String], flags: &[String], output: &mut Output) -> Result<Value> {
     let words = command.iter().chain(flags).map(OsString::from);
     let words: Vec<_> = std::iter::once("quoratectl".into()).chain(words).collect();
-    let parsed = crate::parse(&words).map_err(|error| anyhow!(error_style::usage_error(&error)))?;
-    parsed.run(output)?;
+    dispatch(&words, output)?;
     Ok(json!({
         "time": output.moment.map(|moment| format_time(moment.time_ms)),
         "revision": output.moment.map(|moment| moment.revision),
@@ -87,7 +89,7 @@ fn run_command(command: &[String], flags: &[String], output: &mut Output) -> Res
 }
 
 impl Stage {
-    fn run(&self, command: &[String], output: &mut Output) -> Result<String> {
+    fn run(&self, dispatch: Dispatch, command: &[String], output: &mut Output) -> Result<String> {
         let staging = Staging::open(&self.data_dir, &self.token)?;
         if let Some(result) = staging.result() {
             output.line("an earlier attempt has completed the restore");
@@ -106,12 +108,17 @@ impl Stage {
         let mut result = if command.iter().any(|word| word.starts_with("--from=")) {
             // The data of an earlier attempt stay, because the import resumes, and may have fenced its source.
             let member = PrivateMember::start(&target, &flags)?;
-            run_command(command, &[format!("--endpoints={}", member.client_url)], output)?
+            run_command(
+                dispatch,
+                command,
+                &[format!("--endpoints={}", member.client_url)],
+                output,
+            )?
         } else {
             staging.clear()?;
             let flag = if command[0] == "import" { "to" } else { "data-dir" };
             flags.push(format!("--{flag}={}", target.display()));
-            run_command(command, &flags, output)?
+            run_command(dispatch, command, &flags, output)?
         };
         result["clusterId"] = staging.cluster()?.to_string().into();
         staging.complete(&result.to_string())?;

@@ -5,6 +5,7 @@ pub mod claim;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, Code, Status};
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::event::EventType;
@@ -41,7 +42,7 @@ pub struct Copier {
 pub fn range_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     match prefix {
         b"" => (vec![0], vec![0]),
-        prefix => (prefix.to_vec(), crate::etcdctl::prefix_end(prefix)),
+        prefix => (prefix.to_vec(), prefix_end(prefix)),
     }
 }
 

@@ -12,6 +12,8 @@ use kube::{Api, Client, Config, ResourceExt};
 use quorate_runtime::error_chain::with_causes;
 use tokio::runtime::Runtime;
 
+use crate::common::runtime;
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A blocking client.
@@ -36,7 +38,7 @@ impl SecretsClient {
         let host = config.cluster_url.host().unwrap_or_default();
         let url = format!("https://{host}:{}", config.cluster_url.port_u16().unwrap_or(443));
         let namespace = config.default_namespace.trim().to_owned();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime()?;
         // The client spawns a task.
         let _context = runtime.enter();
         let client = Client::try_from(config).map_err(|error| anyhow!(with_causes(&error)))?;

@@ -1,7 +1,9 @@
 //! The command line of Quorate: one module for each group of commands.
 //!
+//! * [`common`] — what all commands share: flags, failures, output;
 //! * [`pki`] — certificates for members and clients;
-//! * [`snapshot`] — checks and restores snapshots; [`backup`] — continuous backups;
+//! * [`snapshot`] — checks and restores snapshots; [`snapshot_download`] — fetches one;
+//! * [`backup`] — continuous backups;
 //! * [`import`] — takes over the data of another cluster; [`standby`] — keeps a read-only copy of one;
 //! * [`new_member`], [`source_flags`] and [`time_flags`] — the flags that these share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
@@ -16,7 +18,7 @@
 //! * [`etcdutl`] — the program under that name;
 //! * [`help`] — the first page of the help; [`completion`] — shell completions; [`man`] — manual pages;
 //! * [`progress`] — progress bars; [`signals`] — Ctrl-C and SIGTERM;
-//! * [`bool_flags`] — flags that are on or off; [`error_style`] — the wording of errors; [`terminal`] — line widths.
+//! * [`bool_flags`] — flags that are on or off.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
 
@@ -26,9 +28,9 @@ mod atomic_file;
 mod backup;
 mod bench;
 mod bool_flags;
+mod common;
 mod completion;
 mod console;
-mod error_style;
 mod etcdctl;
 mod etcdutl;
 mod help;
@@ -45,31 +47,25 @@ mod plugin;
 mod progress;
 mod signals;
 mod snapshot;
+mod snapshot_download;
 mod source_flags;
 mod standby;
 mod status;
 mod template;
-mod terminal;
 mod text_file;
 mod time_flags;
 mod v2;
 
 use std::ffi::OsString;
-use std::fmt::{Display, Write as _};
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
-use quorate_pki::text::printable_lines;
-use quorate_types::MemberId;
-
-use self::error_style::Dialect;
-
-const FAILED: u8 = 1;
-const WRONG_COMMAND_LINE: u8 = 2;
+use self::common::global_flags::command_first;
+use self::common::{Dialect, FAILED, Output, UsageError, WRONG_COMMAND_LINE, error_style, print, terminal};
 
 /// The command line of Quorate
 #[derive(Debug, Parser)]
@@ -117,43 +113,6 @@ enum Command {
     Version,
     /// Print this, or the help of a command
     Help,
-}
-
-/// The command line was wrong, which only showed when the command ran.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct UsageError(String);
-
-/// The output of a command. It is printed when the command has ended, so that a closed output does not stop a command
-/// halfway.
-#[derive(Debug, Default)]
-struct Output {
-    text: String,
-    /// The text has colours, and the command has made its other parts printable.
-    is_coloured: bool,
-    /// Printed with the errors, where a cron job or a script notices it.
-    warnings: String,
-    /// Ids and peer URLs of the members of a new cluster, for the log lines of `etcdutl`.
-    added: Vec<(MemberId, Vec<String>)>,
-    /// Further log messages of `etcdutl`.
-    logged: Vec<&'static str>,
-    /// The moment that was backed up or restored.
-    moment: Option<quorate_backup::Moment>,
-}
-
-impl Output {
-    fn line(&mut self, text: impl Display) {
-        // Writing to a string does not fail.
-        let _ = writeln!(self.text, "{text}");
-    }
-
-    /// Repeated warnings are printed once.
-    fn warn(&mut self, text: impl Display) {
-        let line = format!("warning: {text}\n");
-        if !self.warnings.contains(&line) {
-            self.warnings += &line;
-        }
-    }
 }
 
 /// Runs one command. `args` does not contain the program's name. If the output is closed, the exit code says that the
@@ -211,11 +170,11 @@ pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, e
 fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let words: Vec<_> = std::iter::once(OsString::from("quoratectl")).chain(args).collect();
     // Flags may stand before the command, as in etcdctl.
-    let words = etcdctl::command_first(&words);
+    let words = command_first(&words);
     let mut output = Output::default();
     let result = match parse(&words) {
         // Only the controller uses it, so the help and the completions leave it out.
-        _ if words.get(1).is_some_and(|word| word == "job") => job::run(&words[1..], &mut output),
+        _ if words.get(1).is_some_and(|word| word == "job") => job::run(&words[1..], run_for_job, &mut output),
         Ok(line) => line.run(&mut output),
         Err(error) if error.use_stderr() => {
             let text = match error.kind() {
@@ -247,6 +206,11 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
             }
         }
     }
+}
+
+fn run_for_job(words: &[OsString], output: &mut Output) -> anyhow::Result<()> {
+    let line = parse(words).map_err(|error| anyhow::anyhow!(error_style::usage_error(&error)))?;
+    line.run(output)
 }
 
 fn parse(words: &[OsString]) -> Result<CommandLine, clap::Error> {
@@ -325,22 +289,6 @@ fn all_commands() -> clap::Command {
     all_commands.args(etcdctl::command("quoratectl").get_arguments().cloned())
 }
 
-/// Prints the text without the control characters that paths, names and arguments may contain.
-fn print(to: &mut impl Write, text: &str) -> io::Result<()> {
-    to.write_all(printable_lines(text).as_bytes())?;
-    to.flush()
-}
-
-/// An error of the operating system in the words of Go, which has no number behind it.
-fn go_text(error: &impl ToString) -> String {
-    let text = error.to_string();
-    let text = text.split(" (os error").next().unwrap_or_default();
-    let mut letters = text.chars();
-    letters
-        .next()
-        .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
-}
-
 fn versions() -> String {
     use quorate_types::version::{CLUSTER_VERSION, QUORATE_VERSION};
     format!("quoratectl version: {QUORATE_VERSION}\nAPI version: {CLUSTER_VERSION}\n")
@@ -349,6 +297,7 @@ fn versions() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io;
     use std::os::unix::ffi::OsStringExt;
 
     /// An output that its reader has closed.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::Output;
+use crate::common::Output;
 use crate::help::unhide_global_flags;
 
 /// Write the manual pages of all commands to a folder

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use quorate_datadir::restore::{self, Input, Restored, Settings};
 
-use crate::Output;
+use crate::common::Output;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct NewMember {

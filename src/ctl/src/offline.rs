@@ -8,8 +8,8 @@ use quorate_datadir::offline::{self, Fault, Location};
 use quorate_datadir::restore;
 use serde_json::json;
 
-use crate::snapshot::{Format, size, table};
-use crate::{Output, UsageError};
+use crate::common::{Output, UsageError, go_text, size};
+use crate::snapshot::{Format, table};
 
 /// How often `repair` looks for what a change has revealed: once for each kind of change, and once more.
 const ROUNDS: usize = 8;
@@ -158,7 +158,7 @@ impl Defrag {
     pub fn run(self, output: &mut Output) -> Result<()> {
         let data_dir = &self.dirs.data_dir;
         if let Err(error) = std::fs::metadata(data_dir) {
-            let (shown, why) = (data_dir.display(), crate::go_text(&error));
+            let (shown, why) = (data_dir.display(), go_text(&error));
             bail!("Failed to defragment etcd data[{shown}] (stat {shown}: {why})");
         }
         let (before, after) = offline::defragment(&self.dirs.location())?;

@@ -39,7 +39,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use quorate_pki::Certificate;
 
-use crate::Output;
+use crate::common::Output;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {

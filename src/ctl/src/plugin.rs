@@ -16,8 +16,7 @@ use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
 
 use self::kubectl::Kubectl;
-use crate::error_style::Dialect;
-use crate::{FAILED, WRONG_COMMAND_LINE, print, terminal};
+use crate::common::{Dialect, FAILED, WRONG_COMMAND_LINE, print, terminal};
 
 const DATA_DIR: &str = "/var/lib/quorate";
 

@@ -8,8 +8,8 @@ use quorate_datadir::restore::Input;
 use quorate_etcdfile::snapshot::{HashError, Status, check_hash};
 use serde_json::json;
 
+use crate::common::{Output, UsageError, size};
 use crate::new_member::NewMember;
-use crate::{Output, UsageError};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -153,25 +153,6 @@ fn format_status(status: &Status, format: Format) -> String {
     }
 }
 
-/// As etcd's tools show sizes: `20 kB`, `1.5 MB`.
-pub fn size(bytes: u64) -> String {
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let mut unit = 0;
-    let mut value = bytes as f64;
-    while value >= 1000.0 && unit + 1 < units.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    let value = (value * 10.0 + 0.5).floor() / 10.0;
-    match value < 10.0 {
-        true => format!("{value:.1} {}", units[unit]),
-        false => format!("{value:.0} {}", units[unit]),
-    }
-}
-
 pub fn table(heads: &[&str], cells: &[String]) -> String {
     let widths: Vec<_> = heads
         .iter()
@@ -195,23 +176,4 @@ pub fn table(heads: &[&str], cells: &[String]) -> String {
         .collect();
     let (head, body) = (head + "|", body + "|");
     [rule.as_str(), &head, &rule, &body, &rule].join("\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_are_shown_as_etcdutl_shows_them() {
-        let cases = [
-            (9, "9 B"),
-            (999, "999 B"),
-            (20_480, "20 kB"),
-            (1_536_000, "1.5 MB"),
-            (82_854_982, "83 MB"),
-        ];
-        for (bytes, text) in cases {
-            assert_eq!(size(bytes), text);
-        }
-    }
 }

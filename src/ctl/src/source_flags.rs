@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use quorate_client::{Client, Credentials, Status};
 use quorate_stream::Reporter;
 use quorate_stream::destination::Destination;
 use quorate_stream::source::Source;
 
-use crate::etcdctl::{Failure, GlobalFlags};
+use crate::common::{Failure, GlobalFlags};
 
 /// How long a request may take. Large responses need time on slow links.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,10 +58,6 @@ impl SourceFlags {
     }
 }
 
-pub fn failure(failure: Failure) -> anyhow::Error {
-    anyhow!(failure.text)
-}
-
 fn patient(client: Client, settings: &GlobalFlags) -> Result<Client, Failure> {
     let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIMEOUT);
     Ok(client.within(timeout + settings.dial_timeout()?))
@@ -70,17 +66,14 @@ fn patient(client: Client, settings: &GlobalFlags) -> Result<Client, Failure> {
 /// A client of all endpoints. `whose` describes the cluster in errors.
 pub async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
     let client = async { patient(settings.client().await?, settings) };
-    client
-        .await
-        .map_err(failure)
-        .with_context(|| format!("connect to the {whose} cluster"))
+    client.await.with_context(|| format!("connect to the {whose} cluster"))
 }
 
 /// The inner error is the cluster's response.
 pub async fn source(settings: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Result<Result<Source, Status>> {
-    let endpoints = settings.endpoints().await.map_err(failure)?.into_iter();
+    let endpoints = settings.endpoints().await?.into_iter();
     let clients = endpoints.map(|endpoint| patient(settings.client_for(vec![endpoint])?, settings));
-    let clients = clients.collect::<Result<_, _>>().map_err(failure)?;
+    let clients = clients.collect::<Result<_, _>>()?;
     Ok(Source::connect(clients, reporter).await)
 }
 
@@ -90,10 +83,8 @@ pub async fn destination(
     patience: Duration,
 ) -> Result<Destination> {
     let mut second = None;
-    if let Some(Credentials::Password { user, password }) =
-        source.map(GlobalFlags::credentials).transpose().map_err(failure)?
-    {
-        let endpoints = settings.endpoints().await.map_err(failure)?;
+    if let Some(Credentials::Password { user, password }) = source.map(GlobalFlags::credentials).transpose()? {
+        let endpoints = settings.endpoints().await?;
         let as_source = GlobalFlags {
             user: Some(user),
             password: Some(password),

@@ -10,12 +10,10 @@ use quorate_stream::{Error, Reporter, cutover, now_ms};
 use quorate_types::proto::quorate::Standby;
 use quorate_types::{ClusterId, Error as ApiError};
 
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
 use crate::import::exact::{self, Pair};
 use crate::signals::StopSignal;
-use crate::source_flags::{self, SourceFlags, failure};
-use crate::{Output, UsageError};
+use crate::source_flags::{self, SourceFlags};
 
 /// How long a promotion waits for a cluster that is unavailable.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
@@ -53,9 +51,9 @@ enum Command {
 
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        self.standby.fill(Dialect::Quoratectl).map_err(failure)?;
+        self.standby.fill(Dialect::Quoratectl)?;
         let standby = &self.standby;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime()?;
         let ended = runtime.block_on(async {
             match &self.command {
                 Command::Run(source) => {

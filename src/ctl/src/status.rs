@@ -11,11 +11,8 @@ use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
 use serde_json::json;
 
-use crate::error_style::Dialect;
-use crate::etcdctl::{Failure, GlobalFlags};
-use crate::snapshot::size;
+use crate::common::{Dialect, GlobalFlags, Output, alarm_name, runtime, size, terminal};
 use crate::v2::client as v2;
-use crate::{Output, etcdctl, terminal};
 
 /// How long a member may take. The others are shown all the same.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,19 +58,14 @@ struct MemberReport {
     days: Option<i64>,
 }
 
-fn text(failure: Failure) -> anyhow::Error {
-    anyhow!(failure.text)
-}
-
 impl Arguments {
     pub fn run(mut self, output: &mut Output) -> Result<()> {
-        self.global.fill(Dialect::Quoratectl).map_err(text)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(self.show(output))
+        self.global.fill(Dialect::Quoratectl)?;
+        runtime()?.block_on(self.show(output))
     }
 
     async fn show(&self, output: &mut Output) -> Result<()> {
-        let client = self.global.client().await.map_err(text)?;
+        let client = self.global.client().await?;
         let listed = client.send(MemberListRequest { linearizable: false }).await;
         let listed = listed.map_err(|status| anyhow!("{}", status.message()))?;
         // All at once, because each one that can't be reached takes some seconds.
@@ -119,7 +111,7 @@ impl Arguments {
                 days: None,
             });
         }
-        let client: Client = self.global.client_for(vec![url.clone()]).map_err(text)?;
+        let client: Client = self.global.client_for(vec![url.clone()])?;
         let status = client.within(MEMBER_TIMEOUT).send(StatusRequest {}).await;
         Ok(MemberReport {
             quorate_version: match status {
@@ -193,7 +185,7 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[Alarm
     });
     let alarms = alarms
         .iter()
-        .map(|alarm| json!({ "member": format!("{:x}", alarm.member_id), "alarm": etcdctl::kind(alarm.alarm) }));
+        .map(|alarm| json!({ "member": format!("{:x}", alarm.member_id), "alarm": alarm_name(alarm.alarm) }));
     json!({
         "cluster": format!("{cluster:x}"),
         "hasQuorum": has_quorum,
@@ -246,7 +238,7 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
         }
     }
     for alarm in alarms {
-        let text = format!("alarm {} of member {:x}", etcdctl::kind(alarm.alarm), alarm.member_id);
+        let text = format!("alarm {} of member {:x}", alarm_name(alarm.alarm), alarm.member_id);
         output.line(format_args!(
             "\n{}",
             render_cell(&Cell(text, Severity::Bad), 0, is_coloured)

@@ -25,16 +25,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::resource::Resource;
 use self::selection::Selection;
 use self::source::{Api, Source};
-use crate::UsageError;
-use crate::error_style::Dialect;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{Dialect, GlobalFlags, UsageError, runtime};
 use crate::progress::note;
 
 /// Changes that come together are rendered together.
@@ -101,8 +99,7 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn run(mut self) -> Result<()> {
-        let filled = self.global.fill(Dialect::Quoratectl);
-        filled.map_err(|failure| anyhow!(failure.text))?;
+        self.global.fill(Dialect::Quoratectl)?;
         let mut resources = match self.confdir.clone() {
             Some(dir) => confdir::load(&dir, &mut self)?,
             None => vec![self.resource()?],
@@ -112,10 +109,8 @@ impl Arguments {
                 (resource.check, resource.reload) = (None, None);
             }
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
-            let source = Source::connect(&self.global, self.api).await;
-            let source = Arc::new(source.map_err(|failure| anyhow!(failure.text))?);
+        runtime()?.block_on(async {
+            let source = Arc::new(Source::connect(&self.global, self.api).await?);
             match self.once {
                 true => self.render_once(&resources, &source).await,
                 false => self.follow(&resources, &source).await,

@@ -18,9 +18,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 
-use self::client::{Client, Error};
-use crate::error_style::Dialect;
-use crate::{bool_flags, terminal};
+use self::client::{Body, Client, Error};
+use crate::bool_flags;
+use crate::common::{self, CommandResult, Dialect, Failure, runtime, terminal};
 
 /// The exit codes of etcdctl.
 const BAD_ARGS: u8 = 1;
@@ -139,20 +139,7 @@ enum Command {
     Help,
 }
 
-/// The exit code and message of a failed command.
-#[derive(Debug)]
-pub struct Failure {
-    code: u8,
-    /// All that is printed to the standard error. Empty: the command has printed everything.
-    text: String,
-}
-
 impl Failure {
-    fn new(code: u8, text: impl Into<String>) -> Self {
-        let text = text.into();
-        Self { code, text }
-    }
-
     /// An error of the commands for keys.
     fn named(code: u8, text: &str) -> Self {
         Self::new(code, format!("Error:  {text}"))
@@ -171,15 +158,6 @@ impl From<Error> for Failure {
     }
 }
 
-/// The output has been closed.
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Self {
-        Self::new(BAD_ARGS, error.to_string())
-    }
-}
-
-pub type CommandResult = Result<(), Failure>;
-
 pub struct Session<'a> {
     global: &'a GlobalFlags,
     out: &'a mut dyn Write,
@@ -195,6 +173,16 @@ impl Session<'_> {
         }
         client.log_endpoints();
         Ok(client)
+    }
+}
+
+/// The verb for the warning; `None` if the member has no v2 data, or does not serve the v2 API.
+pub async fn has_v2_data(settings: &common::GlobalFlags) -> Option<&'static str> {
+    let client = Client::of(settings).await.ok()?;
+    match client.send(http::Method::GET, &keys::path("/", &[]), Body::None).await {
+        Ok(response) => (!keys::parse_response(&response).ok()?.node.nodes?.is_empty()).then_some("has"),
+        Err(error) if error.is_unauthorized() => Some("may have"),
+        Err(_) => None,
     }
 }
 
@@ -293,8 +281,7 @@ impl CommandLine {
     fn run(self, help: &clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
         let global = &self.global;
         let session = Session { global, out, err };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async {
+        runtime()?.block_on(async {
             match self.command {
                 Command::Get(get) => get.run(session).await,
                 Command::Set(set) => set.run(session).await,

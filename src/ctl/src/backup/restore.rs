@@ -12,7 +12,7 @@ use quorate_types::proto::quorate::{Checkpoint, Row};
 use tokio::runtime::Runtime;
 
 use super::{Keys, Location, MomentFlags};
-use crate::Output;
+use crate::common::Output;
 use crate::new_member::{NewMember, report};
 use crate::progress::Console;
 

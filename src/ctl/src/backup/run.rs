@@ -15,10 +15,10 @@ use quorate_stream::{Reporter, is_denied};
 use tokio::net::TcpListener;
 
 use super::Location;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output};
 use crate::progress::Console;
 use crate::signals::StopSignal;
-use crate::{Output, source_flags, time_flags};
+use crate::{source_flags, time_flags};
 
 /// Copy all changes of the cluster at --endpoints, until Ctrl-C or SIGTERM
 ///

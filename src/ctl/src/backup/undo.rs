@@ -11,10 +11,10 @@ use quorate_backup::undo::{Action, Past};
 use tokio::runtime::Runtime;
 
 use super::{Keys, Location, MomentFlags};
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output};
 use crate::key_copier::range_of;
 use crate::progress::Console;
-use crate::{Output, source_flags};
+use crate::source_flags;
 
 /// Put the v3 keys below a prefix of a serving cluster back as they were
 ///

@@ -12,12 +12,13 @@ use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
 use quorate_load::v2::Connection;
 use quorate_os::usage;
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::watchers::watch;
 use super::workloads::{Client, Keys, Kind, V2Client};
 use super::{Arguments, Case, Workload};
-use crate::etcdctl::{GlobalFlags, prefix_end};
+use crate::common::GlobalFlags;
 
 /// Clients that write the keys before a measurement.
 const LOADERS: usize = 50;
@@ -43,9 +44,8 @@ pub struct Measurement {
 
 impl Target {
     pub async fn new(global: &GlobalFlags, pids: Vec<u32>) -> Result<Self> {
-        let text = |failure: crate::etcdctl::Failure| anyhow!(failure.text);
-        let listed = global.endpoints().await.map_err(text)?;
-        let tls = global.tls_client().map_err(text)?;
+        let listed = global.endpoints().await?;
+        let tls = global.tls_client()?;
         let token = token(global).await?;
         let mut endpoints = Vec::new();
         for one in &listed {
@@ -93,13 +93,12 @@ impl Target {
 
 /// Logs in, if the user has given a password.
 async fn token(global: &GlobalFlags) -> Result<Option<HeaderValue>> {
-    let text = |failure: crate::etcdctl::Failure| anyhow!(failure.text);
-    let token = match global.credentials().map_err(text)? {
+    let token = match global.credentials()? {
         Credentials::None => return Ok(None),
         Credentials::Token(token) => token,
         Credentials::Password { user, password } => {
             let request = AuthenticateRequest { name: user, password };
-            let client = global.client().await.map_err(text)?;
+            let client = global.client().await?;
             let response = client.send(request).await;
             response
                 .map_err(|status| anyhow!("log in: {}", status.message()))?

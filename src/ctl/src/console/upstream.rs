@@ -13,7 +13,7 @@ use quorate_types::{Error, Url};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::etcdctl::{Failure, GlobalFlags};
+use crate::common::GlobalFlags;
 
 const TOKEN_HEADER: &str = "grpc-metadata-token";
 /// Longer than a member's own timeout for a request.
@@ -33,16 +33,15 @@ pub struct Upstream {
 impl Upstream {
     /// Fails unless an endpoint has a console, and accepts the login.
     pub async fn connect(global: &GlobalFlags) -> Result<Self> {
-        let text = |failure: Failure| anyhow!(failure.text);
-        let tls = global.tls_client().map_err(text)?;
-        let endpoints = global.endpoints().await.map_err(text)?;
+        let tls = global.tls_client()?;
+        let endpoints = global.endpoints().await?;
         let parse =
             |text: &String| endpoint::parse(text, tls.is_some()).map_err(|why| anyhow!("endpoint {text:?}: {why}"));
         let upstream = Self {
             endpoints: endpoints.iter().map(parse).collect::<Result<_>>()?,
             http: Client::new(Direct::new(tls)).with_body_limit(RESPONSE_BYTES_MAX),
             current: AtomicUsize::new(0),
-            credentials: global.credentials().map_err(text)?,
+            credentials: global.credentials()?,
             token: Mutex::default(),
         };
         let page = upstream.send(Request::get("/console/").body(Bytes::new())?).await?;

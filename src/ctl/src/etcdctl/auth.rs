@@ -5,15 +5,15 @@ use std::ffi::OsString;
 use clap::Subcommand;
 use quorate_client::StatusExt;
 use quorate_types::Error;
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::authpb::permission::Type;
 use quorate_types::proto::authpb::{Permission, UserAddOptions};
 use quorate_types::proto::etcdserverpb::*;
 
-use super::global_flags::prompt_password;
-use super::json::{Object, text as quoted_text};
-use super::kv::prefix_end;
 use super::output::{Format, Show, Text, quoted};
-use super::{CommandResult, Failure, Session, bytes, text};
+use super::{Session, bytes, text};
+use crate::common::json::{Object, text as quoted_text};
+use crate::common::{CommandResult, Failure, prompt_password};
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {

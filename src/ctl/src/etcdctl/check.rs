@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use quorate_client::Client;
 use quorate_client::http::{Client as HttpClient, Direct, Proxies};
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::*;
 use tokio::sync::Mutex;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::kv::prefix_end;
-use super::{BAD_FEATURE, BAD_INPUT, CommandResult, FAILED, Failure, Session};
+use super::Session;
+use crate::common::{BAD_FEATURE, BAD_INPUT, CommandResult, FAILED, Failure};
 use crate::progress;
 use crate::signals::StopSignal;
 
@@ -369,10 +370,9 @@ async fn memory(session: &mut Session<'_>, when: &str) -> Result<f64, Failure> {
 }
 
 async fn metrics(session: &Session<'_>) -> anyhow::Result<String> {
-    let text = |failure: Failure| anyhow!(failure.text);
-    let endpoints = session.global.endpoints().await.map_err(text)?;
+    let endpoints = session.global.endpoints().await?;
     let first = endpoints.first().context("there is no endpoint")?;
-    let tls = session.global.tls_client().map_err(text)?;
+    let tls = session.global.tls_client()?;
     let url = quorate_client::endpoint::parse(first, tls.is_some())?;
     let request = http::Request::get("/metrics").body(Default::default())?;
     let client = HttpClient::new(Direct::new(tls))

@@ -3,14 +3,15 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::mvccpb::event::EventType;
 
-use super::kv::prefix_end;
 use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
-use super::{CommandResult, FAILED, Failure, Session, bytes};
+use super::{Session, bytes};
+use crate::common::{CommandResult, FAILED, Failure};
 use crate::signals::StopSignal;
 
 #[derive(Debug, Args)]

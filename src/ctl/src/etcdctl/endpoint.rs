@@ -9,11 +9,10 @@ use quorate_types::go::GoDuration;
 use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::json::{Object, array, text as quoted_text};
-use super::maintenance::kind;
+use super::Session;
 use super::output::{Format, Show, Text, quoted};
-use super::{CommandResult, FAILED, Failure, Session};
-use crate::snapshot::size;
+use crate::common::json::{Object, array, text as quoted_text};
+use crate::common::{CommandResult, FAILED, Failure, alarm_name, size};
 
 #[derive(Debug, Args)]
 pub struct Endpoint {
@@ -147,7 +146,7 @@ async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), Strin
     let names: String = alarms
         .alarms
         .iter()
-        .map(|alarm| format!("{} ", kind(alarm.alarm)))
+        .map(|alarm| format!("{} ", alarm_name(alarm.alarm)))
         .collect();
     match names.is_empty() {
         true => Ok(()),

@@ -7,14 +7,15 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{Client, Status};
 use quorate_types::go;
-pub use quorate_types::key_range::prefix_end;
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::json::{self, Object};
 use super::output::{Format, Show, Text, quoted};
-use super::{BAD_FEATURE, CommandResult, FAILED, Failure, Session, bytes, text};
+use super::{Session, bytes, text};
+use crate::common::json::{self, Object};
+use crate::common::{BAD_FEATURE, CommandResult, FAILED, Failure};
 
 const PREFIX_AND_FROM_KEY: &str = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
 const TOO_MANY_ARGUMENTS: &str = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";

@@ -8,10 +8,10 @@ use quorate_client::StatusExt;
 use quorate_types::go;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::json::{self, Object};
 use super::output::{Format, Printer, Show, Text, quoted};
-use super::{BAD_CONNECTION, CommandResult, FAILED, Failure, Session, text};
-use crate::error_style::Dialect;
+use super::{Session, text};
+use crate::common::json::{self, Object};
+use crate::common::{BAD_CONNECTION, CommandResult, Dialect, FAILED, Failure};
 
 #[derive(Debug, Subcommand)]
 pub enum Lease {

@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 use clap::Args;
 
 use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
-use super::{CommandResult, FAILED, Failure, Session, bytes};
+use super::{Session, bytes};
+use crate::common::{CommandResult, FAILED, Failure};
 use crate::signals::StopSignal;
 
 #[derive(Debug, Args)]

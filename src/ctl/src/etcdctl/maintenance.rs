@@ -10,11 +10,11 @@ use quorate_types::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::endpoint::endpoints;
-use super::json::Object;
 use super::member::{id, resolve};
 use super::output::{Show, Text};
-use super::{CommandResult, FAILED, Failure, Session, text};
-use crate::error_style::Dialect;
+use super::{Session, text};
+use crate::common::json::Object;
+use crate::common::{CommandResult, Dialect, FAILED, Failure, alarm_name};
 
 #[derive(Debug, Subcommand)]
 pub enum Alarm {
@@ -46,16 +46,6 @@ pub enum Downgrade {
     Enable { version: Vec<OsString> },
     /// End
     Cancel,
-}
-
-/// The name of a kind of alarm.
-pub fn kind(alarm: i32) -> &'static str {
-    match AlarmType::try_from(alarm) {
-        Ok(AlarmType::None) => "NONE",
-        Ok(AlarmType::Nospace) => "NOSPACE",
-        Ok(AlarmType::Corrupt) => "CORRUPT",
-        Err(_) => "UNKNOWN",
-    }
 }
 
 impl Alarm {
@@ -90,7 +80,11 @@ impl Alarm {
 impl Show for AlarmResponse {
     fn simple(&self, text: &mut Text) {
         for alarm in &self.alarms {
-            text.line(format!("memberID:{} alarm:{}", alarm.member_id, kind(alarm.alarm)));
+            text.line(format!(
+                "memberID:{} alarm:{}",
+                alarm.member_id,
+                alarm_name(alarm.alarm)
+            ));
         }
     }
 
@@ -98,7 +92,7 @@ impl Show for AlarmResponse {
         text.header(self.header);
         for alarm in &self.alarms {
             text.id("MemberID", alarm.member_id);
-            text.field("AlarmType", kind(alarm.alarm));
+            text.field("AlarmType", alarm_name(alarm.alarm));
             text.line("");
         }
         true

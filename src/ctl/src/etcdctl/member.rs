@@ -6,11 +6,11 @@ use clap::Subcommand;
 use quorate_types::Url;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::json::{Object, array, text as quoted_text};
 use super::kv::is_serializable;
 use super::output::{Format, Show, Text, quoted};
-use super::{CommandResult, FAILED, Failure, Session, text};
-use crate::error_style::Dialect;
+use super::{Session, text};
+use crate::common::json::{Object, array, text as quoted_text};
+use crate::common::{CommandResult, Dialect, FAILED, Failure};
 
 /// A member as the cluster lists it.
 type MemberInfo = quorate_types::proto::etcdserverpb::Member;

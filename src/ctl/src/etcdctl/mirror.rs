@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::global_flags::{GlobalFlags, prompt_password};
-use super::{CommandResult, FAILED, Failure, Session, text};
+use super::{Session, text};
+use crate::common::{CommandResult, FAILED, Failure, GlobalFlags, prompt_password};
 use crate::key_copier::Copier;
 
 /// How often the number of written keys is shown.

@@ -7,8 +7,8 @@ use prost::Message;
 use quorate_types::proto::etcdserverpb::ResponseHeader;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::global_flags::{GlobalFlags, is_on};
-use super::{BAD_FEATURE, CommandResult, Failure};
+use crate::common::global_flags::is_on;
+use crate::common::{BAD_FEATURE, CommandResult, Failure, GlobalFlags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {

@@ -19,11 +19,12 @@ use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::json::Object;
+use super::Session;
 use super::kv::{Del, Get, Put};
 use super::output::{Show, Text};
-use super::{BAD_INPUT, CommandResult, Failure, Session};
 use crate::bool_flags;
+use crate::common::json::Object;
+use crate::common::{BAD_INPUT, CommandResult, Failure};
 
 #[derive(Debug, Args)]
 pub struct Txn {

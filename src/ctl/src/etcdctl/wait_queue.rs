@@ -2,6 +2,7 @@
 //! those of etcd's Go client, so both take turns with each other.
 
 use quorate_client::{Client, KeepAlive};
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_types::proto::etcdserverpb::request_op::Request;
@@ -9,8 +10,7 @@ use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::event::EventType;
 
-use super::kv::prefix_end;
-use super::{FAILED, Failure};
+use crate::common::{FAILED, Failure};
 
 /// How long a place in the queue outlives its caller, in seconds.
 pub const DEFAULT_TTL_SECS: i64 = 60;

@@ -6,16 +6,16 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, CommandFactory, Parser};
 use quorate_client::{Client, Status};
+use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use quorate_types::proto::mvccpb::event::EventType;
 use tokio::sync::{broadcast, mpsc};
 
-use super::json::{self, Object};
-use super::kv::prefix_end;
 use super::output::{Printer, Show, Text, quoted};
-use super::{BAD_INPUT, CommandResult, FAILED, Failure, INTERRUPTED, Session, bytes};
+use super::{Session, bytes};
 use crate::bool_flags;
-use crate::error_style::Dialect;
+use crate::common::json::{self, Object};
+use crate::common::{BAD_INPUT, CommandResult, Dialect, FAILED, Failure, INTERRUPTED};
 
 #[derive(Debug, Args)]
 pub struct Watch {

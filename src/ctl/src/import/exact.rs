@@ -16,11 +16,11 @@ use quorate_types::proto::quorate::StandbySource;
 
 use super::live::text;
 use super::{LiveFlags, PATIENCE, v2};
-use crate::Output;
-use crate::etcdctl::{GlobalFlags, has_v2_data};
+use crate::common::{GlobalFlags, Output};
 use crate::progress::Console;
 use crate::signals::StopSignal;
 use crate::source_flags;
+use crate::v2::has_v2_data;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The probe for v2 data must not hold up a finished import.

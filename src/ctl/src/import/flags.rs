@@ -4,9 +4,8 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use super::LiveFlags;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output, UsageError};
 use crate::new_member::NewMember;
-use crate::{Output, UsageError};
 
 /// Flags of all commands that no import uses.
 const UNUSED: [&str; 7] = [

@@ -23,8 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use self::preflight::Preflight;
 use super::{Difference, LiveFlags, PATIENCE, QUIET_TIME, QUIET_TIMEOUT, bump};
-use crate::Output;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output};
 use crate::key_copier::claim::{self, is_marker, marker_key};
 use crate::key_copier::{Copier, Pages, range_of};
 use crate::progress::note;

@@ -18,8 +18,7 @@ use tokio::time::{Duration, Instant, sleep};
 pub use self::listing::source;
 use self::target::{Destination, Target};
 use super::{Difference, LiveFlags, QUIET_TIME, QUIET_TIMEOUT, bump, occupied};
-use crate::Output;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output};
 use crate::progress::{Console, note};
 use crate::signals::StopSignal;
 use crate::v2::client::{Body, Client, Error};
@@ -49,7 +48,7 @@ fn v2_error(error: Error) -> anyhow::Error {
 }
 
 async fn v2_client(settings: &GlobalFlags) -> Result<Client> {
-    Client::of(settings).await.map_err(|failure| anyhow!(failure.text))
+    Ok(Client::of(settings).await?)
 }
 
 /// Collects a node and all below it. `inherits`: a key gets the TTL of a directory above it if that expires first,
@@ -162,7 +161,7 @@ pub async fn run(
 ) -> Result<()> {
     let from = v2_client(source).await.context("connect to the old cluster")?;
     let destination = match live.v2_to_v3 {
-        true => Destination::V3(settings.client().await.map_err(|failure| anyhow!(failure.text))?),
+        true => Destination::V3(settings.client().await?),
         false => Destination::V2(Box::new(
             v2_client(settings).await.context("connect to the new cluster")?,
         )),

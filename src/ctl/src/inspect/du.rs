@@ -11,9 +11,7 @@ use quorate_types::proto::inspectpb::{Usage, UsageRequest, UsageResponse};
 use serde_json::json;
 
 use super::{explain, json_line, shown, table, with_bytes, with_client};
-use crate::Output;
-use crate::etcdctl::GlobalFlags;
-use crate::snapshot::size;
+use crate::common::{GlobalFlags, Output, size};
 
 /// Without `--command-timeout`. The member reads its whole index.
 const TIMEOUT: Duration = Duration::from_secs(60);

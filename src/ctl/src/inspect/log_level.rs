@@ -1,13 +1,12 @@
 //! `quoratectl log-level`.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use quorate_types::proto::etcdserverpb::MemberListRequest;
 use quorate_types::proto::inspectpb::LogLevelRequest;
 use serde_json::json;
 
 use super::{explain, json_line, with_client};
-use crate::Output;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output};
 
 /// Show or change the log level of running members
 ///
@@ -39,13 +38,11 @@ impl LogLevel {
                             .filter_map(|member| member.client_ur_ls.into_iter().next()),
                     )
                 }
-                false => global.endpoints().await.map_err(|failure| anyhow!(failure.text))?,
+                false => global.endpoints().await?,
             };
             let mut failures = Vec::new();
             for endpoint in endpoints {
-                let client = global
-                    .client_for(vec![endpoint.clone()])
-                    .map_err(|failure| anyhow!(failure.text))?;
+                let client = global.client_for(vec![endpoint.clone()])?;
                 match client.send(request.clone()).await {
                     Ok(now) if is_json => {
                         output.text += &json_line(&json!({ "endpoint": endpoint, "level": now.level }))

@@ -9,10 +9,8 @@ use quorate_types::proto::inspectpb::{ActivityRequest, ActivityResponse, SlowReq
 use serde_json::{Value, json};
 
 use super::{explain, json_line, shown, table, with_bytes, with_client};
-use crate::Output;
-use crate::etcdctl::GlobalFlags;
+use crate::common::{GlobalFlags, Output, size};
 use crate::signals::StopSignal;
-use crate::snapshot::size;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -7,7 +7,7 @@ use quorate_pki::Role;
 use quorate_pki::names::PEER;
 
 use super::directory::{Leaf, PkiDir};
-use crate::Output;
+use crate::common::Output;
 
 /// For `--help`, with the paths of the defaults.
 pub const HELP: &str = "\

@@ -12,7 +12,7 @@ use quorate_pki::{Authority, Certificate, Role, bundle};
 
 use super::directory::{Leaf, PkiDir, StagedFile};
 use super::{flags, issue, load};
-use crate::{Output, UsageError};
+use crate::common::{Output, UsageError};
 
 /// The user of etcd that may do everything.
 const FIRST_CLIENT: &str = "root";

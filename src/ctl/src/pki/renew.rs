@@ -5,12 +5,11 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use jiff::civil::DateTime;
 use quorate_pki::lifetime::{Lifetime, rounded};
-use quorate_pki::utc;
-use quorate_pki::{Authority, Certificate};
+use quorate_pki::{Authority, Certificate, utc};
 
 use super::directory::{Leaf, PkiDir};
 use super::{issue, load, warn_if_truncated};
-use crate::Output;
+use crate::common::Output;
 
 #[derive(Debug, Default, clap::Args)]
 pub struct Arguments {

@@ -22,8 +22,8 @@ use quorate_pki::{Authority, Certificate, bundle};
 use super::directory::{Leaf, PkiDir, StagedFile};
 use super::flags::quoted;
 use super::{issue, load, warn_if_truncated};
-use crate::Output;
 use crate::atomic_file::remove;
+use crate::common::Output;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {

@@ -12,7 +12,7 @@ use quorate_pki::secrets::{
 };
 use quorate_pki::utc;
 
-use crate::Output;
+use crate::common::Output;
 use crate::kubernetes::{SecretsClient, entry};
 
 /// In the order in which they must exist.

@@ -4,17 +4,16 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use jiff::civil::DateTime;
-use quorate_pki::Certificate;
 use quorate_pki::lifetime::rounded;
 use quorate_pki::names::Host;
 use quorate_pki::text::printable;
-use quorate_pki::utc;
+use quorate_pki::{Certificate, utc};
 use serde::Serialize;
 
 use super::directory::PkiDir;
 use super::rotate::State;
 use super::{issue, load};
-use crate::Output;
+use crate::common::Output;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {

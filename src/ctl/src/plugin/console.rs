@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 use anyhow::{Context, Result, bail};
 
 use super::kubectl::Kubectl;
+use crate::common::{print, runtime};
 
 /// Serve the web console on this machine, as root, until Ctrl-C
 #[derive(Debug, clap::Args)]
@@ -50,8 +51,8 @@ impl Console {
             &format!("{local}:{remote}"),
         ];
         let (mut forwarder, line) = start(kubectl, &forward).context("forward the port; --port=0 takes a free one")?;
-        crate::print(out, &format!("http://127.0.0.1:{}{path}\n", port_in(&line)?.0))?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        print(out, &format!("http://127.0.0.1:{}{path}\n", port_in(&line)?.0))?;
+        let runtime = runtime()?;
         runtime.block_on(async {
             let mut stop = crate::signals::StopSignal::new()?;
             while console.0.try_wait()?.is_none() && forwarder.0.try_wait()?.is_none() {

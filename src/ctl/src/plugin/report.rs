@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::kubectl::Kubectl;
 use super::tasks;
-use crate::print;
+use crate::common::print;
 
 pub fn write(kubectl: &Kubectl, cluster: &str, out: &mut impl Write) -> Result<()> {
     let mut section = |title: &str, text: Result<String>| {

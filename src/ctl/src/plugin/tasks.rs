@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::confirm;
 use super::kubectl::Kubectl;
-use crate::{print, time_flags};
+use crate::common::print;
+use crate::time_flags;
 
 const KINDS: [&str; 4] = ["quoratebackup", "quoraterestore", "quoraterecovery", "quorateuser"];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use super::non_utf8::to_text;
 use super::resource::Resource;
 use super::selection::{Selection, Subtree};
 use super::{DEBOUNCE, RETRY_DELAY};
-use crate::etcdctl::{Failure, GlobalFlags};
+use crate::common::{Failure, GlobalFlags};
 use crate::key_copier::{Pages, range_of};
 use crate::progress::note;
 use crate::v2::client as v2;

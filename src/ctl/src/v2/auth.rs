@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::client::{Body, Client, read};
 use super::keys::escaped;
-use super::{BAD_ARGS, CommandResult, Failure, Session, text};
-use crate::etcdctl::prompt_password;
+use super::{BAD_ARGS, Session, text};
+use crate::common::{CommandResult, Failure, prompt_password};
 
 #[derive(Debug, Subcommand)]
 pub enum User {

@@ -8,8 +8,9 @@ use quorate_datadir::restore::{self, Input, Settings};
 use quorate_datadir::{Contents, DataDir, inspect};
 use quorate_types::proto::quorate::ReplicationStatusRequest;
 
-use super::{BAD_ARGS, CommandResult, Failure, GlobalFlags, Session};
-use crate::etcdctl::{self, save_snapshot};
+use super::{BAD_ARGS, GlobalFlags, Session};
+use crate::common::{self, CommandResult, Failure};
+use crate::snapshot_download;
 
 /// Copy the data of a member to a new data directory, with new ids
 ///
@@ -81,26 +82,23 @@ impl Backup {
         let Contents::Ready(record) = inspect(&self.data_dir, self.wal_dir.as_deref())? else {
             bail!("stop it first");
         };
-        let client = v3_settings(settings)
-            .client()
-            .await
-            .map_err(|failure| anyhow!(failure.text))?;
+        let client = v3_settings(settings).client().await?;
         let status = client.send(ReplicationStatusRequest {}).await;
         let status = status.map_err(|status| anyhow!("{}. Stop it, or give its --endpoints", status.message()))?;
         ensure!(
             status.cluster_id == record.cluster.0,
             "--endpoints lead to another cluster"
         );
-        save_snapshot(&client, file)
+        snapshot_download::save(&client, file)
             .await
             .map(drop)
             .map_err(|text| anyhow!(text))
     }
 }
 
-fn v3_settings(v2: &GlobalFlags) -> etcdctl::GlobalFlags {
+fn v3_settings(v2: &GlobalFlags) -> common::GlobalFlags {
     let given = |flag: &Option<String>, variable| flag.clone().or_else(|| std::env::var(variable).ok());
-    etcdctl::GlobalFlags {
+    common::GlobalFlags {
         endpoints: given(&v2.endpoints, "ETCDCTL_ENDPOINTS"),
         cacert: given(&v2.ca_file, "ETCDCTL_CA_FILE"),
         cert: given(&v2.cert_file, "ETCDCTL_CERT_FILE"),

@@ -15,9 +15,8 @@ use quorate_client::{ClientTls, ClientTlsOptions, Credentials, endpoint, srv};
 use quorate_types::{Url, go};
 use serde::Deserialize;
 
-use super::{BAD_ARGS, BAD_CONNECTION, Failure, GlobalFlags, SERVER_ERROR};
-use crate::etcdctl::prompt_password;
-use crate::go_text;
+use super::{BAD_ARGS, BAD_CONNECTION, GlobalFlags, SERVER_ERROR};
+use crate::common::{self, Failure, go_text, prompt_password};
 
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// A listing may contain all keys of the store.
@@ -209,12 +208,12 @@ impl Client {
     }
 
     /// A client with the settings of a command for the v3 API.
-    pub async fn of(settings: &crate::etcdctl::GlobalFlags) -> Result<Self, crate::etcdctl::Failure> {
+    pub async fn of(settings: &common::GlobalFlags) -> Result<Self, Failure> {
         let tls = settings.tls_client()?;
         let endpoints = settings.endpoints().await?;
         let endpoints = endpoints.iter().map(|text| endpoint::parse(text, tls.is_some()));
         let endpoints = endpoints.collect::<Result<_, _>>();
-        let failed = |text| crate::etcdctl::Failure::new(BAD_CONNECTION, text);
+        let failed = |text| Failure::new(BAD_CONNECTION, text);
         let authorization = match settings.credentials()? {
             Credentials::Password { user, password } => Some(login(&format!("{user}:{password}")).map_err(failed)?),
             Credentials::None | Credentials::Token(_) => None,

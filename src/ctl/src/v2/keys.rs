@@ -9,8 +9,9 @@ use serde::Deserialize;
 use url::form_urlencoded::Serializer;
 
 use super::client::{Body, Client, Error, read};
-use super::{BAD_ARGS, CommandResult, Failure, Session, text, value_or_input};
-use crate::etcdctl::json::{self, Object};
+use super::{BAD_ARGS, Session, text, value_or_input};
+use crate::common::json::{self, Object};
+use crate::common::{CommandResult, Failure};
 
 #[derive(Debug, Args)]
 pub struct Get {

@@ -8,7 +8,8 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::client::{Body, Client, Error, Member as MemberInfo, read};
-use super::{BAD_ARGS, CommandResult, Failure, NOT_HEALTHY, SERVER_ERROR, Session, text};
+use super::{BAD_ARGS, NOT_HEALTHY, SERVER_ERROR, Session, text};
+use crate::common::{CommandResult, Failure};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -7,7 +7,8 @@ use clap::Args;
 
 use super::client::{Client, Error};
 use super::keys::{KeysResponse, key_of, parse_response, path, show};
-use super::{BAD_ARGS, CommandResult, Failure, Session};
+use super::{BAD_ARGS, Session};
+use crate::common::{CommandResult, Failure};
 
 #[derive(Debug, Args)]
 pub struct Watch {

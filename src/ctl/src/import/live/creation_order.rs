@@ -10,7 +10,7 @@ use quorate_stream::Reporter;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::text;
-use crate::Output;
+use crate::common::Output;
 use crate::key_copier::claim::is_marker;
 use crate::key_copier::{Copier, Pages};
 use crate::progress::Console;

@@ -13,7 +13,7 @@ use quorate_stream::source::v2::{Nodes, V2Api};
 use quorate_types::proto::quorate::V2Node;
 
 use super::{look_up, v2_client, v2_error};
-use crate::etcdctl::GlobalFlags;
+use crate::common::GlobalFlags;
 use crate::v2::client::{Body, Client, Error};
 use crate::v2::keys::{Node, parse_response, path};
 

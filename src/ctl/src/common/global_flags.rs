@@ -10,9 +10,8 @@ use quorate_client::{Client, ClientTls, ClientTlsOptions, Config, Credentials, T
 use quorate_types::go;
 use quorate_types::proto::etcdserverpb::MemberListRequest;
 
-use super::{BAD_CONNECTION, FAILED, Failure};
-use crate::error_style::Dialect;
-use crate::terminal::help_entry;
+use super::terminal::help_entry;
+use super::{BAD_CONNECTION, Dialect, FAILED, Failure};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
