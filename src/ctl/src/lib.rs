@@ -9,7 +9,6 @@
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
 //! * [`inspect`] — `du`, `top` and `log-level`; [`console`] — the web console on loopback;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
-//! * [`atomic_file`] — replaces a file atomically;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes; [`job`] — the command of the controller's pods;
 //! * [`plugin`] — `kubectl quorate`;
@@ -24,7 +23,6 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod atomic_file;
 mod backup;
 mod bench;
 mod bool_flags;

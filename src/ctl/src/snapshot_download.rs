@@ -1,16 +1,14 @@
 //! Fetches the snapshot of a member. The errors are those of etcdctl.
 
 use std::ffi::OsStr;
-use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_client::Client;
+use quorate_datadir::atomic_file::StagedFile;
 use quorate_etcdfile::snapshot::StreamCheck;
 use quorate_types::proto::etcdserverpb::SnapshotRequest;
 
-use crate::atomic_file::sync_dir;
 use crate::common::go_text;
 use crate::progress;
 
@@ -18,30 +16,19 @@ use crate::progress;
 const SECTOR_BYTES: u64 = 512;
 const HASH_BYTES: u64 = 32;
 
-/// The unfinished file. Dropping it removes it.
-struct PartialFile(PathBuf);
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0); // it has its final name if all went well
-    }
-}
-
 /// Writes the snapshot beside `file`, and gives it that name when it is whole and synced. Returns the version of the
 /// member's storage.
 pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
     let mut name = file.file_name().unwrap_or(OsStr::new("")).to_owned();
     name.push(".part");
     let path = file.with_file_name(name);
-    let mut options = OpenOptions::new();
-    let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
     let shown = path.display();
-    let mut out = opened.map_err(|error| format!("could not open {shown} (open {shown}: {})", go_text(&error)))?;
-    let _part = PartialFile(path.clone());
+    let (mut staged, mut out) = StagedFile::at(&path, file)
+        .map_err(|error| format!("could not open {shown} (open {shown}: {})", go_text(&error)))?;
     let version = receive(client, &mut out).await?;
     out.sync_all()
         .map_err(|error| format!("could not fsync snapshot: {}", go_text(&error)))?;
-    let renamed = fs::rename(&path, file).and_then(|()| sync_dir(file));
+    let renamed = staged.commit();
     renamed.map_err(|error| format!("could not rename {shown} to {} ({})", file.display(), go_text(&error)))?;
     Ok(version)
 }

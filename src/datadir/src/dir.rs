@@ -16,7 +16,7 @@
 //!
 //! The inspection comes first and writes nothing, so a directory of another owner or program is refused unchanged.
 
-mod atomic_file;
+pub mod atomic_file;
 mod boot_counter;
 mod error;
 mod founding_promise;
@@ -111,9 +111,7 @@ impl Paths {
         let path = self.member.join(name);
         match (path.exists(), exists) {
             (false, true) => atomic_file::replace(&path, b"").map_err(Error::io("write", &path)),
-            (true, false) => std::fs::remove_file(&path)
-                .and_then(|()| File::open(&self.member)?.sync_all())
-                .map_err(Error::io("remove", &path)),
+            (true, false) => atomic_file::remove(&path).map_err(Error::io("remove", &path)),
             _ => Ok(()),
         }
     }

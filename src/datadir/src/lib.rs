@@ -2,7 +2,7 @@
 //! agree on what it contains and on what counts as corrupt. `FORMAT.md` describes the files.
 //!
 //! * [`inspect()`] — what a directory contains, without a write;
-//! * [`DataDir`] — its layout, locks, identity and markers;
+//! * [`DataDir`] — its layout, locks, identity and markers; [`atomic_file`] — replaces a file, also for `quoratectl`;
 //! * [`open`] — opens store and log, and checks that they belong together;
 //! * [`offline`] — checks, repairs and defragments a stopped member;
 //! * [`restore`] — creates a directory from a snapshot or from a stopped member; [`export`] — writes a snapshot;
@@ -23,6 +23,8 @@ pub mod owner;
 pub mod restore;
 mod scratch;
 
-pub use dir::{Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record, Staging, Superseded};
+pub use dir::{
+    Boot, DataDir, Error, History, InitialMembers, Promise, PromisedFounders, Record, Staging, Superseded, atomic_file,
+};
 pub use inspect::{Contents, inspect};
 pub use open::OpenError;

@@ -6,11 +6,11 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Error, Result, anyhow};
+use quorate_datadir::atomic_file;
 use quorate_pki::names::Name;
 use quorate_pki::{Certificate, Role};
 
 use super::load;
-use crate::atomic_file;
 
 const CERT_MODE: u32 = 0o644;
 const KEY_MODE: u32 = 0o600;

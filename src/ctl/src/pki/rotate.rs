@@ -15,6 +15,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use quorate_datadir::atomic_file::remove;
 use quorate_pki::authority::{certificate_of, new_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::{Authority, Certificate, bundle};
@@ -22,7 +23,6 @@ use quorate_pki::{Authority, Certificate, bundle};
 use super::directory::{Leaf, PkiDir, StagedFile};
 use super::flags::quoted;
 use super::{issue, load, warn_if_truncated};
-use crate::atomic_file::remove;
 use crate::common::Output;
 
 #[derive(Debug, clap::Args)]

@@ -6,11 +6,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use quorate_datadir::atomic_file::{self, StagedFile};
 
 use super::selection::Selection;
 use super::source::Values;
 use super::{functions, non_utf8, shell};
-use crate::atomic_file::{self, StagedFile};
 use crate::progress::note;
 use crate::text_file;
 

@@ -1,9 +1,9 @@
-//! Reads small files, and replaces them atomically: after a crash they have the old or the new content.
+//! Reads small files, and replaces files atomically: after a crash they have the old or the new content.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::Error;
 
@@ -21,17 +21,93 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
-    let mut out = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(temporary)?;
+    let mut out = owner_only().create(true).truncate(true).open(temporary)?;
     out.write_all(content)?;
     out.sync_all()?;
     fs::rename(temporary, path)?;
-    match path.parent() {
-        Some(dir) => File::open(dir)?.sync_all(),
-        None => Ok(()),
+    sync_dir(path)
+}
+
+fn owner_only() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(0o600);
+    options
+}
+
+/// A file that does not have its name yet. Dropping it removes it.
+pub struct StagedFile {
+    temporary: PathBuf,
+    target: PathBuf,
+    is_committed: bool,
+}
+
+impl StagedFile {
+    /// Creates an empty file that only its owner can read, beside the one at `path`. The caller fills and syncs it.
+    pub fn new(path: &Path) -> io::Result<(Self, File)> {
+        // A link stays a link: the file that it points to is replaced.
+        let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let name = target.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+        // The name is always the same, so the next run removes what a killed one has left. Programs that read all files
+        // of a directory skip it.
+        let staged = Self {
+            temporary: target.with_file_name(format!(".{}.new", name.to_string_lossy())),
+            target,
+            is_committed: false,
+        };
+        remove(&staged.temporary)?;
+        let file = owner_only().create_new(true).open(&staged.temporary)?;
+        Ok((staged, file))
+    }
+
+    /// Like [`Self::new`], with a given temporary path. It overwrites a file there, and replaces a link at `target`.
+    pub fn at(temporary: &Path, target: &Path) -> io::Result<(Self, File)> {
+        let file = owner_only().create(true).truncate(true).open(temporary)?;
+        let staged = Self {
+            temporary: temporary.to_owned(),
+            target: target.to_owned(),
+            is_committed: false,
+        };
+        Ok((staged, file))
+    }
+
+    /// The path before the commit.
+    pub fn temporary(&self) -> &Path {
+        &self.temporary
+    }
+
+    /// The path after the commit.
+    pub fn target(&self) -> &Path {
+        &self.target
+    }
+
+    /// Gives the file its name. A file that had the name is replaced in one step.
+    pub fn commit(&mut self) -> io::Result<()> {
+        fs::rename(&self.temporary, &self.target)?;
+        self.is_committed = true;
+        sync_dir(&self.target)
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        if !self.is_committed {
+            // The next run removes it if this fails.
+            let _ = fs::remove_file(&self.temporary);
+        }
+    }
+}
+
+/// Makes a rename or a removal next to `file` durable.
+fn sync_dir(file: &Path) -> io::Result<()> {
+    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty());
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Removes a file if it exists.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => sync_dir(path),
     }
 }
