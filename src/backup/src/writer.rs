@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use quorate_stream::source::Source;
 use quorate_stream::{Reporter, now_ms};
+use quorate_types::Backoff;
 use quorate_types::proto::inspectpb::ReportBackupRequest;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -32,8 +33,7 @@ use crate::encryption::Recipients;
 use crate::headers::{Base, Moment};
 use crate::store::Store;
 
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
 /// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows
 /// 30 s.
 const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
@@ -222,22 +222,24 @@ impl Writer<'_> {
     }
 
     /// Reports a failed attempt, and waits before the next one.
-    async fn back_off(&self, error: impl std::fmt::Display, delay: &mut Duration) {
+    async fn back_off(&self, error: impl std::fmt::Display, delay: Duration) {
         self.metrics.errors.fetch_add(1, Ordering::Relaxed);
         *self.metrics.error() = Some(format!("{error:#}"));
         self.changed.send_replace(());
         let last_good = self.stored.borrow().last_good();
         self.reporter.note(&format!("error: {error:#}. {last_good}. Retrying"));
-        sleep(*delay).await;
-        *delay = (*delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX.max(*delay));
+        sleep(delay).await;
     }
 
     async fn retry<T>(&self, name: &str, attempt: impl AsyncFn() -> anyhow::Result<T>) -> T {
-        let mut delay = RETRY_DELAY_MIN;
+        let mut backoff = BACKOFF;
         loop {
             match attempt().await {
                 Ok(done) => return done,
-                Err(error) => self.back_off(error.context(format!("write {name}")), &mut delay).await,
+                Err(error) => {
+                    self.back_off(error.context(format!("write {name}")), backoff.next_delay())
+                        .await
+                }
             }
         }
     }

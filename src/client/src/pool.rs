@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_runtime::tls::ClientTls;
-use quorate_types::Url;
+use quorate_types::{Backoff, Url};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -20,8 +20,7 @@ use crate::status;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause after a failed dial. Each further failure makes it longer, up to the maximum, as in gRPC's Go library.
 const REDIAL_FIRST: Duration = Duration::from_secs(1);
-const REDIAL_GROWTH: f64 = 1.6;
-const REDIAL_MAX: Duration = Duration::from_secs(120);
+const REDIAL: Backoff = Backoff::growing(REDIAL_FIRST, Duration::from_secs(120), 1.6);
 
 /// The state of the connection to one endpoint.
 #[derive(Clone, Debug)]
@@ -137,7 +136,7 @@ impl Pool {
 /// Keeps a connection to one endpoint open.
 async fn maintain_connection(at: usize, target: Target, links: Links) {
     let set = |link| links.send_modify(|links| links[at] = link);
-    let mut backoff = REDIAL_FIRST;
+    let mut backoff = REDIAL;
     for number in 0.. {
         let began = Instant::now();
         match tokio::time::timeout(DIAL_TIMEOUT, connection::open(&target)).await {
@@ -153,7 +152,7 @@ async fn maintain_connection(at: usize, target: Target, links: Links) {
                 }
                 set(Link::Dialling);
                 if began.elapsed() >= REDIAL_FIRST {
-                    backoff = REDIAL_FIRST;
+                    backoff.reset();
                     continue;
                 }
                 // A server that closes each connection at once must not be dialled in a tight loop.
@@ -161,7 +160,6 @@ async fn maintain_connection(at: usize, target: Target, links: Links) {
             Ok(Err(error)) => set(Link::Down(error.to_string())),
             Err(_) => set(Link::Down(format!("no connection within {DIAL_TIMEOUT:?}"))),
         }
-        tokio::time::sleep(backoff).await;
-        backoff = backoff.mul_f64(REDIAL_GROWTH).min(REDIAL_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_types::{Backoff, Error};
 use tonic::{Code, Status};
 
 use crate::client::{Client, Duplex, StreamError};
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// The pause before a new stream. It doubles until a stream brings a response.
-const BACKOFF_FIRST: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(10), Duration::from_secs(1));
 
 /// The events of a key range, in order and each once. Dropping it ends the watch.
 #[derive(Debug)]
@@ -24,7 +23,7 @@ pub struct Watch {
     stream: Option<Duplex<WatchRequest, WatchResponse>>,
     /// The parts of a response that the server sends in several messages.
     fragments: Option<WatchResponse>,
-    backoff: Duration,
+    backoff: Backoff,
     ended: bool,
 }
 
@@ -36,7 +35,7 @@ impl Client {
             request,
             stream: None,
             fragments: None,
-            backoff: BACKOFF_FIRST,
+            backoff: BACKOFF,
             ended: false,
         };
         let created = async {
@@ -154,13 +153,14 @@ impl Watch {
             None => whole.header.as_ref().map_or(0, |header| header.revision),
         };
         self.request.start_revision = self.request.start_revision.max(seen + 1);
-        self.backoff = BACKOFF_FIRST;
+        self.backoff.reset();
         Some(whole)
     }
 
     async fn back_off(&mut self) {
-        tokio::time::sleep(self.backoff).await;
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        tokio::time::sleep(self.backoff.peek()).await;
+        // Only now, so that a caller that gives up during the pause does not make the next one longer.
+        self.backoff.next_delay();
     }
 
     fn end(&mut self, status: Status) -> Option<Result<WatchResponse, Status>> {

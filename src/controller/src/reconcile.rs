@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::Client;
+use quorate_types::Backoff;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -50,8 +51,8 @@ const REQUEUE_MIN: Duration = Duration::from_millis(100);
 const REQUEUE_BUSY: Duration = Duration::from_secs(1);
 /// While all is as wanted. A lost quorum is noticed within this time.
 const REQUEUE_IDLE: Duration = Duration::from_secs(5);
-/// After many errors in a row.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// After errors in a row.
+const BACKOFF: Backoff = Backoff::doubling(REQUEUE_BUSY, Duration::from_secs(60));
 /// After an error that only a change by the user can fix. Such a change ends the pause.
 const REQUEUE_STALLED: Duration = Duration::from_secs(300);
 
@@ -107,6 +108,7 @@ pub struct Reconciler {
     missing_nodes: MissingNodes,
     conditions: Vec<ClusterCondition>,
     failures: u32,
+    backoff: Backoff,
 }
 
 impl Reconciler {
@@ -124,6 +126,7 @@ impl Reconciler {
             missing_nodes: MissingNodes::default(),
             conditions: Vec::new(),
             failures: 0,
+            backoff: BACKOFF,
             context,
         }
     }
@@ -155,6 +158,7 @@ impl Reconciler {
         let (outcome, next) = match self.attempt().await {
             Ok(next) => {
                 self.failures = 0;
+                self.backoff.reset();
                 ("done", next)
             }
             Err(failure) => {
@@ -170,9 +174,7 @@ impl Reconciler {
     async fn handle_failure(&mut self, failure: RoundError) -> Requeue {
         let (namespace, name) = (&self.namespace.name, &self.name);
         self.failures = self.failures.saturating_add(1);
-        let delay = REQUEUE_BUSY
-            .saturating_mul(2u32.saturating_pow(self.failures - 1))
-            .min(BACKOFF_MAX);
+        let delay = self.backoff.next_delay();
         match &failure {
             RoundError::Conflict(error) => {
                 debug!(%namespace, cluster = %name, %error, "an object has changed meanwhile; looking again");

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use prost::Message;
 use quorate_client::Status;
-use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::{Changes, ReplicationStatus, StandbySource};
+use quorate_types::{Backoff, Error as ApiError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
@@ -19,8 +19,7 @@ use crate::{Error, Reporter, tables};
 
 /// Changes that may wait for the destination. Most have 256 KiB or less.
 const QUEUED_CHANGES: usize = 32;
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
@@ -95,12 +94,16 @@ impl<'a> Replicator<'a> {
     }
 
     async fn run(&self, with_remaining_times: bool) -> Error {
-        let (mut has_gap, mut delay, mut failing_since) = (false, RETRY_DELAY_MIN, Instant::now());
+        let mut has_gap = false;
+        let mut backoff = BACKOFF;
+        let mut failing_since = Instant::now();
         loop {
             let before = self.progress().checkpoints;
             let Err(error) = self.run_stream(has_gap, with_remaining_times).await;
             if self.progress().checkpoints > before {
-                (has_gap, delay, failing_since) = (false, RETRY_DELAY_MIN, Instant::now());
+                has_gap = false;
+                backoff.reset();
+                failing_since = Instant::now();
             }
             match error {
                 Error::Gap => {
@@ -113,8 +116,7 @@ impl<'a> Replicator<'a> {
                 }
                 _ => return error,
             }
-            sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAY_MAX);
+            sleep(backoff.next_delay()).await;
         }
     }
 

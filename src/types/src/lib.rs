@@ -9,6 +9,7 @@
 //! * [`id_derivation`]: etcd's hashes for the ids of members and clusters;
 //! * [`encoding`]: decodes text files as editors save them;
 //! * [`go`]: numbers and durations as Go reads and prints them;
+//! * [`backoff`]: the delays between attempts that keep failing;
 //! * [`txn`]: decodes deeply nested transactions;
 //! * [`schema`]: what the messages and methods look like, at run time;
 //! * [`console`]: the HTTP headers of the web console;
@@ -16,6 +17,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod backoff;
 pub mod code;
 pub mod console;
 pub mod encoding;
@@ -36,6 +38,7 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));
 }
 
+pub use backoff::Backoff;
 pub use code::Code;
 pub use error::Error;
 pub use ids::{ClusterId, LeaseId, Lineage, MemberId, Revision, Term};

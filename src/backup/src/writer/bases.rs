@@ -8,6 +8,7 @@ use anyhow::anyhow;
 use object_store::MultipartUpload;
 use quorate_stream::now_ms;
 use quorate_stream::source::Start;
+use quorate_types::Backoff;
 use quorate_types::proto::quorate::Changes;
 use tokio::sync::mpsc;
 
@@ -25,17 +26,15 @@ const PART_BYTES: usize = 8 << 20;
 const EARLY_BASE_BYTES_MIN: u64 = 256 << 20;
 const EARLY_BASE_AGE_MIN: Duration = Duration::from_secs(600);
 /// Each attempt reads the whole database, so the pause doubles from here up to the second value.
-const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(120);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(120));
 
 impl Writer<'_> {
     pub(super) async fn take_bases(&self) -> Infallible {
-        let mut delay = RETRY_DELAY_MIN;
+        let mut backoff = BACKOFF;
         loop {
             // Also before the first base and after a failed one, because the store may be full.
             if let Err(error) = self.prune().await {
-                self.back_off(error.context("prune the backup"), &mut delay.clone())
-                    .await;
+                self.back_off(error.context("prune the backup"), backoff.peek()).await;
             }
             self.wait_until(|| self.is_base_due()).await;
             match self.take_base().await {
@@ -43,12 +42,9 @@ impl Writer<'_> {
                     self.reporter
                         .note(&format!("stored a base of {} bytes at {}", base.bytes, base.moment));
                     self.update(|stored| (stored.base, stored.segment_bytes) = (Some(base), 0));
-                    delay = RETRY_DELAY_MIN;
+                    backoff.reset();
                 }
-                Err(error) => {
-                    self.back_off(error.context("take a base"), &mut delay.clone()).await;
-                    delay = RETRY_DELAY_MAX.min(delay * 2);
-                }
+                Err(error) => self.back_off(error.context("take a base"), backoff.next_delay()).await,
             }
         }
     }

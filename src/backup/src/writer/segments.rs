@@ -12,7 +12,7 @@ use quorate_types::proto::quorate::{Changes, Checkpoint};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::{RETRY_DELAY_MIN, Writer, claim};
+use super::{BACKOFF, Writer, claim};
 use crate::catalog::Catalog;
 use crate::headers::{DIVERGED, HEAD, Head, Moment, Segment, segment_name};
 use crate::object::{self, Encoder};
@@ -125,7 +125,7 @@ fn is_heartbeat(changes: &Changes, moment: Moment) -> bool {
 impl Writer<'_> {
     /// Returns only an error that no retry can mend.
     pub(super) async fn read_changes(&self) -> anyhow::Error {
-        let mut delay = RETRY_DELAY_MIN;
+        let mut backoff = BACKOFF;
         loop {
             let (revision, before) = (self.buffer.borrow().revision, self.buffer.borrow().moment);
             let start = if revision > 0 {
@@ -158,13 +158,13 @@ impl Writer<'_> {
                 return self.mark_diverged().await;
             }
             if self.buffer.borrow().moment != before {
-                delay = RETRY_DELAY_MIN;
+                backoff.reset();
             }
             match error {
                 Error::Gap => self.begin_chain().await,
                 _ if error.is_transient() => {
                     self.source.use_next_endpoint();
-                    self.back_off(error, &mut delay).await;
+                    self.back_off(error, backoff.next_delay()).await;
                 }
                 _ => return anyhow!(error),
             }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
+use quorate_types::Backoff;
 use tracing::warn;
 
 use super::connection_limit::Slots;
@@ -16,8 +17,7 @@ use crate::admission::{Admission, Connection};
 use crate::rpc::Api;
 use crate::stop::Stop;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
 /// How often an error that lasts is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -46,7 +46,7 @@ impl<A> Listener<A> {
 /// matter, and a lack of descriptors ends when connections end.
 pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
     let drain = listener.stop.drain.clone();
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     let mut reported = None;
     let mut crowded = None;
     let serves_clients = listener.service.port_kind == PortKind::Client;
@@ -63,7 +63,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
         };
         match accepted {
             Ok((socket, address)) => {
-                backoff = BACKOFF_MIN;
+                backoff.reset();
                 cohort.count_accepted();
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
                 let admit = async {
@@ -102,9 +102,8 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                 }
                 tokio::select! {
                     () = drain.cancelled() => return,
-                    () = tokio::time::sleep(backoff) => {}
+                    () = tokio::time::sleep(backoff.next_delay()) => {}
                 }
-                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
         }
     }

@@ -13,7 +13,7 @@ mod sources;
 use std::time::{Duration, Instant};
 
 use quorate_raft::founding::{self, ClusterView, FounderList, Newcomer, PeerState, Probe, Row, Verdict};
-use quorate_types::{ClusterId, MemberId, Url};
+use quorate_types::{Backoff, ClusterId, MemberId, Url};
 use tracing::{info, warn};
 
 use self::peer_status::{MemberRow, PeerStatus, Table};
@@ -26,8 +26,7 @@ use quorate_datadir::addresses::Addresses;
 use quorate_datadir::{DataDir, InitialMembers, Promise, PromisedFounders, Record};
 
 /// Pause between two rounds of requests. It doubles up to the maximum, because founders usually start together.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(1));
 
 /// How long the others may take to respond. A member with data first queries its leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,7 +47,7 @@ pub fn decide(config: &Config, sources: &Sources<'_>, data_dir: &DataDir) -> Res
     let expected = expected.or(written.as_ref().and_then(|promise| promise.belongs_to));
     let add = how_to_add(config);
     info!("this member has no data, and finds out whether it founds a cluster or joins one");
-    let mut waiting = WaitLog::default();
+    let mut waiting = WaitLog::new();
     loop {
         let mut candidates = finder.find(expected.is_none());
         // The flag says that data exist elsewhere, so an empty cluster must not take their place.
@@ -271,16 +270,21 @@ fn row(config: &Config, sources: &Sources<'_>, members: &[MemberRow]) -> Row {
 }
 
 /// The last logged reasons for waiting, and the current backoff.
-#[derive(Default)]
 struct WaitLog {
     logged: Option<(String, Instant)>,
-    paused: Duration,
+    backoff: Backoff,
 }
 
 impl WaitLog {
+    fn new() -> Self {
+        Self {
+            logged: None,
+            backoff: BACKOFF,
+        }
+    }
+
     fn pause(&mut self) {
-        self.paused = (self.paused * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        std::thread::sleep(self.paused);
+        std::thread::sleep(self.backoff.next_delay());
     }
 
     /// The reasons in one text, if it is time to log them.

@@ -12,7 +12,7 @@ pub mod v3;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_types::MemberId;
+use quorate_types::{Backoff, MemberId};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
 
@@ -22,8 +22,7 @@ use crate::config::Discovery;
 
 /// Longest wait for a change of the entries. Then they are read again, because a proxy may have lost the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
@@ -138,17 +137,17 @@ pub fn connect(runtime: &Handle, settings: &Discovery) -> Result<Box<dyn Service
 ///
 /// A member that exited half-way finds its own entry and continues.
 pub fn join(service: &dyn Service, ours: &Entry) -> Result<String, Error> {
-    let mut pause = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     loop {
         match attempt(service, ours) {
             Ok(Some(members)) => return Ok(members),
             // Some founders are still missing.
-            Ok(None) => pause = BACKOFF_MIN,
+            Ok(None) => backoff.reset(),
             Err(RequestError::Refused(error)) => return Err(error),
             Err(RequestError::Retry(reason)) => {
+                let pause = backoff.next_delay();
                 warn!(place = service.location(), reason, backoff = ?pause, "retry connecting to discovery service");
                 service.pause(pause);
-                pause = (pause * 2).min(BACKOFF_MAX);
             }
         }
     }

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use quorate_datadir::DataDir;
 use quorate_raft::node::resync::Resync;
 use quorate_store::Received;
+use quorate_types::Backoff;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Pause after a comparison or a copy that failed. It doubles up to the second value, because all members read all of
 /// their data for a comparison.
-const BACKOFF_MIN: Duration = Duration::from_secs(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(300));
 
 /// How long a member that leads waits for another one to take over.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl PendingCopy {
 pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, restart: impl Fn()) {
     // An alarm that does not concern this member's data is looked at once.
     let mut is_cleared = false;
-    let mut pause = BACKOFF_MIN;
+    let mut backoff = BACKOFF;
     loop {
         sleep(POLL_INTERVAL).await;
         let is_named = member.is_named_corrupt();
@@ -79,7 +79,7 @@ pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, r
         };
         match done {
             Ok(true) => return restart(),
-            Ok(false) => pause = BACKOFF_MIN,
+            Ok(false) => backoff.reset(),
             Err(error) => {
                 let error = format!("{error:#}");
                 if member.node.is_quarantined() {
@@ -90,8 +90,7 @@ pub async fn run(member: Arc<Member>, data_dir: PathBuf, pending: PendingCopy, r
                         "the CORRUPT alarm names this member, and it still serves; trying again"
                     );
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF_MAX);
+                sleep(backoff.next_delay()).await;
             }
         }
     }

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use quorate_raft::peer::{self, Reason, Response};
 use quorate_runtime::tls::Alpn;
 use quorate_store::command::FIRST_LEVEL;
-use quorate_types::Url;
 use quorate_types::proto::quorate::peer::{MemberState, Refused, Welcome};
+use quorate_types::{Backoff, Url};
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,8 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 /// Pause before the next connection attempt. It doubles after each failure, up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_millis(250));
 
 /// Maximum number of different connection errors that are logged before the peer is reached again.
 const LOGGED_REASONS_MAX: usize = 8;
@@ -97,7 +96,7 @@ pub struct Lane {
 impl Lane {
     /// Keeps the connection open until the future is dropped.
     pub async fn run(mut self) {
-        let mut pause = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
         let mut logged = BTreeSet::new();
         let mut attempt = 0;
         // The peer closed the last connection gracefully, as a member does that stops. Failing to reconnect is then
@@ -108,7 +107,7 @@ impl Lane {
             let was_up = self.up_since.lock().take().is_some();
             self.sender.close(ended.to_string());
             if was_up {
-                pause = BACKOFF_MIN;
+                backoff.reset();
                 logged.clear();
                 closed_gracefully = matches!(ended, SessionEnd::Closed);
             }
@@ -119,11 +118,10 @@ impl Lane {
             };
             self.log_end(&ended, was_up, expected, &mut logged);
             tokio::select! {
-                () = sleep(pause) => {}
+                () = sleep(backoff.next_delay()) => {}
                 // The peer's URLs have changed, so retry at once. The sender is dropped only when this task is aborted.
                 _ = self.urls.changed() => {}
             }
-            pause = (pause * 2).min(BACKOFF_MAX);
         }
     }
 

@@ -36,7 +36,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
     let listed = record.iter().flat_map(|record| record.origin.members());
     let mut members: BTreeMap<u64, Vec<Url>> = listed.map(peer_urls).collect();
     let mut finder = PeerFinder::without_founding(config, sources);
-    let mut waiting = WaitLog::default();
+    let mut waiting = WaitLog::new();
     loop {
         let mut contacts = finder.find(false).contacts;
         add_members(&mut contacts, &members, &config.initial_advertise_peer_urls);

@@ -176,7 +176,7 @@ impl<W: Web> Service for UrlService<W> {
         });
         // A service that does not wait must not be queried without a pause.
         if !changed.is_ok_and(|response| response.status == 200) {
-            self.pause(super::BACKOFF_MIN);
+            self.pause(super::BACKOFF.peek());
         }
         Ok(())
     }
