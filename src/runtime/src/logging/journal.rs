@@ -1,5 +1,8 @@
 //! systemd's journal as an output. Each line is sent as one datagram of fields, in journald's own protocol. As in etcd,
 //! a line that the journal doesn't accept is written to standard error.
+//!
+//! The crate `tracing-journald` (0.3) does not fit. It sends from the thread that logs, which a slow journal would block,
+//! and drops what the journal refuses. Its `MESSAGE` is only the event's message, where etcd's is the whole line.
 
 use std::ffi::OsStr;
 use std::io::{self, Write};

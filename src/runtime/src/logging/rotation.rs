@@ -7,6 +7,9 @@
 //!
 //! The writer never waits for work on old files. If a full file cannot be renamed, the writer logs that and continues
 //! in it, because a log that is too long is better than none.
+//!
+//! The crate `file-rotate` (0.8) does not fit. It finds old files only by a suffix after the whole name (`etcd.log.…`),
+//! its timestamps limit either their number or their age, and it compresses them inside `write`.
 
 mod config;
 mod retention;

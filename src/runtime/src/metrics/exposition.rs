@@ -1,4 +1,8 @@
 //! Writes the Prometheus text format. Metric families may be written in any order; [`Page::finish`] sorts them.
+//!
+//! `prometheus::TextEncoder` (0.14) does not fit, because it formats numbers as Rust does. Where Go writes
+//! `le="1.048576e+06"`, it writes `le="1048576"`, which Prometheus 2 stores as another series. It also panics on an
+//! untyped family.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
