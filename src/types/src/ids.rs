@@ -7,9 +7,6 @@ use std::fmt;
 pub struct Revision(pub i64);
 
 impl Revision {
-    /// The revision of an empty store. The first write makes revision 2.
-    pub const FIRST: Revision = Revision(1);
-
     /// Reads `RangeRequest.revision`. `None`: the client requests the latest revision, which it does with any number
     /// below 1.
     pub fn from_range(raw: i64) -> Option<Self> {
@@ -31,13 +28,6 @@ impl fmt::Display for Revision {
 /// Id of a lease: any number except 0. Negative ids are valid, because clients may choose them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
-
-impl LeaseId {
-    /// Reads the lease field of a key or a request, where 0 means no lease.
-    pub fn from_raw(raw: i64) -> Option<Self> {
-        (raw != 0).then_some(Self(raw))
-    }
-}
 
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -9,17 +9,6 @@ pub enum Kind {
     Bidi,
 }
 
-impl Kind {
-    /// The value of the `grpc_type` label.
-    pub const fn label(self) -> &'static str {
-        match self {
-            Kind::Unary => "unary",
-            Kind::ServerStream => "server_stream",
-            Kind::Bidi => "bidi_stream",
-        }
-    }
-}
-
 macro_rules! methods {
     ($($variant:ident = $kind:ident, $service:literal, $method:literal;)*) => {
         /// One RPC. Paths are compared in this order, so frequent RPCs come first.

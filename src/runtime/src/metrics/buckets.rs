@@ -32,8 +32,6 @@ pub const COMPACTION_MS: [f64; 14] = doubling(100.0);
 pub const ROUND_TRIP_SECONDS: [f64; 16] = doubling(0.0001);
 /// 5 ms … 10 s: gRPC handling. These are Prometheus's default buckets.
 pub const GRPC_SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// 500 µs … 2 s: v2 requests.
-pub const V2_SECONDS: [f64; 13] = doubling(0.0005);
 /// 1 … 8388608 s: requested times to live of leases.
 pub const TTL: [f64; 24] = doubling(1.0);
 
@@ -57,7 +55,6 @@ mod tests {
             (&COMPACTION_MS, "819200"),
             (&ROUND_TRIP_SECONDS, "3.2768"),
             (&GRPC_SECONDS, "10"),
-            (&V2_SECONDS, "2.048"),
             (&TTL, "8.388608e+06"),
         ] {
             assert_eq!(last(bounds), text);
