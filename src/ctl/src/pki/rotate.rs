@@ -15,7 +15,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_datadir::atomic_file::remove;
+use quorate_datadir::atomic_file::{remove, rename};
 use quorate_pki::authority::{certificate_of, new_key};
 use quorate_pki::lifetime::Lifetime;
 use quorate_pki::{Authority, Certificate, bundle};
@@ -167,8 +167,7 @@ impl Reissue {
             StagedFile::cert(&pki.old_ca(), &bundle::pem(&old))?.commit()?;
             // This replaces the key of the old CA, which must issue nothing more.
             let (next, current) = (pki.next_ca_key(), pki.ca_key());
-            std::fs::rename(&next, &current)
-                .with_context(|| format!("rename {} to {}", next.display(), current.display()))?;
+            rename(&next, &current).with_context(|| format!("rename {} to {}", next.display(), current.display()))?;
         }
         output.line(format_args!(
             "all certificates are issued by the new CA, {}; the next step removes {}",

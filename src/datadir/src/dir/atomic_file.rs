@@ -24,8 +24,13 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut out = owner_only().create(true).truncate(true).open(temporary)?;
     out.write_all(content)?;
     out.sync_all()?;
-    fs::rename(temporary, path)?;
-    sync_dir(path)
+    rename(temporary, path)
+}
+
+/// Renames a synced file within its directory, and syncs the directory.
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_dir(to)
 }
 
 fn owner_only() -> OpenOptions {
