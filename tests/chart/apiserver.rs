@@ -139,9 +139,10 @@ impl Server {
         curl.stdin.take().unwrap().write_all(body.as_bytes()).unwrap();
         let output = curl.wait_with_output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
-        match output.status.success() {
-            true => Ok(text),
-            false => Err(text + &String::from_utf8_lossy(&output.stderr)),
+        if output.status.success() {
+            Ok(text)
+        } else {
+            Err(text + &String::from_utf8_lossy(&output.stderr))
         }
     }
 
@@ -208,9 +209,10 @@ pub fn namespaced(kind: &str) -> String {
 
 fn finish(helm: &mut Command) -> Result<(), String> {
     let output = helm.output().unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

@@ -114,7 +114,8 @@ fn members_avoid_each_other_without_zones_and_keep_the_affinity_of_the_user() {
             .map(|term| term.get("podAffinityTerm").unwrap_or(term)["topologyKey"].clone())
             .collect()
     };
-    let (host, apart) = ("kubernetes.io/hostname", &pod["affinity"]["podAntiAffinity"]);
+    let host = "kubernetes.io/hostname";
+    let apart = &pod["affinity"]["podAntiAffinity"];
     assert_eq!(keys(&pod["topologySpreadConstraints"]), [host]);
     assert_eq!(
         keys(&apart["requiredDuringSchedulingIgnoredDuringExecution"]),

@@ -138,7 +138,8 @@ fn alerts_fire_when_they_should() {
 fn the_runbook_has_each_alert_and_each_reason() {
     let Some(rules) = all_alerts() else { return };
     let read = |page: &str| std::fs::read_to_string(Path::new(ROOT).join("docs").join(page)).unwrap();
-    let (runbook, normal) = (read("runbook.md"), read("controller.md"));
+    let runbook = read("runbook.md");
+    let normal = read("controller.md");
     for alert in rules.iter().map(|rule| rule.text("/alert")) {
         assert!(runbook.contains(&format!("`{alert}`")), "{alert}");
     }

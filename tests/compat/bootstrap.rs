@@ -96,7 +96,8 @@ fn peers() -> HttpPeers {
 /// Runs the bootstrap of a new member. If it is refused, checks that it has created no file.
 async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let (settings, peers) = (settings(config, &dir.path().join("data")), peers());
+    let settings = settings(config, &dir.path().join("data"));
+    let peers = peers();
     let prepare = move || {
         let sources = Sources {
             resolve: &system_resolve,
@@ -121,7 +122,8 @@ async fn prepare(config: &Config) -> (Result<Prepared, Error>, TempDir) {
 }
 
 async fn find_place(config: &Config) -> Result<join_existing::JoinInfo, join_existing::Error> {
-    let (settings, peers) = (settings(config, Path::new("nowhere")), peers());
+    let settings = settings(config, Path::new("nowhere"));
+    let peers = peers();
     let find = move || join_existing::find_own_member(&settings, &system_resolve, &peers, Duration::ZERO);
     tokio::task::spawn_blocking(find).await.unwrap()
 }

@@ -116,7 +116,8 @@ fn run_commands(program: &Path, ports: &mut Option<(u16, u16)>, round: &Round<'_
     };
     let mut config = Config::new(round.server.clone(), dir.path()).flag(flag);
     let (client, peer) = *ports.get_or_insert((config.client_port, config.peer_port));
-    (config.client_port, config.peer_port) = (client, peer);
+    config.client_port = client;
+    config.peer_port = peer;
     let node = Node::start(config);
     let endpoint = format!("http://{}", node.address());
     let mut lease = String::new();
@@ -146,7 +147,8 @@ fn compare(theirs: &Path, rounds: &[Round<'_>]) {
         let [ours, theirs] = [ours.as_path(), theirs].map(|program| run_commands(program, &mut ports, round));
         for ((line, ours), theirs) in round.lines.iter().zip(ours).zip(theirs) {
             if ours != theirs {
-                let (server, flags) = (round.server.path.display(), round.flags);
+                let server = round.server.path.display();
+                let flags = round.flags;
                 differ.push(format!(
                     "{server} {flags:?} {line}\n  ours    {ours:?}\n  etcdctl {theirs:?}"
                 ));
@@ -182,11 +184,10 @@ fn quoratectl_prints_what_etcdctl_prints() {
 #[test]
 fn quoratectl_prints_what_the_newest_etcdctl_prints() {
     let Some(newest) = require(tools::Etcd37) else { return };
-    let (old, new) = (
-        lines(include_str!("commands/v3.txt")),
-        lines(include_str!("commands/v3-new.txt")),
-    );
-    let (ours, etcd) = (crate::ours(), newest.etcd);
+    let old = lines(include_str!("commands/v3.txt"));
+    let new = lines(include_str!("commands/v3-new.txt"));
+    let ours = crate::ours();
+    let etcd = newest.etcd;
     let round = |server, lines| Round {
         api: "3",
         server,

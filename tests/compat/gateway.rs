@@ -195,7 +195,8 @@ fn without_ids(mut body: Value) -> Value {
 #[test]
 fn the_gateway_responds_as_etcds() {
     let Some(servers) = crate::servers() else { return };
-    let (ours, oracle) = (Side::start(&servers.ours, true), Side::start(&servers.oracle, false));
+    let ours = Side::start(&servers.ours, true);
+    let oracle = Side::start(&servers.oracle, false);
     for query in SAME {
         assert_eq!(ours.query("POST", *query), oracle.query("POST", *query), "{query:?}");
     }

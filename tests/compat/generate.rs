@@ -171,9 +171,10 @@ impl Generator {
         let mut range = self.range();
         if self.chance(2) && !range.key.is_empty() {
             // Numbers that the enums do not have.
-            match self.chance(50) {
-                true => range.sort_order = self.pick(&[3, -1, i32::MAX]),
-                false => range.sort_target = self.pick(&[5, -1, i32::MAX]),
+            if self.chance(50) {
+                range.sort_order = self.pick(&[3, -1, i32::MAX]);
+            } else {
+                range.sort_target = self.pick(&[5, -1, i32::MAX]);
             }
         }
         range
@@ -348,9 +349,10 @@ impl Generator {
             key: Bytes::from_static(KEYS[0]),
             ..RangeRequest::default()
         };
-        match self.chance(50) {
-            true => range.sort_order = 3,
-            false => range.sort_target = 5,
+        if self.chance(50) {
+            range.sort_order = 3;
+        } else {
+            range.sort_target = 5;
         }
         TxnRequest {
             success: vec![RequestOp {

@@ -56,13 +56,16 @@ const HISTORY: &[Step] = &[
 const LAST: i64 = 17;
 
 pub async fn agree(servers: &Binaries) {
-    let (ours, oracle) = (Side::start(&servers.ours), Side::start(&servers.oracle));
-    let (ours, oracle) = (ours.node.rpc(), oracle.node.rpc());
+    let ours = Side::start(&servers.ours);
+    let oracle = Side::start(&servers.oracle);
+    let ours = ours.node.rpc();
+    let oracle = oracle.node.rpc();
     for (number, step) in HISTORY.iter().enumerate() {
         run(&ours, step).await;
         run(&oracle, step).await;
         for revision in 0..=LAST + 1 {
-            let (our, their) = (hash(&ours, revision).await, hash(&oracle, revision).await);
+            let our = hash(&ours, revision).await;
+            let their = hash(&oracle, revision).await;
             assert_eq!(our, their, "revision {revision} after step {number}");
         }
     }
@@ -109,7 +112,9 @@ async fn hash(rpc: &Rpc, revision: i64) -> Result<HashKvResponse, Reply> {
         .await;
     let mut response = response.map_err(|status| Reply::from_status(&status))?;
     if let Some(header) = &mut response.header {
-        (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
+        header.cluster_id = 0;
+        header.member_id = 0;
+        header.raft_term = 0;
     }
     Ok(response)
 }

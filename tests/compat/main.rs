@@ -124,7 +124,8 @@ async fn generated_sequences_agree() {
     let sequences = from_env("QUORATE_COMPAT_SEQUENCES", SEQUENCES);
     let next = Arc::new(AtomicUsize::new(0));
     let workers = (0..PAIRS.min(sequences)).map(|_| {
-        let (servers, next) = (servers.clone(), next.clone());
+        let servers = servers.clone();
+        let next = next.clone();
         tokio::spawn(async move {
             let mut pair = servers.pair();
             loop {

@@ -171,9 +171,11 @@ impl One {
 
 pub async fn agree(servers: &Binaries) {
     let sides = (Side::start(&servers.ours), Side::start(&servers.oracle));
-    let (mut ours, mut oracle) = (One::new(&sides.0).await, One::new(&sides.1).await);
+    let mut ours = One::new(&sides.0).await;
+    let mut oracle = One::new(&sides.1).await;
     for (at, step) in STEPS.iter().enumerate() {
-        let (got, want) = (ours.take(step).await, oracle.take(step).await);
+        let got = ours.take(step).await;
+        let want = oracle.take(step).await;
         println!("membership, step {at}: {want}");
         assert_eq!(got, want, "step {at} of membership.rs");
     }

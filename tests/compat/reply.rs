@@ -244,7 +244,8 @@ fn order_ties(request: &RangeRequest, kvs: &mut [KeyValue]) {
         return;
     }
     let kept = kvs.windows(2).all(|two| {
-        let (left, right) = (attribute(&two[0]), attribute(&two[1]));
+        let left = attribute(&two[0]);
+        let right = attribute(&two[1]);
         if descending { left >= right } else { left <= right }
     });
     if kept {

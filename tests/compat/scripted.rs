@@ -393,7 +393,8 @@ fn one_key_twice() -> Vec<Op> {
         }))
     };
     let delete = |key: &'static str, range_end: &'static str| {
-        let (key, range_end) = (key.into(), range_end.into());
+        let key = key.into();
+        let range_end = range_end.into();
         op(Request::RequestDeleteRange(DeleteRangeRequest {
             key,
             range_end,

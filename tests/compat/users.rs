@@ -146,12 +146,14 @@ impl Side {
 fn etcdctl_prints_about_users_what_it_prints_on_etcd() {
     requires!(Etcd34);
     let Some(servers) = crate::servers() else { return };
-    let (ours, etcd) = (Side::start(&servers.ours), Side::start(&servers.oracle));
+    let ours = Side::start(&servers.ours);
+    let etcd = Side::start(&servers.oracle);
     let differ: Vec<_> = SCRIPT
         .lines()
         .filter(|line| !line.is_empty())
         .filter_map(|line| {
-            let (ours, etcd) = (ours.run(line), etcd.run(line));
+            let ours = ours.run(line);
+            let etcd = etcd.run(line);
             (ours != etcd).then(|| format!("{line}\n  ours {ours:?}\n  etcd {etcd:?}"))
         })
         .collect();

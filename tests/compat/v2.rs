@@ -119,7 +119,8 @@ impl Sides {
 
     fn align(&mut self) {
         let aligns = Call::new("PUT", "/v2/keys/aligned").form("value=1");
-        let (ours, etcd) = (self.ours.index(), self.etcd.index());
+        let ours = self.ours.index();
+        let etcd = self.etcd.index();
         (ours..etcd).for_each(|_| drop(self.ours.query(&aligns)));
         (etcd..ours).for_each(|_| drop(self.etcd.query(&aligns)));
         for side in [&mut self.ours, &mut self.etcd] {
@@ -131,10 +132,12 @@ impl Sides {
 
     /// Sends a request to both servers and compares the responses.
     pub fn query(&mut self, query: &Call) -> Result<Response, String> {
-        let (ours, etcd) = (self.ours.query(query), self.etcd.query(query));
-        match ours.shown() == etcd.shown() {
-            true => Ok(ours),
-            false => Err(format!("{query:?}\n  ours {}\n  etcd {}", ours.shown(), etcd.shown())),
+        let ours = self.ours.query(query);
+        let etcd = self.etcd.query(query);
+        if ours.shown() == etcd.shown() {
+            Ok(ours)
+        } else {
+            Err(format!("{query:?}\n  ours {}\n  etcd {}", ours.shown(), etcd.shown()))
         }
     }
 
@@ -147,9 +150,10 @@ impl Sides {
             side.waits.push(wait);
             head
         });
-        match heads[0] == heads[1] {
-            true => Ok(()),
-            false => Err(format!("GET {target}\n  ours {}\n  etcd {}", heads[0], heads[1])),
+        if heads[0] == heads[1] {
+            Ok(())
+        } else {
+            Err(format!("GET {target}\n  ours {}\n  etcd {}", heads[0], heads[1]))
         }
     }
 

@@ -137,7 +137,8 @@ fn a_member_without_its_disk_or_removed_waits_until_it_is_added_again() {
     nodes[2].wipe();
     nodes[2].relaunch();
     wait_for_log(&nodes[2], "so its disk was lost");
-    let (pid, url) = (nodes[2].pid(), format!("--peer-urls={}", nodes[2].config.peer_url()));
+    let pid = nodes[2].pid();
+    let url = format!("--peer-urls={}", nodes[2].config.peer_url());
     for reason in ["does not list this member", "joined again"] {
         let id = id_of(&nodes[0], "m2");
         change(&nodes[0], &["member", "remove", &id]);

@@ -40,9 +40,10 @@ fn unique(name: &str) -> String {
 fn config(dir: &TestDir, binary: Binary) -> Config {
     let mut config = Config::new(binary, dir.path());
     config.name = unique("node");
-    match config.binary.is_34() {
-        true => config.flag("--enable-v2"),
-        false => config,
+    if config.binary.is_34() {
+        config.flag("--enable-v2")
+    } else {
+        config
     }
 }
 
@@ -56,7 +57,8 @@ fn url(node: &Node) -> String {
 
 /// The flags that restore the data directory of this member.
 fn member_flags(config: &Config) -> String {
-    let (name, peer) = (&config.name, config.advertised_peer_url());
+    let name = &config.name;
+    let peer = config.advertised_peer_url();
     let cluster = Some(config.initial_cluster.clone()).filter(|cluster| !cluster.is_empty());
     format!(
         "--name={name} --initial-cluster={} --initial-advertise-peer-urls={peer} --data-dir={}",

@@ -225,7 +225,8 @@ fn a_certificate_that_was_replaced_is_used_for_the_next_connection() {
     let material = cluster.client_tls().unwrap().clone();
     let own = cluster.dir().join("own");
     std::fs::create_dir(&own).unwrap();
-    let (cert, key) = (own.join("cert.pem"), own.join("key.pem"));
+    let cert = own.join("cert.pem");
+    let key = own.join("key.pem");
     let present = |pair: &quorate_kit::tls::Pair| {
         std::fs::copy(&pair.cert, &cert).unwrap();
         std::fs::copy(&pair.key, &key).unwrap();

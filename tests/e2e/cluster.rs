@@ -49,7 +49,8 @@ fn query<A>(rpc: &Rpc, path: &'static str, request: &(impl Message + Clone + 'st
 where
     A: Message + Default + 'static,
 {
-    let (rpc, request) = (rpc.clone(), request.clone());
+    let rpc = rpc.clone();
+    let request = request.clone();
     wait_for(async move { rpc.unary(path, &request).await })
 }
 

@@ -77,9 +77,10 @@ impl Drop for Permit {
             return;
         }
         let mut state = STATE.lock().unwrap_or_else(PoisonError::into_inner);
-        match self.alone {
-            true => state.alone = false,
-            false => state.sharing -= 1,
+        if self.alone {
+            state.alone = false;
+        } else {
+            state.sharing -= 1;
         }
         CHANGED.notify_all();
     }

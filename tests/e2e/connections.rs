@@ -121,7 +121,9 @@ async fn pings_of_a_client_that_receives_are_welcome() {
     };
     body.send_data(frame(&range.encode_to_vec()), true).unwrap();
     let mut body = response.await.unwrap().into_body();
-    let (mut received, mut unmeasured, mut responded) = (0, 0, 0);
+    let mut received = 0;
+    let mut unmeasured = 0;
+    let mut responded = 0;
     while let Some(data) = body.data().await {
         let data = data.unwrap();
         received += data.len();

@@ -175,7 +175,8 @@ fn the_proxy_uses_the_callers_certificate_or_password() {
     for command in ["user add root:secret", "user add client --no-password", "auth enable"] {
         quoratectl::ok(&with(command));
     }
-    let (by_certificate, by_password) = (Proxy::start(&with("")), Proxy::start(&with("--user=root:secret")));
+    let by_certificate = Proxy::start(&with(""));
+    let by_password = Proxy::start(&with("--user=root:secret"));
     let statuses = |proxy: &Proxy| [PUT, "/console/api/v2/keys/a"].map(|path| proxy.post(path).status);
     assert_eq!(
         [statuses(&by_certificate), statuses(&by_password)],

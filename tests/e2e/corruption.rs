@@ -35,7 +35,8 @@ impl Corruption {
     /// Corrupts the data of a stopped member. Returns the corrupt file and the text that names it.
     fn cause(self, node: &Node, dir: &Path) -> (PathBuf, &'static str) {
         let member = node.config.data_dir().join("member");
-        let (log, store) = (member.join("wal/0000000000000001.wal"), member.join("store.redb"));
+        let log = member.join("wal/0000000000000001.wal");
+        let store = member.join("store.redb");
         match self {
             Self::Log => {
                 flip(&log, VALUE);

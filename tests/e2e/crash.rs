@@ -43,7 +43,8 @@ fn kill9_loses_nothing() {
         .map(|actor| (actor, Progress::default()))
         .collect();
     let shared = Arc::new(Shared::default());
-    let (mut slowest, mut met_a_commit) = (Duration::ZERO, 0);
+    let mut slowest = Duration::ZERO;
+    let mut met_a_commit = 0;
     for round in 0..rounds {
         let long = round % LONG_EVERY == 0;
         let commits = || metric(&own.node, "etcd_disk_backend_commit_duration_seconds_count");

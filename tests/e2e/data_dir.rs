@@ -63,7 +63,8 @@ fn an_unusable_data_dir_is_named_of_a_newer_format() {
 #[test]
 fn an_unusable_data_dir_is_named_of_two_clusters() {
     requires!(Etcd34);
-    let (mut own, other) = (stopped(), stopped());
+    let mut own = stopped();
+    let other = stopped();
     let store = own.node.config.data_dir().join("member/store.redb");
     fs::copy(other.node.config.data_dir().join("member/store.redb"), &store).unwrap();
     let printed = refused(&mut own);
@@ -123,10 +124,8 @@ fn an_unusable_data_dir_is_named_with_next_to_no_store() {
     requires!(Etcd34);
     let mut own = start_with(|config| config.flag("--snapshot-count=10"));
     let data = own.node.config.data_dir();
-    let (store, first) = (
-        data.join("member/store.redb"),
-        data.join("member/wal/0000000000000001.wal"),
-    );
+    let store = data.join("member/store.redb");
+    let first = data.join("member/wal/0000000000000001.wal");
     let ctl = own.node.etcdctl();
     let value = "v".repeat(1 << 20);
     until("the log to be purged", Duration::from_secs(30), || {
@@ -198,7 +197,8 @@ fn an_etcd_that_was_started_by_mistake_does_not_lock_the_member_out() {
 fn import_refuses_a_directory_that_the_start_refuses() {
     requires!(Etcd34);
     let mut own = stopped();
-    let (data, other) = (own.node.config.data_dir(), own.node.config.dir.join("other"));
+    let data = own.node.config.data_dir();
+    let other = own.node.config.dir.join("other");
     let import = |from: &Path, to: &Path| {
         let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
         command

@@ -79,9 +79,10 @@ fn quoratectl() -> PathBuf {
 /// Runs a command. The error is what it wrote to standard error.
 fn outcome(command: &mut Command) -> Result<(), String> {
     let output = command.output().unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 
@@ -116,7 +117,8 @@ fn members_find_each_other_in_dns() {
         let records: Vec<_> = configs
             .iter()
             .flat_map(|member| {
-                let (name, port) = (&member.name, member.peer_port);
+                let name = &member.name;
+                let port = member.peer_port;
                 let srv = format!("--srv-host=_etcd-server._tcp.kv.test,{name}.kv.test,{port}");
                 [srv, format!("--address=/{name}.kv.test/127.0.0.1")]
             })

@@ -45,7 +45,8 @@ fn resources_level_off_under_faults() {
         .with_links()
         .flag("--enable-v2=true")
         .start();
-    let (began, mut samples) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut samples = Vec::new();
     while samples.len() < ROUNDS_MIN || began.elapsed() < duration {
         let load = Load::on(&cluster)
             .kubernetes()
@@ -64,7 +65,8 @@ fn resources_level_off_under_faults() {
         let churned = churn.finish();
         cluster.wait_equal();
         let sample = measure(&cluster[0]);
-        let (seconds, v3) = (began.elapsed().as_secs(), record.responded());
+        let seconds = began.elapsed().as_secs();
+        let v3 = record.responded();
         println!("{seconds} s: checked {v3} v3, {v2} v2, {gateway} gateway; churned {churned}; {sample:?}");
         samples.push(sample);
     }

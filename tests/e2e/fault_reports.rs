@@ -83,7 +83,8 @@ fn the_log_says_that_the_quorum_is_lost_and_back() {
     let _permit = concurrency::shared();
     let mut cluster = members(&binary());
     let leader = cluster.wait_leader();
-    let (left, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let left = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let begin = cluster[left].log().len();
     cluster[leader].kill();
     cluster[other].kill();
@@ -196,7 +197,8 @@ fn free_pages_do_not_fill_the_quota() {
 #[test]
 fn metrics_tell_when_a_renewed_certificate_is_refused() {
     let files = tempfile::tempdir().unwrap();
-    let (certificate, key_file) = (files.path().join("own.pem"), files.path().join("own.key"));
+    let certificate = files.path().join("own.pem");
+    let key_file = files.path().join("own.key");
     let key = KeyPair::generate().unwrap();
     std::fs::write(&key_file, key.serialize_pem()).unwrap();
     let renew = |year: i32| {

@@ -32,7 +32,8 @@ async fn disk_full_recovers_by_itself_with_copy_on_write() {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
     requires!(Mounts);
-    let (dir, image) = (TestDir::new(), TestDir::new());
+    let dir = TestDir::new();
+    let image = TestDir::new();
     let Some(_small) = Btrfs::mount(&image.path().join("btrfs"), dir.path(), 400) else {
         return quorate_kit::tools::skip("this kernel has no btrfs");
     };
@@ -133,11 +134,13 @@ async fn a_burst_at_the_end_of_the_disk_ends_nothing() {
     std::fs::write(&ballast, vec![0; 160 << 20]).unwrap();
     let mut node = Node::start(Config::new(binary(), dir.path()));
     let rpc = node.rpc();
-    let (mut acknowledged, mut refused) = (Vec::new(), 0);
+    let mut acknowledged = Vec::new();
+    let mut refused = 0;
     for round in 0..ROUNDS {
         let writes: Vec<_> = (0..WRITES)
             .map(|n| {
-                let (rpc, key) = (rpc.clone(), format!("burst/{round}/{n}"));
+                let rpc = rpc.clone();
+                let key = format!("burst/{round}/{n}");
                 tokio::spawn(async move { (put(&rpc, key.clone(), vec![b'x'; 1 << 20]).await, key) })
             })
             .collect();

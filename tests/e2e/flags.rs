@@ -31,7 +31,8 @@ impl Ended {
 
 /// Runs the server with flags with which it must exit by itself, within 10 s.
 pub fn run(env: &[(&str, &str)], flags: &[&str]) -> Ended {
-    let (place, output) = (TestDir::new(), tempfile::tempdir().unwrap());
+    let place = TestDir::new();
+    let output = tempfile::tempdir().unwrap();
     let mut child = Command::new(binary().path)
         .args(flags)
         .env_clear()
@@ -197,7 +198,8 @@ fn flags_take_effect_config_file() {
     requires!(Etcd34);
     let (mut config, dir) = config();
     let file = dir.path().join("quorate.yaml");
-    let (client, peer) = (config.client_url(), config.peer_url());
+    let client = config.client_url();
+    let peer = config.peer_url();
     let data = dir.path().join("from-file.data");
     let content = format!(
         "name: from-file\ndata-dir: {}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\n\
@@ -276,7 +278,8 @@ async fn flags_take_effect_request_limits() {
 #[test]
 fn flags_take_effect_log_outputs() {
     let (mut config, dir) = config();
-    let (first, second) = (dir.path().join("first.log"), dir.path().join("second.log"));
+    let first = dir.path().join("first.log");
+    let second = dir.path().join("second.log");
     config
         .extra
         .push(format!("--log-outputs={},{}", first.display(), second.display()));

@@ -208,7 +208,8 @@ fn large_lists_delay_no_others_and_wait_for_their_clients() {
     requires!(Procfs);
     let _permit = alone();
     let own = start_with(|config| config.flag("--memory-limit=256MiB"));
-    let (at, rpc) = (own.node.address(), own.node.rpc());
+    let at = own.node.address();
+    let rpc = own.node.rpc();
     background::wait_for(async move {
         for key in 0..1000 {
             put_at(&rpc, format!("big/{key:04}"), vec![b'v'; 64 << 10]).await;

@@ -115,9 +115,10 @@ fn a_stopped_etcd_member_is_taken_over_whole() {
         config.name = "new".to_owned();
         let (done, printed) = import(&old_dir, &config, &[]);
         assert!(!done && printed.contains("an etcd is running with"), "{printed}");
-        match killed {
-            true => old.kill(),
-            false => drop(old.terminate()),
+        if killed {
+            old.kill();
+        } else {
+            old.terminate();
         }
         let (done, printed) = import(&old_dir, &config, &[]);
         assert!(done, "{printed}");

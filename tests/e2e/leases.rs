@@ -68,8 +68,10 @@ struct Keeper {
 
 impl Keeper {
     fn start(rpc: Rpc, id: i64, ttl: i64) -> Self {
-        let (stop, last) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Instant::now())));
-        let (stopped, renewed) = (stop.clone(), last.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let last = Arc::new(Mutex::new(Instant::now()));
+        let stopped = stop.clone();
+        let renewed = last.clone();
         let task = background::handle().spawn(async move {
             let mut sent = Instant::now();
             let mut stream = rpc.bidi(KEEP_ALIVE, &LeaseKeepAliveRequest { id }).await.unwrap();
@@ -122,7 +124,8 @@ fn a_killed_leader_takes_no_lease_with_it_and_leaves_none_behind() {
         .iter()
         .map(|member| cluster[*member].rpc())
         .collect::<Vec<_>>();
-    let (one, other) = (rpcs[0].clone(), rpcs[1].clone());
+    let one = rpcs[0].clone();
+    let other = rpcs[1].clone();
     let granted = Instant::now();
     background::wait_for(async move {
         for id in [1, 2, 3] {
@@ -143,7 +146,8 @@ fn a_killed_leader_takes_no_lease_with_it_and_leaves_none_behind() {
         .await;
         assert_eq!(left(&other, 2).await.ttl, -1);
     });
-    let (since_grant, since_kill) = (granted.elapsed(), killed.elapsed());
+    let since_grant = granted.elapsed();
+    let since_kill = killed.elapsed();
     assert!(since_grant >= TTL, "ended after {since_grant:?}");
     let most = 2 * ELECTION + ELECTION + TTL + SCAN + SLACK;
     assert!(
@@ -184,7 +188,8 @@ fn resumed_leader_revokes_nothing_renewed() {
     for round in 0..2 {
         let leader = cluster.wait_leader();
         let follower = cluster.members().into_iter().find(|member| *member != leader).unwrap();
-        let (old, rpc) = (cluster[leader].rpc(), cluster[follower].rpc());
+        let old = cluster[leader].rpc();
+        let rpc = cluster[follower].rpc();
         let id = 10 + round;
         let granting = rpc.clone();
         background::wait_for(async move { grant(&granting, id, 2).await });
@@ -212,7 +217,8 @@ fn resumed_leader_revokes_nothing_renewed() {
         // Long enough for two scans by the old leader, and for a revocation that it proposes to reach the new one.
         let until = Instant::now() + 2 * SCAN + ELECTION;
         while Instant::now() < until {
-            let (asked, at_old) = (rpc.clone(), old.clone());
+            let asked = rpc.clone();
+            let at_old = old.clone();
             background::wait_for(async move {
                 assert!(has_key(&asked, id).await, "round {round}: revoked while it was renewed");
                 assert!(has_key(&at_old, id).await);

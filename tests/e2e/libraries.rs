@@ -84,7 +84,8 @@ fn apisix_works() {
     let token = login["token"].as_str().unwrap();
 
     // "/apisix/routes/", and the key that follows all of them.
-    let (all, end) = ("L2FwaXNpeC9yb3V0ZXMv", "L2FwaXNpeC9yb3V0ZXMw");
+    let all = "L2FwaXNpeC9yb3V0ZXMv";
+    let end = "L2FwaXNpeC9yb3V0ZXMw";
     let listed = call(at, token, "kv/range", json!({"key": all, "range_end": end}));
     assert_eq!(listed["kvs"], Value::Null);
     let from = revision(&listed) + 1;

@@ -112,7 +112,8 @@ fn ends_by(signal: Signal, number: i32) {
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..16)
         .map(|writer| {
-            let (rpc, stop) = (own.node.rpc(), stop.clone());
+            let rpc = own.node.rpc();
+            let stop = stop.clone();
             runtime.spawn(async move {
                 let mut acknowledged = 0u32;
                 while !stop.load(Ordering::Relaxed) {

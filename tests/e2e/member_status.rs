@@ -50,7 +50,8 @@ fn a_serving_member_says_how_far_it_is() {
         assert_eq!(report["reasons"], serde_json::json!([]));
         assert_eq!(report["version"], env!("CARGO_PKG_VERSION"));
         assert_eq!(report.get("lostDisk"), None);
-        let (applied, committed) = (&report["appliedIndex"], &report["committedIndex"]);
+        let applied = &report["appliedIndex"];
+        let committed = &report["committedIndex"];
         assert!(applied.as_u64().unwrap() > 1 && committed.as_u64() >= applied.as_u64());
         let head = request(at, "HEAD", PATH, &[], b"").unwrap();
         assert_eq!((head.status, head.body.len()), (200, 0));

@@ -59,7 +59,8 @@ async fn write(rpcs: &[Rpc], puts: u64) {
     const CLIENTS: usize = 100;
     let next = Arc::new(AtomicU64::new(0));
     let clients = (0..CLIENTS).map(|client| {
-        let (rpc, next) = (rpcs[client % rpcs.len()].clone(), next.clone());
+        let rpc = rpcs[client % rpcs.len()].clone();
+        let next = next.clone();
         tokio::spawn(async move {
             loop {
                 let key = next.fetch_add(1, Ordering::Relaxed);

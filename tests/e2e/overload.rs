@@ -61,7 +61,8 @@ async fn range_memory_stays_in_budget() {
 
     let readers: Vec<_> = (0..READERS)
         .map(|_| {
-            let (address, request) = (own.node.address(), request.clone());
+            let address = own.node.address();
+            let request = request.clone();
             tokio::spawn(async move {
                 let mut raw = Raw::connect(address, Windows::default()).await.unwrap();
                 tokio::time::timeout(Duration::from_secs(90), raw.call(RANGE, request)).await
@@ -74,7 +75,8 @@ async fn range_memory_stays_in_budget() {
         put_at(&rpc, "small", "1").await;
         took.push(asked.elapsed());
     }
-    let (mut whole, mut refused) = (0, 0);
+    let mut whole = 0;
+    let mut refused = 0;
     for reader in readers {
         let ended = reader
             .await
@@ -217,7 +219,8 @@ async fn overload_degrades_and_recovers() {
     let range = frame(&prefix("big/").encode_to_vec());
     let ranges: Vec<_> = (0..RANGES)
         .map(|_| {
-            let (address, range) = (own.node.address(), range.clone());
+            let address = own.node.address();
+            let range = range.clone();
             tokio::spawn(async move {
                 let mut ended = Vec::new();
                 let mut raw = Raw::connect(address, Windows::default()).await.unwrap();
@@ -245,7 +248,8 @@ async fn overload_degrades_and_recovers() {
         })
         .collect();
 
-    let (mut done, mut refused) = (0u32, std::collections::BTreeMap::<String, u32>::new());
+    let mut done = 0u32;
+    let mut refused = std::collections::BTreeMap::<String, u32>::new();
     for put in puts {
         for response in put.await.unwrap() {
             match response {
@@ -258,7 +262,8 @@ async fn overload_degrades_and_recovers() {
             }
         }
     }
-    let (mut whole, mut short) = (0, 0);
+    let mut whole = 0;
+    let mut short = 0;
     for range in ranges {
         for ended in range.await.unwrap() {
             match ended.grpc_status.as_deref() {

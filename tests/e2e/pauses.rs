@@ -117,7 +117,8 @@ fn begin_requests(address: SocketAddr, early: Early) -> Vec<Begun> {
         value: "old".into(),
         ..PutRequest::default()
     };
-    let (post, length) = ("POST /v3/kv/put HTTP/1.1\r\nHost: h\r\n", PUT_JSON.len());
+    let post = "POST /v3/kv/put HTTP/1.1\r\nHost: h\r\n";
+    let length = PUT_JSON.len();
     let sized = format!("{post}Content-Length: {length}\r\n\r\n{PUT_JSON}");
     // This header makes the HTTP library serve the request.
     let unusual = format!("{post}Upgrade: none\r\nContent-Length: {length}\r\n\r\n{PUT_JSON}");

@@ -106,7 +106,8 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (member, mut config) in configs.drain(..).enumerate() {
             config.initial_cluster.clone_from(&all);
-            let (listens, advertises) = (config.peer_port, config.advertised_peer_port.unwrap());
+            let listens = config.peer_port;
+            let advertises = config.advertised_peer_port.unwrap();
             let node = Node::prepare(config);
             links.put_before_at(member, listens, node.running_pid(), advertises);
             nodes.push(node);
@@ -173,7 +174,8 @@ impl Writers {
     fn start(config: &ClientConfig) -> Self {
         let shared = Arc::new(Shared::default());
         let write = |number: usize| {
-            let (shared, config) = (shared.clone(), config.clone());
+            let shared = shared.clone();
+            let config = config.clone();
             background::handle().spawn(async move {
                 let connects_anew = number % 2;
                 let mut client = Client::new(config.clone()).unwrap();

@@ -63,7 +63,8 @@ impl Cell {
 
     /// The requests, and how many clients send each.
     fn load(self) -> Vec<(Request, usize)> {
-        let (entry, crowd) = (self.entry, 25 * self.mib);
+        let entry = self.entry;
+        let crowd = 25 * self.mib;
         match self.pressure {
             Pressure::Many => vec![(entry.watch(), crowd)],
             Pressure::Large => vec![(entry.put(1_000_000), self.mib / 4)],
@@ -95,7 +96,9 @@ impl Cell {
     }
 
     fn run(self, node: &mut Node, target: &Target) {
-        let (name, causes, begun) = (self.name(), self.causes(), Instant::now());
+        let name = self.name();
+        let causes = self.causes();
+        let begun = Instant::now();
         let target = Arc::new(Target {
             token: target.token.clone().filter(|_| self.is_user),
             ..target.clone()
@@ -164,7 +167,9 @@ fn log_in(node: &Node) -> String {
 /// On new connections: a probe, a login, a write, a large read and the start of a backup.
 fn serve_a_well_behaved_client(node: &Node, name: &str) {
     assert_eq!(http::get(node.address(), "/health").unwrap().status, 200, "{name}");
-    let (config, token, name) = (node.config.clone(), log_in(node), name.to_owned());
+    let config = node.config.clone();
+    let token = log_in(node);
+    let name = name.to_owned();
     wait_for(async move {
         let rpc = config.rpc().with_token(&token);
         let revision = put_at(&rpc, "last", name).await;
@@ -178,7 +183,8 @@ fn serve_a_well_behaved_client(node: &Node, name: &str) {
 }
 
 fn prepare(node: &Node) -> Target {
-    let (address, config) = (node.address(), node.config.clone());
+    let address = node.address();
+    let config = node.config.clone();
     wait_for(async move { put_at(&config.rpc(), "large", vec![b'v'; 500_000]).await });
     post(address, "/v3/auth/user/add", ROOT);
     post(address, "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
@@ -218,7 +224,8 @@ fn run_member(mib: usize, entry: Entry) {
 
     node.kill();
     node.restart();
-    let (config, token) = (node.config.clone(), log_in(&node));
+    let config = node.config.clone();
+    let token = log_in(&node);
     let kept = wait_for(async move { support::get(&config.rpc().with_token(&token), "last").await });
     assert_eq!(kept.unwrap().kvs[0].value, last.name());
     assert_eq!(group.kills(), 0);

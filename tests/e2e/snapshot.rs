@@ -100,7 +100,8 @@ fn restores_and_serves(etcd: &Binary) {
         if shape == "large values" {
             // etcdctl sends at most 2 MB.
             for bytes in [0, 4096, 1 << 20, 10_000_000] {
-                let (client, value) = (Client::new(vec![node.rpc()]), vec![b'x'; bytes]);
+                let client = Client::new(vec![node.rpc()]);
+                let value = vec![b'x'; bytes];
                 wait_for(async move { client.put(format!("{bytes}"), value).await.unwrap() });
             }
         }
@@ -111,7 +112,8 @@ fn restores_and_serves(etcd: &Binary) {
         let all = ctl.json(&["get", "", "--prefix"]);
         let restored = serve(etcd.clone(), dir.path(), &file);
         let theirs = restored.etcdctl();
-        let (ours, found) = (all, theirs.json(&["get", "", "--prefix"]));
+        let ours = all;
+        let found = theirs.json(&["get", "", "--prefix"]);
         assert_eq!(found["kvs"], ours["kvs"], "{shape}");
         assert_eq!(found["header"]["revision"], ours["header"]["revision"], "{shape}");
         if shape != "empty" && shape != "compacted tombstone" {
@@ -208,7 +210,8 @@ fn snapshots_of_both_are_restored() {
         for restored in &nodes {
             let found = restored.etcdctl();
             let all = |ctl: &Etcdctl| ctl.json(&["get", "", "--prefix"]);
-            let (before, after) = (all(&ctl), all(&found));
+            let before = all(&ctl);
+            let after = all(&found);
             assert_eq!(after["kvs"], before["kvs"], "{shape}");
             assert_eq!(after["header"]["revision"], before["header"]["revision"], "{shape}");
             let leases = |ctl: &Etcdctl| ctl.json(&["lease", "list"])["leases"].clone();
@@ -295,10 +298,8 @@ fn a_restore_can_raise_the_revision() {
     let before = node.etcdctl().json(&["get", "", "--prefix"]);
     let mut config = Config::new(binary(), dir.path());
     config.name = "raised".to_owned();
-    let (url, wal_dir) = (
-        config.peer_url(),
-        format!("--wal-dir={}", dir.path().join("log").display()),
-    );
+    let url = config.peer_url();
+    let wal_dir = format!("--wal-dir={}", dir.path().join("log").display());
     quoratectl(&[
         "snapshot",
         "restore",

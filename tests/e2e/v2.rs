@@ -231,7 +231,8 @@ fn many_clients_wait_and_read() {
     let value = "v".repeat(2000);
     std::thread::scope(|scope| {
         for part in 0..4 {
-            let (node, value) = (&node, &value);
+            let node = &node;
+            let value = &value;
             scope.spawn(move || {
                 for key in 0..100 {
                     let response = query(node, "PUT", &format!("/seen/{part}/{key}?value={value}"));

@@ -10,7 +10,8 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 fn mutate(input: &mut Vec<u8>, random: &mut StdRng) {
-    let (at, other) = (random.random_range(0..input.len()), random.random_range(0..input.len()));
+    let at = random.random_range(0..input.len());
+    let other = random.random_range(0..input.len());
     match random.random_range(0..9) {
         0 => input.insert(at, random.random()),
         1 => drop(input.remove(at)),

@@ -177,7 +177,8 @@ struct Flags {
 impl Flags {
     fn with_defaults(mut self) -> Result<Options, BadArgument> {
         if self.everyday {
-            (self.tls, self.peer_tls) = (true, true);
+            self.tls = true;
+            self.peer_tls = true;
             self.members.get_or_insert(3);
             self.clients.get_or_insert_with(|| vec![1, 10, 100]);
             self.workloads.get_or_insert_with(|| EVERYDAY.to_owned());

@@ -183,10 +183,8 @@ struct Loader {
 
 impl Worker for Loader {
     async fn step(&mut self) -> anyhow::Result<Step> {
-        let (at, end) = (
-            self.shared.next.fetch_add(1, Ordering::Relaxed),
-            self.shared.revisions.len() as u64,
-        );
+        let at = self.shared.next.fetch_add(1, Ordering::Relaxed);
+        let end = self.shared.revisions.len() as u64;
         if at >= end {
             return Ok(Step::Exhausted);
         }

@@ -216,12 +216,13 @@ impl Cluster {
             trusted_ca_file: Some(material.ca_file.clone()),
             ..ClientTlsOptions::default()
         });
-        let credentials = match self.settings.users {
-            true => Credentials::Password {
+        let credentials = if self.settings.users {
+            Credentials::Password {
                 user: USER.to_owned(),
                 password: USER.to_owned(),
-            },
-            false => Credentials::None,
+            }
+        } else {
+            Credentials::None
         };
         let config = Config {
             tls,
@@ -309,7 +310,8 @@ impl Cluster {
 
     /// Waits until each member lists `count` members. A new etcd exits if the member that it asks does not list it yet.
     async fn wait_until_all_list(&self, count: usize) -> anyhow::Result<()> {
-        let (began, request) = (Instant::now(), MemberListRequest { linearizable: false });
+        let began = Instant::now();
+        let request = MemberListRequest { linearizable: false };
         for node in &self.nodes {
             let mut caller = Caller::connect(&node.endpoint()).await?;
             loop {

@@ -303,7 +303,8 @@ fn command(
     layout: &NodeLayout,
     initial_cluster: &InitialCluster,
 ) -> Vec<OsString> {
-    let (client, peer) = (layout.client_addr, layout.peer_url(settings));
+    let client = layout.client_addr;
+    let peer = layout.peer_url(settings);
     let scheme = scheme(settings.clients.as_ref());
     let mut words: Vec<OsString> = vec![program.path.clone().into(), format!("--name={}", layout.name).into()];
     words.push(with_path("--data-dir=", &layout.dir.path().join("data")));

@@ -208,9 +208,12 @@ fn performance(results: &Results, rows: &[(Workload, Option<usize>)]) -> Table {
             });
             let name = if bound { format!("{server} *") } else { server.clone() };
             let absent = results.is_absent(row.0, server);
-            line(name, &|metric| match absent {
-                true => "–".to_owned(),
-                false => figure(results.median(row, server, metric)),
+            line(name, &|metric| {
+                if absent {
+                    "–".to_owned()
+                } else {
+                    figure(results.median(row, server, metric))
+                }
             });
         }
         for etcd in etcds {

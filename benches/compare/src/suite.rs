@@ -105,9 +105,10 @@ async fn run(options: &Options) -> anyhow::Result<usize> {
                     program.label
                 );
                 let began = Instant::now();
-                let program = match workload.is_v2() {
-                    true => &program.clone().with_v2(),
-                    false => program,
+                let program = if workload.is_v2() {
+                    &program.clone().with_v2()
+                } else {
+                    program
                 };
                 let cluster = Cluster::start(program, &options.dir, options.members, &settings).await;
                 let failure = match cluster {

@@ -156,10 +156,7 @@ pub fn render(results: &Results, markdown: bool) -> String {
         });
         table.push(cells.into_iter().chain(against));
     }
-    match markdown {
-        true => table.markdown(),
-        false => table.text(),
-    }
+    if markdown { table.markdown() } else { table.text() }
 }
 
 fn verdict(met: Option<bool>) -> &'static str {
@@ -212,7 +209,8 @@ mod tests {
         let mut alone = results();
         alone.servers = vec!["ours".into()];
         let sample = &mut alone.measured.last_mut().unwrap().sample;
-        (sample.workload, sample.clients) = (W::LoginFlood, None);
+        sample.workload = W::LoginFlood;
+        sample.clients = None;
         sample.metrics = vec![(login_flood::P99_RATIO, 2.5)];
         let text = render(&alone, true);
         assert!(text.contains("| ours ≤ 2 | 2.50 | NO |"), "{text}");

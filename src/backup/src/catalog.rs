@@ -83,7 +83,8 @@ impl<'a> Catalog<'a> {
                 Err(error) => catalog.problems.push(format!("{error:#}")),
             }
         }
-        let (head_problem, mut base_problem) = (catalog.problems.first().cloned(), None);
+        let head_problem = catalog.problems.first().cloned();
+        let mut base_problem = None;
         for number in numbered(store, BASES).await?.into_keys() {
             let name = base_name(number);
             let Some(object) = store.get(&name).await? else {
@@ -187,7 +188,8 @@ impl<'a> Catalog<'a> {
 
     /// The ranges if the segments with certain names are damaged.
     pub(crate) async fn ranges_without(&self, is_damaged: &dyn Fn(&str) -> bool) -> anyhow::Result<Vec<Range>> {
-        let (mut ranges, mut covered) = (Vec::<Range>::new(), 0);
+        let mut ranges = Vec::<Range>::new();
+        let mut covered = 0;
         for base in self.bases.iter().filter(|base| self.is_usable(base)) {
             if let Some(range) = ranges.last_mut().filter(|_| base.first_segment <= covered) {
                 range.to = range.to.later(base.moment);

@@ -32,7 +32,8 @@ pub async fn open(location: &str, target: Target, reporter: &dyn Reporter) -> an
         let store = Store::open(&below(location, &name), false)?;
         // A backup that can't be read is an error, because an older one would silently restore older data.
         let catalog = Catalog::read(&store).await?;
-        let (first, problem) = (catalog.bases.first().cloned(), catalog.problems.first().cloned());
+        let first = catalog.bases.first().cloned();
+        let problem = catalog.problems.first().cloned();
         match (first, problem) {
             (Some(first), _) => found.push((first, store)),
             (None, Some(problem)) => anyhow::bail!("{}: {problem}", store.location),

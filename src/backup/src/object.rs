@@ -152,14 +152,12 @@ impl Encoder {
         let mut output = Output::default();
         serde_json::to_writer(&mut output, header)?;
         output.write_all(b"\n")?;
-        let body = match recipients.0.is_empty() {
-            true => Body::Plain(output.clone()),
-            false => {
-                let recipients = recipients.0.iter().map(|recipient| &**recipient);
-                let encryptor =
-                    age::Encryptor::with_recipients(recipients).map_err(|error| anyhow!("encrypt: {error}"))?;
-                Body::Encrypted(Box::new(encryptor.wrap_output(output.clone())?))
-            }
+        let body = if recipients.0.is_empty() {
+            Body::Plain(output.clone())
+        } else {
+            let recipients = recipients.0.iter().map(|recipient| &**recipient);
+            let encryptor = age::Encryptor::with_recipients(recipients).map_err(|error| anyhow!("encrypt: {error}"))?;
+            Body::Encrypted(Box::new(encryptor.wrap_output(output.clone())?))
         };
         Ok(Self {
             compressor: zstd::Encoder::new(body, ZSTD_LEVEL)?,
@@ -227,8 +225,10 @@ mod tests {
             value: "a secret value".into(),
             ..Row::default()
         };
-        let (rows, checkpoint) = (vec![row], None);
-        let (changes, mut plain) = (Changes { rows, checkpoint }, Vec::new());
+        let rows = vec![row];
+        let checkpoint = None;
+        let changes = Changes { rows, checkpoint };
+        let mut plain = Vec::new();
         append_frame(&mut plain, &changes);
         let mut encoder = Encoder::new(&7, &recipients).unwrap();
         let object = [encoder.write(&plain).unwrap(), encoder.finish().unwrap()].concat();

@@ -31,7 +31,8 @@ pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete
     let (Some(older), Some(newest)) = (older, catalog.bases.last()) else {
         return Ok(Obsolete::default());
     };
-    let ((obsolete, kept), oldest) = (catalog.bases.split_at(older), &catalog.bases[older]);
+    let (obsolete, kept) = catalog.bases.split_at(older);
+    let oldest = &catalog.bases[older];
     catalog.check_size(oldest).context("nothing was deleted")?;
     // A writer may be working on a later base.
     let unfinished_from = format!("{BASE_DATA}/{:012}", newest.first_segment);

@@ -64,7 +64,8 @@ pub fn with_older_bases<T>(
     mut attempt: impl FnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     loop {
-        let (base, done) = (target.usable_base(catalog), attempt());
+        let base = target.usable_base(catalog);
+        let done = attempt();
         match (base, target.usable_base(catalog)) {
             (Some(base), Some(older)) if done.is_err() && base != older => {
                 reporter.note(&format!("warning: {} is corrupt; using an older base", base.data));
@@ -121,8 +122,11 @@ impl<'a> Replay<'a> {
     }
 
     fn download(&mut self, target: Target) -> anyhow::Result<()> {
-        let (runtime, catalog, base) = (self.runtime, self.catalog, self.base);
-        let (first, last) = (base.first_segment, catalog.last_segment());
+        let runtime = self.runtime;
+        let catalog = self.catalog;
+        let base = self.base;
+        let first = base.first_segment;
+        let last = catalog.last_segment();
         let mut segments = stream::iter(first..=last)
             .map(|number| catalog.segment(number))
             .buffered(PARALLEL_DOWNLOADS);
@@ -133,7 +137,8 @@ impl<'a> Replay<'a> {
             next: None,
         };
         let mut spool = BufWriter::new(self.changes.try_clone()?);
-        let (mut frame, mut has_gap) = (Vec::new(), false);
+        let mut frame = Vec::new();
+        let mut has_gap = false;
         for number in first..=last {
             let mut read = || {
                 let (segment, body) = runtime.block_on(segments.next()).context("a download has vanished")??;
@@ -222,7 +227,8 @@ impl<'a> Replay<'a> {
                 Ok(())
             })?;
         }
-        let (mut tables, mut unknown_leases) = (Tables::default(), BTreeMap::new());
+        let mut tables = Tables::default();
+        let mut unknown_leases = BTreeMap::new();
         let unknown_ttl_secs = self.later_leases.as_ref().map_or(UNKNOWN_TTL_SECS, |_| BRIEF_TTL_SECS);
         let mut revision = 0;
         let mut apply = |changes: Changes| {
@@ -276,16 +282,18 @@ impl<'a> Replay<'a> {
     }
 
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        match error.is::<StoreFailed>() {
-            true => error,
-            false => self.runtime.block_on(self.catalog.with_last_good(error, &|_| false)),
+        if error.is::<StoreFailed>() {
+            error
+        } else {
+            self.runtime.block_on(self.catalog.with_last_good(error, &|_| false))
         }
     }
 
     fn each_change(&self, each: &mut dyn FnMut(Changes) -> anyhow::Result<()>) -> anyhow::Result<()> {
         (&self.changes).rewind()?;
         let mut frames = BufReader::with_capacity(128 << 10, &self.changes);
-        let (first, last) = (self.base.moment.revision, self.moment.revision);
+        let first = self.base.moment.revision;
+        let last = self.moment.revision;
         while let Some(mut changes) = object::read_frame(&mut frames)? {
             changes.rows.retain(|row| row.revision <= last);
             if let Some(row) = changes.rows.last() {
@@ -351,12 +359,13 @@ async fn out_of_range(catalog: &Catalog<'_>, target: Target) -> anyhow::Error {
         .iter()
         .map(|range| format!("{} to {}", range.from, range.to))
         .collect();
-    match ranges.is_empty() {
-        true => anyhow!("the backup does not reach {wanted}: it has no base yet"),
-        false => anyhow!(
+    if ranges.is_empty() {
+        anyhow!("the backup does not reach {wanted}: it has no base yet")
+    } else {
+        anyhow!(
             "the backup does not reach {wanted}. It covers {}",
             ranges.join(", and ")
-        ),
+        )
     }
 }
 

@@ -54,7 +54,9 @@ impl Past {
     /// `range`: start and end, as in a request.
     pub fn read(replay: &Replay<'_>, range: (Bytes, Bytes)) -> anyhow::Result<Self> {
         let values = tempfile::tempfile().with_context(temporary_space)?;
-        let (mut keys, mut writer, mut offset) = (BTreeMap::new(), BufWriter::new(values.try_clone()?), 0);
+        let mut keys = BTreeMap::new();
+        let mut writer = BufWriter::new(values.try_clone()?);
+        let mut offset = 0;
         replay.read(i64::MAX, &mut |row| {
             if row.key < range.0 || range.1 != b"\0"[..] && row.key >= range.1 {
                 return Ok(());
@@ -64,7 +66,8 @@ impl Past {
                 return Ok(());
             }
             writer.write_all(&row.value).with_context(temporary_space)?;
-            let (length, lease) = (row.value.len(), row.lease);
+            let length = row.value.len();
+            let lease = row.lease;
             keys.insert(Bytes::copy_from_slice(&row.key), Stored { offset, length, lease });
             offset += length as u64;
             Ok(())
@@ -91,14 +94,16 @@ impl Past {
                 mod_revision,
             });
         };
-        let (mut next, mut cluster_id) = (Some(pages::first(self.range.0.clone(), self.range.1.clone(), 0)), 0);
+        let mut next = Some(pages::first(self.range.0.clone(), self.range.1.clone(), 0));
+        let mut cluster_id = 0;
         while let Some(request) = next {
             let page = client
                 .send(request.clone())
                 .await
                 .map_err(text)
                 .context("read the cluster")?;
-            (next, cluster_id) = (pages::next(request, &page), page.header.unwrap_or_default().cluster_id);
+            next = pages::next(request, &page);
+            cluster_id = page.header.unwrap_or_default().cluster_id;
             for kv in page.kvs {
                 while let Some((key, _)) = past.next_if(|(key, _)| **key < kv.key) {
                     differs(key, Action::Create, 0);
@@ -133,7 +138,9 @@ impl Past {
 
     /// Writes in several transactions. Stops before it overwrites what a client has written since the comparison.
     pub async fn write(&self, client: &Client, differences: &[Difference]) -> anyhow::Result<()> {
-        let (mut txn, mut bytes, mut written) = (TxnRequest::default(), 0, 0);
+        let mut txn = TxnRequest::default();
+        let mut bytes = 0;
+        let mut written = 0;
         let mut commit = async |txn: TxnRequest| {
             let count = txn.success.len();
             let advice = format!("{written} keys were put back. Run this command again for the rest");
@@ -177,9 +184,10 @@ impl Past {
             });
             txn.success.push(RequestOp { request });
         }
-        match txn.success.is_empty() {
-            true => Ok(()),
-            false => commit(txn).await,
+        if txn.success.is_empty() {
+            Ok(())
+        } else {
+            commit(txn).await
         }
     }
 }

@@ -25,7 +25,8 @@ pub fn verify(
     identities: Option<&Identities>,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
-    let (mut problems, mut damaged) = (catalog.problems.clone(), BTreeSet::new());
+    let mut problems = catalog.problems.clone();
+    let mut damaged = BTreeSet::new();
     let mut report = |name: String, error: anyhow::Error| {
         if error.is::<StoreFailed>() {
             return Err(error);
@@ -41,10 +42,8 @@ pub fn verify(
         });
         read.or_else(|error| report(base.data.clone(), error))?;
     }
-    let (first, last) = (
-        catalog.bases.first().map_or(u64::MAX, |base| base.first_segment),
-        catalog.last_segment(),
-    );
+    let first = catalog.bases.first().map_or(u64::MAX, |base| base.first_segment);
+    let last = catalog.last_segment();
     let mut segments = stream::iter(first..=last)
         .map(|number| catalog.segment(number))
         .buffered(PARALLEL_DOWNLOADS);

@@ -92,7 +92,8 @@ pub async fn run(
     let start = async {
         let lock = claim::claim(source, store, options, reporter).await?;
         let catalog = Catalog::read(store).await?;
-        let (buffer, ranges) = (Buffer::resume(&catalog, reporter).await?, catalog.ranges().await?);
+        let buffer = Buffer::resume(&catalog, reporter).await?;
+        let ranges = catalog.ranges().await?;
         anyhow::Ok((lock, catalog, buffer, ranges))
     };
     let (_lock, catalog, buffer, ranges) = tokio::select! {

@@ -133,7 +133,8 @@ impl Client {
     }
 
     async fn exchange(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        let (dialer, limit) = (&*self.dialer, self.body_bytes_max);
+        let dialer = &*self.dialer;
+        let limit = self.body_bytes_max;
         let mut connection = match self.proxies.select(server) {
             None => Connection::open(dialer, server).await?,
             Some(proxy) if proxy.forwards_to(server) => return proxy.forward(dialer, server, request, limit).await,

@@ -48,9 +48,10 @@ impl FailureKind {
             return Self::PermissionsChanged;
         }
         // tonic reports broken connections with several codes.
-        match from_transport || status.code() == Code::Unavailable {
-            true => Self::Unavailable,
-            false => Self::Refused,
+        if from_transport || status.code() == Code::Unavailable {
+            Self::Unavailable
+        } else {
+            Self::Refused
         }
     }
 }

@@ -46,9 +46,10 @@ impl Target {
     /// `host:port`
     pub fn authority(&self) -> String {
         let Self { host, port, .. } = self;
-        match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
+        if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
         }
     }
 }
@@ -67,13 +68,13 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
     // ASCII comes first, because the rules for international names refuse underscores.
     let parsed = Name::from_ascii(name).or_else(|_| Name::from_utf8(name));
     let parsed = parsed.map_err(|_| LookupError::InvalidName(name.to_owned()))?;
-    let found = resolver
-        .srv_lookup(parsed)
-        .await
-        .map_err(|error| match error.is_no_records_found() {
-            true => LookupError::NotFound(name.to_owned()),
-            false => LookupError::Query(name.to_owned(), error.into()),
-        })?;
+    let found = resolver.srv_lookup(parsed).await.map_err(|error| {
+        if error.is_no_records_found() {
+            LookupError::NotFound(name.to_owned())
+        } else {
+            LookupError::Query(name.to_owned(), error.into())
+        }
+    })?;
     let target = |data: &RData| match data {
         // The target "." says that the domain has no such service (RFC 2782).
         RData::SRV(srv) if !srv.target.is_root() => Some(Target {
@@ -89,9 +90,10 @@ pub async fn lookup(name: &str) -> Result<Vec<Target>, LookupError> {
         .iter()
         .filter_map(|record| target(&record.data))
         .collect();
-    match targets.is_empty() {
-        true => Err(LookupError::NoTarget(name.to_owned())),
-        false => Ok(targets),
+    if targets.is_empty() {
+        Err(LookupError::NoTarget(name.to_owned()))
+    } else {
+        Ok(targets)
     }
 }
 

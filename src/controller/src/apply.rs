@@ -113,7 +113,8 @@ async fn apply_own<K: Object>(
 
 /// Creates or deletes the NetworkPolicy and the objects of the Prometheus operator.
 pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner: &QuorateCluster) -> Result<(), Error> {
-    let (cluster, spec) = (Cluster::new(owner, &defaults.domain), &owner.spec);
+    let cluster = Cluster::new(owner, &defaults.domain);
+    let spec = &owner.spec;
     for (is_wanted, object) in [
         (
             spec.network_policy.enabled,
@@ -128,7 +129,8 @@ pub async fn optional_objects(namespace: &Namespace, defaults: &Defaults, owner:
             found.map(|found| (ownership::is_own(&found, &cluster), found)),
         ) {
             (true, Some((false, _))) => {
-                let (kind, name) = (object.types.unwrap_or_default().kind, cluster.name);
+                let kind = object.types.unwrap_or_default().kind;
+                let name = cluster.name;
                 return Err(NameConflict { kind, name }.into());
             }
             (true, _) => namespace.apply_dynamic(&object).await?,

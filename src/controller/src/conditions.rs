@@ -149,11 +149,10 @@ pub fn headline(conditions: &[ClusterCondition]) -> Option<&ClusterCondition> {
 }
 
 pub(crate) fn truncated(text: &str, bytes_max: usize) -> String {
-    match text.len() > bytes_max {
-        false => text.to_owned(),
-        true => {
-            let end = text.floor_char_boundary(bytes_max - '…'.len_utf8());
-            format!("{}…", &text[..end])
-        }
+    if text.len() > bytes_max {
+        let end = text.floor_char_boundary(bytes_max - '…'.len_utf8());
+        format!("{}…", &text[..end])
+    } else {
+        text.to_owned()
     }
 }

@@ -109,7 +109,8 @@ impl Layout {
     /// The URL of the Service for clients, which has only members that are ready.
     pub fn service_url(&self) -> String {
         let Naming { set, namespace, .. } = &self.naming;
-        let (scheme, domain) = (self.client_mode.scheme(), self.cluster_domain());
+        let scheme = self.client_mode.scheme();
+        let domain = self.cluster_domain();
         format!("{scheme}://{set}-client.{namespace}.svc.{domain}:2379")
     }
 

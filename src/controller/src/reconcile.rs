@@ -172,7 +172,8 @@ impl Reconciler {
 
     /// Reports what has gone wrong, and decides when to try again.
     async fn handle_failure(&mut self, failure: RoundError) -> Requeue {
-        let (namespace, name) = (&self.namespace.name, &self.name);
+        let namespace = &self.namespace.name;
+        let name = &self.name;
         self.failures = self.failures.saturating_add(1);
         let delay = self.backoff.next_delay();
         match &failure {

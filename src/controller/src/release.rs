@@ -32,10 +32,8 @@ pub async fn maintain(namespace: &Namespace, set: StatefulSet) -> Result<Statefu
 
 async fn keep_members(namespace: &Namespace, set: StatefulSet) -> Result<StatefulSet, Error> {
     let number = |key: &str| set.annotations().get(key).and_then(|text| text.parse::<i64>().ok());
-    let (revision, count) = (
-        number(names::RELEASE_REVISION).unwrap_or(0),
-        number(names::REPLICA_COUNT).unwrap_or(-1),
-    );
+    let revision = number(names::RELEASE_REVISION).unwrap_or(0);
+    let count = number(names::REPLICA_COUNT).unwrap_or(-1);
     let replicas = i64::from(set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1));
     let recorded = set.annotations().get(names::OBSERVED);
     let before = recorded.and_then(|text| serde_json::from_str::<[i64; 3]>(text).ok());
@@ -53,15 +51,17 @@ async fn keep_members(namespace: &Namespace, set: StatefulSet) -> Result<Statefu
     ];
     let mut patch = json!({ "metadata": { "annotations": { names::OBSERVED: json!(observed).to_string() } } });
     if is_undone {
-        let (namespace, cluster) = (&namespace.name, set.name_any());
+        let namespace = &namespace.name;
+        let cluster = set.name_any();
         warn!(%namespace, %cluster, "an old manifest has lowered replicas; keeping the members");
         patch["metadata"]["annotations"][names::WANTED_REPLICAS] = Value::Null;
         patch["spec"] = json!({ "replicas": last_replicas });
     }
     drop(managers);
-    match is_undone || before != Some(observed) {
-        true => change(namespace, &set, patch).await,
-        false => Ok(set),
+    if is_undone || before != Some(observed) {
+        change(namespace, &set, patch).await
+    } else {
+        Ok(set)
     }
 }
 
@@ -106,9 +106,10 @@ pub async fn leave_to_helm<K: Object>(namespace: &Namespace, object: K, fields: 
         }
         !owned.is_empty()
     });
-    match has_changed && object.annotations().contains_key("meta.helm.sh/release-name") {
-        true => change(namespace, &object, json!({ "metadata": { "managedFields": entries } })).await,
-        false => Ok(object),
+    if has_changed && object.annotations().contains_key("meta.helm.sh/release-name") {
+        change(namespace, &object, json!({ "metadata": { "managedFields": entries } })).await
+    } else {
+        Ok(object)
     }
 }
 

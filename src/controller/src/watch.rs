@@ -46,7 +46,8 @@ pub async fn run(context: Arc<Context>, namespaces: &[String], stop: impl Future
         all => all.iter().map(|namespace| Some(namespace.as_str())).collect(),
     };
     for scope in scopes {
-        let (context, members) = (&context, format!("{}={}", names::NAME_LABEL, names::APP));
+        let context = &context;
+        let members = format!("{}={}", names::NAME_LABEL, names::APP);
         changes.extend([
             follow::<Meta<QuorateCluster>>(context, scope, "", Kind::Cluster, own_name),
             follow::<Meta<StatefulSet>>(context, scope, &members, Kind::Cluster, own_name),
@@ -153,7 +154,8 @@ impl Tasks {
     }
 
     fn start(&mut self, key: Key) {
-        let (context, (kind, namespace, name)) = (self.context.clone(), key.clone());
+        let context = self.context.clone();
+        let (kind, namespace, name) = key.clone();
         let (changes, seen) = watch::channel(0);
         let task = match kind {
             Kind::Cluster => self.set.spawn(Reconciler::new(context, &namespace, &name).run(seen)),

@@ -141,7 +141,8 @@ impl Location {
 
 async fn list(store: &Store, is_json: bool, output: &mut Output) -> Result<()> {
     let catalog = Catalog::read(store).await?;
-    let (ranges, problems) = (catalog.ranges().await?, catalog.missing_objects());
+    let ranges = catalog.ranges().await?;
+    let problems = catalog.missing_objects();
     if is_json {
         let moment = |moment: Moment| json!({ "time": format_time(moment.time_ms), "revision": moment.revision });
         let ranges = ranges

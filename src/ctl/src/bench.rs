@@ -172,9 +172,10 @@ impl Arguments {
             .enable_all()
             .build()?;
         runtime.block_on(async {
-            match is_comparison {
-                true => self.compare(workload, output).await,
-                false => self.measure_all(&name, workload, output).await,
+            if is_comparison {
+                self.compare(workload, output).await
+            } else {
+                self.measure_all(&name, workload, output).await
             }
         })
     }
@@ -190,9 +191,10 @@ impl Arguments {
     }
 
     fn cases(&self) -> Vec<Case> {
-        let rates = match self.rate.is_empty() {
-            true => vec![None],
-            false => self.rate.iter().copied().map(Some).collect(),
+        let rates = if self.rate.is_empty() {
+            vec![None]
+        } else {
+            self.rate.iter().copied().map(Some).collect()
         };
         let clients = self.clients.iter();
         clients
@@ -257,13 +259,13 @@ impl Arguments {
                 }
             }
             let [one, other] = figures.map(medians);
-            let ratios = one
-                .iter()
-                .zip(&other)
-                .map(|((name, one), (_, other))| match *one > 0.0 && *other > 0.0 {
-                    true => format!("{name} {:.2}", other / one),
-                    false => format!("{name} -"),
-                });
+            let ratios = one.iter().zip(&other).map(|((name, one), (_, other))| {
+                if *one > 0.0 && *other > 0.0 {
+                    format!("{name} {:.2}", other / one)
+                } else {
+                    format!("{name} -")
+                }
+            });
             let ratios: Vec<_> = ratios.collect();
             output.line(format_args!("second / first, {}: {}", case.label(), ratios.join(", ")));
         }
@@ -326,7 +328,8 @@ fn row(case: Case, measurement: &Measurement) -> String {
     let memory = measurement
         .memory
         .map_or("-".to_owned(), |bytes| (bytes >> 20).to_string());
-    let (clients, per_second) = (case.clients, measurement.rate());
+    let clients = case.clients;
+    let per_second = measurement.rate();
     format!(
         "{clients:>8} {rate:>9} {per_second:>9.0} {} {cpu:>10} {memory:>9}",
         latencies.join(" ")

@@ -138,12 +138,11 @@ impl Proxy {
         *request.uri_mut() = head.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
         *request.method_mut() = head.method;
         copy_headers(&REQUEST_HEADERS, &head.headers, request.headers_mut());
-        let sent = match is_api {
-            true => {
-                request.headers_mut().insert(HEADER, self.mode.clone());
-                self.upstream.call(request).await
-            }
-            false => self.upstream.send(request).await,
+        let sent = if is_api {
+            request.headers_mut().insert(HEADER, self.mode.clone());
+            self.upstream.call(request).await
+        } else {
+            self.upstream.send(request).await
         };
         let (head, body) = sent
             .map_err(|error| (StatusCode::BAD_GATEWAY, format!("{error:#}")))?

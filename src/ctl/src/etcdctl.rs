@@ -262,7 +262,8 @@ fn explain_usage_error(error: &clap::Error, dialect: Dialect) -> String {
             }
         }
         ErrorKind::ValueValidation => {
-            let (flag, value) = (named(ContextKind::InvalidArg), named(ContextKind::InvalidValue));
+            let flag = named(ContextKind::InvalidArg);
+            let value = named(ContextKind::InvalidValue);
             let flag = flag.split(' ').next().unwrap_or_default();
             format!("invalid argument {value:?} for {flag:?} flag: strconv.ParseInt: parsing {value:?}: invalid syntax")
         }
@@ -354,7 +355,8 @@ mod tests {
     }
 
     fn ran(line: &str) -> (u8, String, String) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let code = run(&words(line), &mut out, &mut err);
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (code, text(out), text(err))

@@ -72,9 +72,12 @@ pub fn page(all_commands: &Command) -> String {
 pub fn unhide_global_flags(command: Command) -> Command {
     let is_shared = |argument: &clap::Arg| argument.is_global_set();
     command
-        .mut_args(|argument| match is_shared(&argument) {
-            true => argument.hide(false),
-            false => argument,
+        .mut_args(|argument| {
+            if is_shared(&argument) {
+                argument.hide(false)
+            } else {
+                argument
+            }
         })
         .mut_subcommands(unhide_global_flags)
 }

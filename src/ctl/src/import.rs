@@ -138,7 +138,8 @@ impl Arguments {
         }
         self.given.check_for_clusters(&self.live, output)?;
         self.destination.fill(Dialect::Quoratectl)?;
-        let (live, destination) = (&self.live, &self.destination);
+        let live = &self.live;
+        let destination = &self.destination;
         let source = live.source.settings(destination).unwrap_or_default();
         if live.stop_writes && (live.v2 || live.v2_to_v3) {
             bail!("--stop-writes works for the v3 API only: stop the clients of the v2 API yourself");
@@ -154,9 +155,10 @@ impl Arguments {
                     None => return Ok(()),
                 },
             };
-            match live.v2 || live.v2_to_v3 {
-                true => v2::run(live, &source, destination, reason, output).await,
-                false => live::run(live, &source, destination, reason, output).await,
+            if live.v2 || live.v2_to_v3 {
+                v2::run(live, &source, destination, reason, output).await
+            } else {
+                live::run(live, &source, destination, reason, output).await
             }
         });
         // After an error, a thread may still be reading a snapshot.
@@ -175,9 +177,10 @@ impl Arguments {
             wal_dir: self.wal_dir,
         };
         let settings = self.member.settings(input, Some(to), None);
-        let (verb, restored) = match self.live.dry_run {
-            true => ("would restore", restore::dry_run(&settings)?),
-            false => ("restored", restore::restore(&settings)?),
+        let (verb, restored) = if self.live.dry_run {
+            ("would restore", restore::dry_run(&settings)?)
+        } else {
+            ("restored", restore::restore(&settings)?)
         };
         report(verb, &restored, output);
         for (id, urls) in &restored.members {

@@ -136,7 +136,8 @@ impl PrivateMember {
     fn start(data_dir: &Path, flags: &[String]) -> Result<Self> {
         let listeners = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
         let [client, peer] = listeners.map(|listener| listener?.local_addr());
-        let (client, peer) = (client?, peer?);
+        let client = client?;
+        let peer = peer?;
         let program = std::env::current_exe()?.with_file_name("quorate");
         ensure!(program.exists(), "{} does not exist", program.display());
         let process = Command::new(&program)

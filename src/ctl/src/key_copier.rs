@@ -173,12 +173,13 @@ impl Copier {
     fn change(&self, event: Event) -> Request {
         let is_deletion = event.r#type() == EventType::Delete;
         let kv = event.kv.unwrap_or_default();
-        match is_deletion {
-            false => self.put(kv),
-            true => Request::RequestDeleteRange(DeleteRangeRequest {
+        if is_deletion {
+            Request::RequestDeleteRange(DeleteRangeRequest {
                 key: self.renamed(&kv.key).into(),
                 ..Default::default()
-            }),
+            })
+        } else {
+            self.put(kv)
         }
     }
 
@@ -197,7 +198,8 @@ impl Copier {
 
     /// Sends the requests in as few transactions as the limits of the server allow.
     pub async fn write(&self, requests: Vec<Request>) -> Result<(), Status> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for request in requests {
             let key = key_of(&request).map_or(&[][..], |key| key);
             // A claim names each key three times.
@@ -217,9 +219,10 @@ impl Copier {
             bytes += size;
             batch.push(RequestOp { request: Some(request) });
         }
-        match batch.is_empty() {
-            true => Ok(()),
-            false => self.commit(batch).await,
+        if batch.is_empty() {
+            Ok(())
+        } else {
+            self.commit(batch).await
         }
     }
 

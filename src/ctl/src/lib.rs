@@ -188,9 +188,10 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
             Ok(())
         }
     };
-    let printed = match output.is_coloured {
-        true => out.write_all(output.text.as_bytes()).and_then(|()| out.flush()),
-        false => print(out, &output.text),
+    let printed = if output.is_coloured {
+        out.write_all(output.text.as_bytes()).and_then(|()| out.flush())
+    } else {
+        print(out, &output.text)
     };
     let _ = print(err, &output.warnings);
     match result {
@@ -198,9 +199,10 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
         Ok(()) => FAILED,
         Err(error) => {
             let _ = print(err, &(Dialect::Quoratectl.error(&format!("{error:#}")) + "\n"));
-            match error.is::<UsageError>() {
-                true => WRONG_COMMAND_LINE,
-                false => FAILED,
+            if error.is::<UsageError>() {
+                WRONG_COMMAND_LINE
+            } else {
+                FAILED
             }
         }
     }

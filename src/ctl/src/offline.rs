@@ -158,7 +158,8 @@ impl Defrag {
     pub fn run(self, output: &mut Output) -> Result<()> {
         let data_dir = &self.dirs.data_dir;
         if let Err(error) = std::fs::metadata(data_dir) {
-            let (shown, why) = (data_dir.display(), go_text(&error));
+            let shown = data_dir.display();
+            let why = go_text(&error);
             bail!("Failed to defragment etcd data[{shown}] (stat {shown}: {why})");
         }
         let (before, after) = offline::defragment(&self.dirs.location())?;
@@ -175,17 +176,20 @@ impl Defrag {
 
 impl HashKv {
     pub fn run(self, format: Format, output: &mut Output) -> Result<()> {
-        let found = match self.file.is_dir() {
-            true => offline::hash(
+        let found = if self.file.is_dir() {
+            offline::hash(
                 &Location {
                     data_dir: self.file,
                     wal_dir: None,
                 },
                 self.rev,
-            )?,
-            false => restore::hash_of(&self.file, self.rev)?,
+            )?
+        } else {
+            restore::hash_of(&self.file, self.rev)?
         };
-        let (hash, at, compacted) = (found.hash, found.at.0, found.compacted);
+        let hash = found.hash;
+        let at = found.at.0;
+        let compacted = found.compacted;
         let cells = [hash.to_string(), at.to_string(), compacted.to_string()];
         output.line(match format {
             Format::Simple => cells.join(", "),

@@ -174,6 +174,7 @@ pub fn table(heads: &[&str], cells: &[String]) -> String {
         .zip(&widths)
         .map(|(cell, width)| format!("| {cell:>width$} "))
         .collect();
-    let (head, body) = (head + "|", body + "|");
+    let head = head + "|";
+    let body = body + "|";
     [rule.as_str(), &head, &rule, &body, &rule].join("\n")
 }

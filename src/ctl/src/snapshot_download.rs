@@ -37,8 +37,10 @@ pub async fn save(client: &Client, file: &Path) -> Result<String, String> {
 pub async fn receive(client: &Client, out: &mut dyn Write) -> Result<String, String> {
     let text = |status: quorate_client::Status| status.message().to_owned();
     let mut parts = client.stream(SnapshotRequest {}).await.map_err(text)?;
-    let (mut version, mut bytes) = (String::new(), 0);
-    let (mut bar, mut check) = (None, StreamCheck::default());
+    let mut version = String::new();
+    let mut bytes = 0;
+    let mut bar = None;
+    let mut check = StreamCheck::default();
     while let Some(part) = parts.message().await.map_err(text)? {
         out.write_all(&part.blob)
             .map_err(|error| format!("could not write snapshot: {}", go_text(&error)))?;

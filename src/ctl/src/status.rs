@@ -214,9 +214,10 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
     let mut rows = vec![heads.map(plain)];
     rows.extend(all.iter().map(|report| row(report, newest)));
     let line_width = terminal::width().unwrap_or(usize::MAX);
-    let quorum = match has_quorum {
-        true => Cell("it has a quorum".to_owned(), Severity::Good),
-        false => Cell("it has no quorum: writes wait".to_owned(), Severity::Bad),
+    let quorum = if has_quorum {
+        Cell("it has a quorum".to_owned(), Severity::Good)
+    } else {
+        Cell("it has no quorum: writes wait".to_owned(), Severity::Bad)
     };
     output.line(format_args!(
         "cluster {cluster:x}: {}",
@@ -283,11 +284,9 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         Some(days) if *days < EXPIRY_WARNING_DAYS => Cell(format!("{days} days"), Severity::Warning),
         Some(days) => plain(format!("{days} days")),
     };
-    let (name, id, url) = (
-        plain(printable_lines(shown_name(member))),
-        plain(format!("{:x}", member.id)),
-        plain(printable_lines(url)),
-    );
+    let name = plain(printable_lines(shown_name(member)));
+    let id = plain(format!("{:x}", member.id));
+    let url = plain(printable_lines(url));
     let Ok(status) = status else {
         let role = Cell("unreachable".to_owned(), Severity::Bad);
         let unknown = || plain("?");
@@ -340,8 +339,9 @@ fn render_cell(Cell(text, severity): &Cell, width: usize, is_coloured: bool) -> 
         Severity::Plain => 0,
     };
     let padding = " ".repeat(width.saturating_sub(text.chars().count()));
-    match is_coloured && code > 0 {
-        true => format!("\x1b[{code}m{text}\x1b[0m{padding}"),
-        false => format!("{text}{padding}"),
+    if is_coloured && code > 0 {
+        format!("\x1b[{code}m{text}\x1b[0m{padding}")
+    } else {
+        format!("{text}{padding}")
     }
 }

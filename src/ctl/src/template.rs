@@ -106,14 +106,16 @@ impl Arguments {
         };
         if self.sync_only {
             for resource in &mut resources {
-                (resource.check, resource.reload) = (None, None);
+                resource.check = None;
+                resource.reload = None;
             }
         }
         runtime()?.block_on(async {
             let source = Arc::new(Source::connect(&self.global, self.api).await?);
-            match self.once {
-                true => self.render_once(&resources, &source).await,
-                false => self.follow(&resources, &source).await,
+            if self.once {
+                self.render_once(&resources, &source).await
+            } else {
+                self.follow(&resources, &source).await
             }
         })
     }
@@ -159,9 +161,10 @@ impl Arguments {
             }
             // A failure is retried, because its cause may lie outside the keys.
             due = self.refresh_each(resources, due, source).await;
-            let deadline = match due.is_empty() {
-                true => next_round,
-                false => next_round.min(Instant::now() + RETRY_DELAY),
+            let deadline = if due.is_empty() {
+                next_round
+            } else {
+                next_round.min(Instant::now() + RETRY_DELAY)
             };
             if let Ok(index) = tokio::time::timeout_at(deadline, changes.recv()).await {
                 due.extend(index);
@@ -191,7 +194,8 @@ impl Arguments {
 
     async fn refresh(&self, resource: &Resource, source: &Source) -> Result<()> {
         let values = source.read(&resource.keys).await.context("read the keys")?;
-        let (resource, dry_run) = (resource.clone(), self.dry_run);
+        let resource = resource.clone();
+        let dry_run = self.dry_run;
         // Connections must go on responding to pings while a slow command runs.
         tokio::task::spawn_blocking(move || resource.update(values, dry_run)).await?
     }

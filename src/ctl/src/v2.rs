@@ -314,9 +314,10 @@ fn value_or_input(words: &[OsString]) -> Result<String, Failure> {
     }
     let mut value = String::new();
     let read = std::io::stdin().read_to_string(&mut value);
-    match read.is_ok() && !value.is_empty() {
-        true => Ok(value),
-        false => Err(Failure::named(BAD_ARGS, "value required")),
+    if read.is_ok() && !value.is_empty() {
+        Ok(value)
+    } else {
+        Err(Failure::named(BAD_ARGS, "value required"))
     }
 }
 
@@ -332,7 +333,8 @@ mod tests {
 
     fn ran(line: &str) -> (u8, String, String) {
         let words: Vec<_> = line.split(' ').map(OsString::from).collect();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let code = run("etcdctl", &words, &mut out, &mut err);
         let text = |bytes| String::from_utf8(bytes).unwrap();
         (code, text(out), text(err))

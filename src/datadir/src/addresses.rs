@@ -56,7 +56,8 @@ impl<'a> Addresses<'a> {
         if ours == theirs {
             return Ok(());
         }
-        let (ours, theirs) = (self.resolved_all(ours)?, self.resolved_all(theirs)?);
+        let ours = self.resolved_all(ours)?;
+        let theirs = self.resolved_all(theirs)?;
         match ours.into_iter().zip(theirs).find(|(our, their)| our != their) {
             Some((ours, theirs)) => Err(Difference::Address { ours, theirs }),
             None => Ok(()),
@@ -140,7 +141,8 @@ mod tests {
     #[test]
     fn an_address_has_many_spellings() {
         let addresses = Addresses::new(&nowhere, Duration::ZERO);
-        let (short, long) = (urls(&["http://[::1]:1"]), urls(&["http://[0:0:0:0:0:0:0:1]:1"]));
+        let short = urls(&["http://[::1]:1"]);
+        let long = urls(&["http://[0:0:0:0:0:0:0:1]:1"]);
         addresses.same(&short, &long).unwrap();
         let reason = addresses.same(&short, &urls(&["https://[::1]:1"])).unwrap_err();
         assert_eq!(

@@ -189,9 +189,10 @@ impl Paths {
     }
 
     pub fn refuse_unfinished_repair(&self) -> Result<(), Error> {
-        match self.wal.join(REPAIRING).exists() {
-            true => Err(Error::UnfinishedRepair { path: self.wal.clone() }),
-            false => Ok(()),
+        if self.wal.join(REPAIRING).exists() {
+            Err(Error::UnfinishedRepair { path: self.wal.clone() })
+        } else {
+            Ok(())
         }
     }
 

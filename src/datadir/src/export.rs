@@ -134,7 +134,9 @@ fn pass_on(writer: &mut Writer, sink: &mut Option<Sink<'_>>) -> ControlFlow<()> 
 }
 
 fn v2_buckets(image: &Image, writer: &mut Writer, mut sink: Option<Sink<'_>>) -> Result<(), Error> {
-    let (mut current, mut count, mut is_refused) = ("", 0u64, false);
+    let mut current = "";
+    let mut count = 0u64;
+    let mut is_refused = false;
     let mut record = |bucket: &'static str, name: &[u8], value: &[u8]| {
         if is_refused {
             return;
@@ -173,7 +175,8 @@ fn record_head(name: &[u8], value_len: usize) -> Vec<u8> {
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
     store.flush()?;
     let image = store.image()?;
-    let (mut hash, mut pair) = (0, Vec::new());
+    let mut hash = 0;
+    let mut pair = Vec::new();
     image.each_version(true, |version, value| {
         let (key, len) = schema::revision(version.main, version.sub, version.tombstone);
         pair.clear();
@@ -230,7 +233,8 @@ mod tests {
     #[test]
     fn head_and_value_are_a_record() {
         for len in [0, 1, 127, 128, 2_000_000] {
-            let (name, value) = (Bytes::from("/a"), Bytes::from(vec![7; len]));
+            let name = Bytes::from("/a");
+            let value = Bytes::from(vec![7; len]);
             let encoded = [&record_head(&name, len)[..], &value].concat();
             let value = Some(value);
             assert!(encoded == TableRecord { name, value }.encode_to_vec(), "{len} bytes");

@@ -67,7 +67,8 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
     let (wal, recovered) =
         Wal::open(options.log, Arc::new(RealDisk)).map_err(|error| OpenError::of_log(error, dir.wal(), dir.root()))?;
     if let Some(torn) = recovered.torn {
-        let (segment, offset) = (torn.segment, torn.offset);
+        let segment = torn.segment;
+        let offset = torn.offset;
         warn!(%segment, offset, what = torn.what, "removed an incomplete write from the end of the log");
     }
     check_gap(store.durable().last.index, &path, wal.state().0, dir.wal())?;
@@ -84,15 +85,18 @@ pub fn open(dir: &DataDir, record: &Record, mut options: Options) -> Result<File
 pub(crate) fn check_store_exists(path: &Path, record: &Record) -> Result<(), Mismatch> {
     // Earlier releases did not record a restore. But it leaves the store's reserve file, and no log.
     let is_restored = record.history.is_restored() || !record.log_made && path.with_extension("redb.reserve").exists();
-    match is_restored && matches!(path.try_exists(), Ok(false)) {
-        true => Err(Mismatch::StoreLost { store: path.to_owned() }),
-        false => Ok(()),
+    if is_restored && matches!(path.try_exists(), Ok(false)) {
+        Err(Mismatch::StoreLost { store: path.to_owned() })
+    } else {
+        Ok(())
     }
 }
 
 /// Checks that the store belongs to this identity.
 pub(crate) fn check_store(store: &Store, path: &Path, record: &Record) -> Result<(), Mismatch> {
-    let (path, own, member) = (path.to_owned(), record.cluster, record.member);
+    let path = path.to_owned();
+    let own = record.cluster;
+    let member = record.member;
     let has_other_incarnation = store
         .incarnation(member)
         .is_some_and(|found| found != record.incarnation);

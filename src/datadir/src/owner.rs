@@ -33,7 +33,8 @@ impl Owner {
     /// The owner of `path`, if this process runs as root and the owner is another user.
     pub(crate) fn of(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok()?;
-        let (user, group) = (found.uid(), found.gid());
+        let user = found.uid();
+        let group = found.gid();
         (rustix::process::geteuid().is_root() && user != 0).then_some(Self { user, group })
     }
 

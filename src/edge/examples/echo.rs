@@ -82,7 +82,8 @@ async fn server(args: &[String]) {
     let dir = tempfile::tempdir().expect("a directory");
     let tls = tls.then(|| {
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-        let (cert_file, key_file) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+        let cert_file = dir.path().join("cert.pem");
+        let key_file = dir.path().join("key.pem");
         std::fs::write(&cert_file, generated.cert.pem()).expect("write");
         std::fs::write(&key_file, generated.signing_key.serialize_pem()).expect("write");
         let options = ServerTlsOptions {
@@ -114,9 +115,11 @@ async fn server(args: &[String]) {
             .spawn()
             .expect("a client");
         tokio::time::sleep(WARM_UP).await;
-        let (cpu, start) = (cpu_seconds(), Instant::now());
+        let cpu = cpu_seconds();
+        let start = Instant::now();
         tokio::time::sleep(MEASURE).await;
-        let (cpu, took) = (cpu_seconds() - cpu, start.elapsed().as_secs_f64());
+        let cpu = cpu_seconds() - cpu;
+        let took = start.elapsed().as_secs_f64();
         let status = child.wait().expect("the client's end");
         assert!(status.success());
         let mut out = String::new();
@@ -189,7 +192,10 @@ async fn client(args: &[String]) {
             open(tls(io, cert).await).await
         };
         for _ in 0..in_flight / connections {
-            let (h2, body, count, uri) = (h2.clone(), body.clone(), Arc::clone(&count), format!("http://x{path}"));
+            let h2 = h2.clone();
+            let body = body.clone();
+            let count = Arc::clone(&count);
+            let uri = format!("http://x{path}");
             tokio::spawn(async move {
                 // Ends with the connection, which the end of this process closes.
                 while call(&h2, &uri, body.clone()).await.is_ok() {
@@ -199,7 +205,8 @@ async fn client(args: &[String]) {
         }
     }
     tokio::time::sleep(WARM_UP).await;
-    let (before, start) = (count.load(std::sync::atomic::Ordering::Relaxed), Instant::now());
+    let before = count.load(std::sync::atomic::Ordering::Relaxed);
+    let start = Instant::now();
     tokio::time::sleep(MEASURE).await;
     let done = count.load(std::sync::atomic::Ordering::Relaxed) - before;
     println!("{}", done as f64 / start.elapsed().as_secs_f64());

@@ -189,7 +189,8 @@ impl Admission {
     fn refuse(&self, cause: Cause) -> Refusal {
         self.refusals[cause as usize].fetch_add(1, Ordering::Relaxed);
         if is_due(&self.next_log_millis, self.now_millis(), LOG_INTERVAL_MILLIS) {
-            let (cause, memory_limit_bytes) = (cause.label(), self.limits.process_bytes);
+            let cause = cause.label();
+            let memory_limit_bytes = self.limits.process_bytes;
             tracing::warn!(
                 cause,
                 memory_limit_bytes,

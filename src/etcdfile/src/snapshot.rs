@@ -29,7 +29,8 @@ pub fn check_hash(path: &Path) -> Result<(), HashError> {
     if file.metadata()?.len() % 512 != SHA256_OUTPUT_LEN as u64 {
         return Err(HashError::Missing);
     }
-    let (mut reader, mut check) = (BufReader::with_capacity(1 << 20, file), StreamCheck::default());
+    let mut reader = BufReader::with_capacity(1 << 20, file);
+    let mut check = StreamCheck::default();
     while let piece @ [_, ..] = reader.fill_buf()? {
         check.update(piece);
         let length = piece.len();
@@ -64,12 +65,13 @@ impl StreamCheck {
 
     pub fn finish(self) -> Result<(), HashError> {
         let found = self.checksum.finish();
-        match found.as_ref() == self.tail {
-            true => Ok(()),
-            false => Err(HashError::Different {
+        if found.as_ref() == self.tail {
+            Ok(())
+        } else {
+            Err(HashError::Different {
                 expected: format_like_go(&self.tail),
                 found: format_like_go(found.as_ref()),
-            }),
+            })
         }
     }
 }
@@ -117,9 +119,10 @@ impl Status {
                 let (main, _, tombstone) = schema::parse_revision(key)?;
                 let pair = KeyValue::decode(value).map_err(|error| Error::CorruptDatabase(error.to_string()))?;
                 status.revision = main;
-                match tombstone {
-                    true => keys.remove(&pair.key),
-                    false => keys.insert(pair.key),
+                if tombstone {
+                    keys.remove(&pair.key)
+                } else {
+                    keys.insert(pair.key)
                 };
                 Ok::<_, Error>(())
             })?;

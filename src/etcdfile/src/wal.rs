@@ -85,7 +85,8 @@ impl Log {
             match segment::read(&bytes, offset, *checksum) {
                 Scanned::Record(frame) => {
                     self.take(&frame, offset).ok_or_else(|| bad("is invalid"))?;
-                    (*checksum, offset) = (Some(frame.record.checksum), frame.end);
+                    *checksum = Some(frame.record.checksum);
+                    offset = frame.end;
                 }
                 // etcd syncs the first records of a segment before it gives the file its name.
                 Scanned::End if offset > 0 => break,
@@ -124,7 +125,9 @@ impl Log {
                 (index > 0 && (kind == REQUEST || !data.is_empty())).then_some(())?;
                 // A new leader may have replaced the entries from here on.
                 self.locations.truncate(self.count_up_to(index - 1));
-                let (file, offset, len) = (self.files.len(), (offset + HEADER) as u64, frame.len);
+                let file = self.files.len();
+                let offset = (offset + HEADER) as u64;
+                let len = frame.len;
                 self.locations.push(EntryLocation {
                     file,
                     offset,

@@ -241,7 +241,8 @@ impl Writer {
 
     /// Numbers the pages of a node and writes its header.
     fn begin(&mut self, kind: u16, count: usize, len: usize) -> u64 {
-        let (id, pages) = (self.next_page, len.div_ceil(PAGE) as u64);
+        let id = self.next_page;
+        let pages = len.div_ceil(PAGE) as u64;
         self.next_page += pages;
         if self.writes {
             self.out.extend_from_slice(&page::header(id, kind, count, pages));

@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_prefix_holds_its_keys_and_no_other() {
-        let (start, end) = (Bytes::from(list_prefix(3)), prefix_end(&list_prefix(3)));
+        let start = Bytes::from(list_prefix(3));
+        let end = prefix_end(&list_prefix(3));
         let inside = |number| (start.clone()..end.clone()).contains(&list_key(number));
         assert!(inside(1500) && inside(1999));
         assert!(!inside(1499) && !inside(2000));

@@ -132,7 +132,8 @@ async fn run_and_keep<W: Worker>(
             anyhow::Ok((worker, samples))
         });
     }
-    let (mut workers, mut samples) = (Vec::new(), Samples::default());
+    let mut workers = Vec::new();
+    let mut samples = Samples::default();
     while let Some(client) = clients.join_next().await {
         let (worker, mut own) = client.context("a client died")??;
         workers.push(worker);

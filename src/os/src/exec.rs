@@ -49,7 +49,8 @@ pub fn reexec(environment: impl IntoIterator<Item = (OsString, OsString)>) -> io
         .into_iter()
         .map(|(name, value)| c_string(&[name, value].join(OsStr::new("="))));
     let variables: Vec<CString> = variables.collect::<Result<_, _>>()?;
-    let (argv, envp) = (null_terminated(&args), null_terminated(&variables));
+    let argv = null_terminated(&args);
+    let envp = null_terminated(&variables);
     // SAFETY: both arrays end with a null pointer, and point to C strings that outlive the call.
     unsafe { libc::execve(program.as_ptr(), argv.as_ptr(), envp.as_ptr()) };
     Err(io::Error::last_os_error())

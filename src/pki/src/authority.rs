@@ -97,12 +97,13 @@ impl Authority {
         let signed = params.signed_by(key, &self.issuer).map_err(Error::Issue)?;
         let certificate = Certificate::parse(signed.der().clone())?;
         // Some encodings of names change when the library writes them again. Clients would then refuse the certificate.
-        match certificate.is_issued_by(&self.certificate) {
-            true => Ok(Issued {
+        if certificate.is_issued_by(&self.certificate) {
+            Ok(Issued {
                 certificate,
                 pem: signed.pem(),
-            }),
-            false => Err(Error::CaName(self.certificate.subject.clone())),
+            })
+        } else {
+            Err(Error::CaName(self.certificate.subject.clone()))
         }
     }
 }

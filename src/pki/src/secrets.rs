@@ -407,12 +407,13 @@ pub fn check(secret: &str, found: Option<&ExistingSecret>, now: DateTime) -> Res
     let found = found.ok_or_else(|| CertificateError::Missing(secret.to_owned()))?;
     certificates(secret, &found.entries, CA)?;
     let pair = Pair::read(secret, &found.entries)?;
-    match pair.certificate.is_expired(now) {
-        true => Err(CertificateError::Expired {
+    if pair.certificate.is_expired(now) {
+        Err(CertificateError::Expired {
             secret: secret.to_owned(),
             on: pair.certificate.not_after.date(),
-        }),
-        false => Ok(pair.certificate.not_after),
+        })
+    } else {
+        Ok(pair.certificate.not_after)
     }
 }
 

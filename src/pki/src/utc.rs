@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn a_certificate_keeps_extreme_times() {
-        let (first, last) = (datetime(1950, 1, 1, 0, 0, 0, 0), datetime(9999, 12, 31, 23, 59, 59, 0));
+        let first = datetime(1950, 1, 1, 0, 0, 0, 0);
+        let last = datetime(9999, 12, 31, 23, 59, 59, 0);
         let mut params = rcgen::CertificateParams::default();
         params.not_before = to_system_time(first).into();
         params.not_after = to_system_time(last).into();

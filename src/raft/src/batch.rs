@@ -176,10 +176,7 @@ impl Batch {
     }
 
     fn head(&self) -> usize {
-        match self.needs_time() {
-            true => NEWER_HEAD,
-            false => HEAD,
-        }
+        if self.needs_time() { NEWER_HEAD } else { HEAD }
     }
 
     fn from_payload(payload: Bytes) -> Result<Self, Error> {
@@ -191,7 +188,8 @@ impl Batch {
                 if level <= FIRST_LEVEL || level > LEVEL_MAX {
                     return Err(Error::NewerLevel { level });
                 }
-                let (term, time) = (head.get_u64_le(), head.get_i64_le());
+                let term = head.get_u64_le();
+                let time = head.get_i64_le();
                 (level, (term != 0).then_some(Stamp { term, time }), head)
             }
             _ => (FIRST_LEVEL, None, payload.get(1..HEAD).ok_or(short)?),

@@ -236,7 +236,8 @@ impl Lessor {
             let before = before.as_ref().and_then(|before| before.leases.get(&lease.id));
             if let (Some(before), Some(now)) = (before, leading.leases.get_mut(&lease.id)) {
                 if before.expired {
-                    (now.expired, now.at) = (true, before.at);
+                    now.expired = true;
+                    now.at = before.at;
                 }
                 if before.log == CheckpointState::Pending {
                     now.log = CheckpointState::Pending;
@@ -356,8 +357,10 @@ impl Lessor {
         };
         // An election can have moved the deadline further than a full TTL from now. Then this renewal moves it to an
         // earlier time, and it needs an earlier queue entry.
-        let (at, checkpoint_at) = (lease.at, lease.checkpoint_at);
-        let (sooner, checkpoint_sooner) = (at < lease.queued, checkpoint_at < lease.checkpoint_queued);
+        let at = lease.at;
+        let checkpoint_at = lease.checkpoint_at;
+        let sooner = at < lease.queued;
+        let checkpoint_sooner = checkpoint_at < lease.checkpoint_queued;
         if sooner {
             lease.queued = at;
             leading.queue.push(Reverse((at, id)));

@@ -136,9 +136,10 @@ impl LogStore {
             return Ok(Vec::new());
         }
         let read = || self.wal.read(position(range.start)..position(range.end), max_bytes);
-        let entries = match self.wal.is_cached(position(range.start)) {
-            true => read(),
-            false => blocking(read),
+        let entries = if self.wal.is_cached(position(range.start)) {
+            read()
+        } else {
+            blocking(read)
         };
         entries.map_err(other)?.into_iter().map(to_entry).collect()
     }
@@ -353,15 +354,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.syncs.begin();
         #[cfg(feature = "planted")]
-        let callback = match planted_bugs::is(Bug::AckBeforeSync) {
-            true => {
-                callback.io_completed(Ok(()));
-                IOFlushed::noop()
-            }
-            false => callback,
+        let callback = if planted_bugs::is(Bug::AckBeforeSync) {
+            callback.io_completed(Ok(()));
+            IOFlushed::noop()
+        } else {
+            callback
         };
         let syncs = self.syncs.clone();
-        let (timings, begun) = (self.timings.clone(), Instant::now());
+        let timings = self.timings.clone();
+        let begun = Instant::now();
         let flushed = self.flushed.clone();
         let last = entries.last().map_or(0, |entry| entry.pos.index);
         let done = Box::new(move |result: Result<(), _>| {
@@ -373,9 +374,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             callback.io_completed(result.map_err(other));
         });
-        match reserved {
-            true => self.wal.append_reserved(entries, done),
-            false => self.wal.append(entries, done),
+        if reserved {
+            self.wal.append_reserved(entries, done);
+        } else {
+            self.wal.append(entries, done);
         }
         Ok(())
     }

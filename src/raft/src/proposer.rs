@@ -141,9 +141,10 @@ impl Proposer {
             }
             // The time is read before the check, so a pause after the check makes the batch expire.
             let now = Instant::now();
-            let admitted = match is_stale() {
-                true => Err(ProposeError::Unknown),
-                false => self.admit(&queue, command, grows_store),
+            let admitted = if is_stale() {
+                Err(ProposeError::Unknown)
+            } else {
+                self.admit(&queue, command, grows_store)
             };
             if let Err(refused) = admitted {
                 self.failed.fetch_add(1, Ordering::Relaxed);
@@ -299,7 +300,8 @@ mod tests {
 
     #[test]
     fn a_reservation_outlives_its_caller_until_the_command_ends() {
-        let (proposer, memory) = (proposer(LogSpace::unlimited()), Arc::<ReservedMemory>::default());
+        let proposer = proposer(LogSpace::unlimited());
+        let memory = Arc::<ReservedMemory>::default();
         let reserved = || memory.reserve(MemoryDemand::default()).1.growth;
         let (reservation, _) = memory.reserve(MemoryDemand { growth: 7, deletion: 0 });
         let caller = proposer.propose_for(&Principal::Unnamed, &put(1), Some(reservation), || false);

@@ -108,9 +108,10 @@ impl StateMachine {
 
     /// Runs one step of apply. It stays on the thread of consensus if it is `quick` and the store will not make it wait.
     fn run<T>(&mut self, quick: bool, step: impl FnOnce(&mut Self) -> T) -> T {
-        match quick && self.applier.is_ready() {
-            true => step(self),
-            false => blocking(|| step(self)),
+        if quick && self.applier.is_ready() {
+            step(self)
+        } else {
+            blocking(|| step(self))
         }
     }
 
@@ -203,7 +204,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut turn_commands, mut turn_bytes) = (0, 0);
+        let mut turn_commands = 0;
+        let mut turn_bytes = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let at = Applied {
@@ -233,7 +235,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             // A member that catches up finds each entry ready, and would never wait.
             if turn_commands >= TURN_COMMANDS || turn_bytes >= TURN_BYTES {
-                (turn_commands, turn_bytes) = (0, 0);
+                turn_commands = 0;
+                turn_bytes = 0;
                 tokio::task::yield_now().await;
             }
         }

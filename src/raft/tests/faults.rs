@@ -26,7 +26,8 @@ fn single_member_acks_only_after_sync() {
     let node = disks.start();
     runtime().block_on(async {
         node.propose(&put("k", "before", 0)).await.unwrap();
-        let (applied, first) = (*node.applied().borrow(), Path::new("/wal/0000000000000001.wal"));
+        let applied = *node.applied().borrow();
+        let first = Path::new("/wal/0000000000000001.wal");
         let written = disks.log.contents(first).unwrap();
         disks.log.hold_syncs(true);
         let mut response = node.proposer().propose(&put("k", "after", 0)).unwrap();
@@ -209,7 +210,8 @@ fn small() -> Disks {
 async fn fill(node: &Arc<Node>) -> usize {
     let acknowledged = Arc::new(AtomicUsize::new(0));
     let client = |client: usize| {
-        let (node, acknowledged) = (node.clone(), acknowledged.clone());
+        let node = node.clone();
+        let acknowledged = acknowledged.clone();
         tokio::spawn(async move {
             for n in 0..1000 {
                 let put = put(format!("{client}/{n}"), vec![b'x'; 100 << 10], 0);
@@ -333,7 +335,9 @@ fn crash_never_skips_an_entry() {
         ..quorate_wal::Options::new("/wal")
     };
     let mut rng = Rng(0x5eed);
-    let (mut calls, mut purged, mut cut_short) = (0, 0, 0);
+    let mut calls = 0;
+    let mut purged = 0;
+    let mut cut_short = 0;
     loop {
         let disks = Disks {
             quiet_store: true,
@@ -343,7 +347,8 @@ fn crash_never_skips_an_entry() {
         // The length of the store's trace when the log's disk lost its power.
         let fatal_at = Arc::new(Mutex::new(None));
         let on_fatal = {
-            let (fatal_at, store) = (fatal_at.clone(), disks.store.clone());
+            let fatal_at = fatal_at.clone();
+            let store = disks.store.clone();
             move |_: &quorate_wal::Error| {
                 fatal_at.lock().unwrap().get_or_insert(store.trace_len());
             }
@@ -433,7 +438,8 @@ fn check(node: &Node, acknowledged: usize, what: &str) {
 fn heartbeats_go_on_during_a_long_apply() {
     let cluster = Cluster::start(LONG);
     let leader = cluster.wait_leader();
-    let (node, gate) = (&cluster.nodes[&leader], &cluster.disks[&leader].apply);
+    let node = &cluster.nodes[&leader];
+    let gate = &cluster.disks[&leader].apply;
     cluster.runtime.block_on(node.propose(&put("k", "v", 0))).unwrap();
     gate.set_closed(true);
     let delete_range = Command::DeleteRange(DeleteRangeRequest {

@@ -194,7 +194,8 @@ fn many_leases_expire_in_slices_after_an_election() {
     });
     cluster.cut_off(old);
     let new = cluster.wait_leader();
-    let (node, elected) = (&cluster.nodes[&new], Instant::now());
+    let node = &cluster.nodes[&new];
+    let elected = Instant::now();
     assert_eq!(node.store().leases().len() as i64, LEASES);
     let mut counts_after_puts = std::collections::BTreeSet::new();
     while !node.store().leases().is_empty() {

@@ -193,7 +193,8 @@ fn refused_revocations_wait_for_the_next_scan() {
         }
         let is_full = Instant::now() < expires_at;
         if is_full {
-            let (begun, before) = (Instant::now(), node.proposer().failed());
+            let begun = Instant::now();
+            let before = node.proposer().failed();
             kit::until("two revocations are refused", || node.proposer().failed() >= before + 2);
             let refused = node.proposer().failed() - before;
             let scans = 2 + begun.elapsed().as_millis() as u64 / 500;
@@ -228,7 +229,8 @@ fn a_log_that_ends_before_an_installed_snapshot_is_reset() {
     });
     let open = |at: usize| Store::open(&dirs[at].path().join("store.redb"), Default::default(), Box::new(())).unwrap();
     {
-        let ((from, _), (to, mut applier)) = (open(0), open(1));
+        let (from, _) = open(0);
+        let (to, mut applier) = open(1);
         let mut incoming = to.receive().unwrap();
         from.image()
             .unwrap()

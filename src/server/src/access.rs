@@ -216,9 +216,10 @@ pub fn confirm(member: &Member, principal: &Principal) -> Result<(), Error> {
         Principal::Member => return Ok(()),
         Principal::User { auth_revision, .. } => NonZeroU64::new(*auth_revision),
     };
-    match member.store.auth_revision() == authorized_at {
-        true => Ok(()),
-        false => Err(Error::AuthOldRevision),
+    if member.store.auth_revision() == authorized_at {
+        Ok(())
+    } else {
+        Err(Error::AuthOldRevision)
     }
 }
 

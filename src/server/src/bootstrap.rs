@@ -132,7 +132,8 @@ pub enum Start {
 /// at a discovery service, or while another process holds the data directory. If a new member is refused, nothing has
 /// been written.
 pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error> {
-    let (root, wal_dir) = (config.data_dir.as_path(), config.wal_dir.as_deref());
+    let root = config.data_dir.as_path();
+    let wal_dir = config.wal_dir.as_deref();
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
     config.superseded.set_aside(root)?;
     if is_auto {

@@ -17,7 +17,8 @@ const NOT_FOUND: u8 = 127;
 /// Returns `None` if the argument names no such program, and an exit code if the program can't be started.
 pub fn exec_named_program() -> Option<ExitCode> {
     let mut args = std::env::args_os();
-    let (own_name, command) = (args.next()?, args.next()?);
+    let own_name = args.next()?;
+    let command = args.next()?;
     // etcd refuses `etcd etcd`.
     if program_name(&own_name) == Some("etcd") {
         return None;

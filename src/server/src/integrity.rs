@@ -118,7 +118,8 @@ async fn compare(member: &Arc<Member>) -> anyhow::Result<Comparison> {
         Some((*id, digest, v2_sum))
     });
     let responses: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
-    let (all, own_id) = (others.len() + 1, member.id.0);
+    let all = others.len() + 1;
+    let own_id = member.id.0;
     let digests = responses.iter().map(|(id, digest, _)| (*id, *digest));
     let mut verdict = compare_hashes(all, digests.chain([(own_id, Digest::Hash(own.kv.hash))]));
     if verdict == Verdict::Same {

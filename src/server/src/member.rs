@@ -235,7 +235,8 @@ impl Member {
 
     /// Reserves the memory that the state needs for a command.
     async fn reserve_state(&self, command: &Command) -> Result<Reservation, Status> {
-        let (quota, store) = (&self.memory_quota, &self.store);
+        let quota = &self.memory_quota;
+        let store = &self.store;
         if let Ok(reservation) = quota.reserve(store, command) {
             return Ok(reservation);
         }

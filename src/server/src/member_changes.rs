@@ -131,9 +131,10 @@ async fn change(member: &Arc<Member>, principal: &Principal, command: Command) -
 }
 
 fn unhealthy(few: bool) -> Status {
-    match few {
-        true => Error::MemberNotEnoughStarted.into(),
-        false => Error::UnhealthyCluster.into(),
+    if few {
+        Error::MemberNotEnoughStarted.into()
+    } else {
+        Error::UnhealthyCluster.into()
     }
 }
 

@@ -77,7 +77,8 @@ pub fn main() -> ExitCode {
     notices.iter().for_each(|notice| telemetry.record(notice));
     // Raise the limit first, because the connection limits are computed from it.
     quorate_os::process::raise_open_files_limit();
-    let (opening, stop_signal) = (Arc::default(), StopSignal::default());
+    let opening = Arc::default();
+    let stop_signal = StopSignal::default();
     let ended = run(&config, &telemetry, &opening, &stop_signal);
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
     match &ended {

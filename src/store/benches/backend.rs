@@ -48,11 +48,9 @@ fn run(value_len: usize) {
     let directory = tempfile::tempdir().expect("folder");
     let path = directory.path().join("backend");
     let (backend, _) = Backend::open(&path, Options::default()).expect("open");
-    let (wall, all, own) = (
-        Instant::now(),
-        cpu(ClockId::ProcessCPUTime),
-        cpu(ClockId::ThreadCPUTime),
-    );
+    let wall = Instant::now();
+    let all = cpu(ClockId::ProcessCPUTime);
+    let own = cpu(ClockId::ThreadCPUTime);
     let mut pushing = 0.0;
     for first in (0..COUNT).step_by(100) {
         let rows = (first..first + 100).map(|main| row(main, value_len)).collect();
@@ -92,7 +90,8 @@ fn run(value_len: usize) {
         recovered.walked
     );
     let view = backend.view().expect("view");
-    let (wall, before) = (Instant::now(), cpu(ClockId::ThreadCPUTime));
+    let wall = Instant::now();
+    let before = cpu(ClockId::ThreadCPUTime);
     let mut keys = 0;
     view.scan_meta(|row| keys += row.key.len()).expect("scan");
     let spent = cpu(ClockId::ThreadCPUTime) - before;
@@ -181,7 +180,8 @@ fn sweep() {
                 ..Options::default()
             };
             let (backend, _) = Backend::open(&directory.path().join("backend"), options).expect("open");
-            let (all, own) = (cpu(ClockId::ProcessCPUTime), cpu(ClockId::ThreadCPUTime));
+            let all = cpu(ClockId::ProcessCPUTime);
+            let own = cpu(ClockId::ThreadCPUTime);
             let count = 150_000;
             for first in (0..count).step_by(100) {
                 let rows = (first..first + 100).map(|main| row(main, 1024)).collect();

@@ -313,7 +313,8 @@ fn compaction(path: &Path, layout: Layout, count: u64) -> String {
                 {
                     let mut meta = write.open_table(META).expect("meta");
                     let mut values = write.open_table(VALUES).expect("values");
-                    let (low, high) = (key(start), key(end));
+                    let low = key(start);
+                    let high = key(end);
                     let revision = |key: &[u8; 12]| u64::from_be_bytes(key[..8].try_into().expect("8 bytes"));
                     for table in [&mut meta, &mut values] {
                         if *way == "remove" || (*way == "rewrite" && table_is_meta(table)) {

@@ -26,9 +26,11 @@ fn put(n: u64) -> Command {
 }
 
 fn timed<T>(what: &str, bytes: u64, work: impl FnOnce() -> T) -> T {
-    let (wall, on_cpu) = (Instant::now(), cpu());
+    let wall = Instant::now();
+    let on_cpu = cpu();
     let done = work();
-    let (wall, on_cpu) = (wall.elapsed(), cpu() - on_cpu);
+    let wall = wall.elapsed();
+    let on_cpu = cpu() - on_cpu;
     let rate = bytes as f64 / f64::from(1 << 20) / wall.as_secs_f64();
     println!("{what:<10} {wall:>9.2?}, {on_cpu:>9.2?} of CPU, {rate:>6.0} MiB/s");
     done

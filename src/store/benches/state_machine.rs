@@ -108,7 +108,8 @@ fn origins(keys: u64) {
     let mut outcomes = Vec::new();
     for round in 0..ROUNDS * 2 {
         let member = round % 2;
-        let (all, here) = (process_cpu(), cpu());
+        let all = process_cpu();
+        let here = cpu();
         for n in 0..keys / ROUNDS {
             let commands = puts(n, n + 1);
             let started = cpu();
@@ -217,7 +218,8 @@ fn main() {
     let started = cpu();
     let mut response = store.range(&RangeRequest { limit: 0, ..list }).unwrap();
     let sized = cpu() - started;
-    let (mut bytes, mut held) = (0, 0);
+    let mut bytes = 0;
+    let mut held = 0;
     while let Some(piece) = response.next_chunk(64 << 10).unwrap() {
         bytes += piece.len();
         held = held.max(response.memory());
@@ -241,7 +243,8 @@ fn main() {
     println!("compact: in force in {:?}", started.elapsed());
     let (done, waits) = std::sync::mpsc::channel();
     store.on_compacted(revision, move |result| drop(done.send(result)));
-    let (mut slowest, mut slowest_read) = (Duration::ZERO, Duration::ZERO);
+    let mut slowest = Duration::ZERO;
+    let mut slowest_read = Duration::ZERO;
     let mut n = 0;
     while waits.try_recv().is_err() {
         let commands = puts(n, n + 1);

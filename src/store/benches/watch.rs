@@ -153,7 +153,8 @@ impl Bench {
     /// In each of `rounds`, publishes `per_round` events on the keys in turn, dispatches them and takes the responses.
     fn run(&mut self, name: &str, rounds: usize, per_round: usize, keys: &[Bytes]) {
         let before = self.hub.stats().events_total;
-        let (mut dispatching, mut taking) = (Duration::ZERO, Duration::ZERO);
+        let mut dispatching = Duration::ZERO;
+        let mut taking = Duration::ZERO;
         let mut keys = keys.iter().cycle();
         for _ in 0..rounds {
             let batches = keys.by_ref().take(per_round).map(|key| self.store.put(key)).collect();
@@ -319,10 +320,11 @@ fn threads() {
         thread::yield_now();
     }
     let key = Bytes::from_static(b"key");
-    let (start, cpu_before) = (Instant::now(), cpu(ClockId::ProcessCPUTime));
+    let start = Instant::now();
+    let cpu_before = cpu(ClockId::ProcessCPUTime);
     for _ in 0..EVENTS {
         hub.publish(vec![store.put(&key)]);
-        if start.elapsed().as_micros() % 16 == 0 {
+        if start.elapsed().as_micros().is_multiple_of(16) {
             thread::sleep(Duration::from_micros(50)); // simulates pauses between applied entries
         }
     }

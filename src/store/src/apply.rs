@@ -79,9 +79,10 @@ impl Applier {
             failed: false,
             unloaded: None,
         }));
-        let worker = match background {
-            true => Some(compaction_slices::spawn(writer.clone())?),
-            false => None,
+        let worker = if background {
+            Some(compaction_slices::spawn(writer.clone())?)
+        } else {
+            None
         };
         Ok(Self { writer, worker })
     }

@@ -223,19 +223,18 @@ impl Backend {
             replaced: Vec::new(),
         };
         committer.publish()?;
-        let worker = match stepped {
-            true => Worker::Stepped(Mutex::new(Some(committer))),
-            false => {
-                let thread = std::thread::Builder::new()
-                    .name("backend".into())
-                    .spawn(move || committer.run());
-                let thread = thread.map_err(|source| Error::File {
-                    doing: "start the thread of backend file",
-                    path: Path::new("").to_owned(),
-                    source: Arc::new(source),
-                })?;
-                Worker::Thread(Some(thread))
-            }
+        let worker = if stepped {
+            Worker::Stepped(Mutex::new(Some(committer)))
+        } else {
+            let thread = std::thread::Builder::new()
+                .name("backend".into())
+                .spawn(move || committer.run());
+            let thread = thread.map_err(|source| Error::File {
+                doing: "start the thread of backend file",
+                path: Path::new("").to_owned(),
+                source: Arc::new(source),
+            })?;
+            Worker::Thread(Some(thread))
         };
         let recovered = Recovered {
             applied,
@@ -298,9 +297,10 @@ impl Backend {
         let check_cancelled = || {
             check_cancelled()?;
             self.shared.control.lock().refusal()?;
-            match self.is_full() {
-                true => Err(Error::NoSpaceForCopy),
-                false => Ok(()),
+            if self.is_full() {
+                Err(Error::NoSpaceForCopy)
+            } else {
+                Ok(())
             }
         };
         self.shared.control.lock().touched = Some(Touched::default());

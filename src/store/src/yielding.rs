@@ -63,7 +63,8 @@ mod tests {
     use super::*;
 
     fn yields_in_1000_turns(wait: Duration) -> u32 {
-        let (mut yielding, mut yields) = (Yielding::default(), 0);
+        let mut yielding = Yielding::default();
+        let mut yields = 0;
         for _ in 0..1000 {
             yielding.pass_with(TURN, || {
                 yields += 1;

@@ -68,9 +68,10 @@ pub async fn run(
     });
     let mut summary = prepared.await?;
     let fenced_at = Instant::now();
-    match with_fence {
-        true => finish_behind_fence(replicator, &mut summary).await?,
-        false => finish_when_quiet(replicator, &mut summary).await?,
+    if with_fence {
+        finish_behind_fence(replicator, &mut summary).await?;
+    } else {
+        finish_when_quiet(replicator, &mut summary).await?;
     }
     let writer = replicator.progress().status.standby.unwrap_or_default().writer;
     // The fence stays after an error, because the promotion may have happened.
@@ -130,7 +131,8 @@ async fn prepare(replicator: &Replicator<'_>) -> Result<Summary, Error> {
         replicator.wait_for(|progress| progress.checkpoints >= rechecked).await;
     }
     for _ in 0..CATCH_UPS_MAX {
-        let ((newest, _), begun) = (replicator.source.position().await?, Instant::now());
+        let (newest, _) = replicator.source.position().await?;
+        let begun = Instant::now();
         replicator
             .wait_for(|progress| is_complete(&progress.status) && progress.status.revision >= newest)
             .await;
@@ -147,7 +149,8 @@ fn is_complete(status: &ReplicationStatus) -> bool {
 
 /// Returns false if the hashes cannot be compared.
 async fn compare_history(replicator: &Replicator<'_>, hash: Hash, summary: &mut Summary) -> Result<bool, Error> {
-    let (source, destination) = (replicator.source.client()?, replicator.destination.client().await?);
+    let source = replicator.source.client()?;
+    let destination = replicator.destination.client().await?;
     match verify::history(source, destination, hash).await? {
         Comparison::Spoiled => Ok(false),
         Comparison::Different(own) => Err(Error::Other(anyhow!(
@@ -172,7 +175,8 @@ async fn compare_users(replicator: &Replicator<'_>) -> Result<usize, Error> {
             .await?
             .standby
             .is_some_and(|standby| standby.has_source_users);
-        let (source, destination) = (replicator.source.client()?, replicator.destination.client().await?);
+        let source = replicator.source.client()?;
+        let destination = replicator.destination.client().await?;
         if let Some(count) = verify::users(source, destination, are_copied).await? {
             return Ok(count);
         }
@@ -203,9 +207,10 @@ async fn finish_behind_fence(replicator: &Replicator<'_>, summary: &mut Summary)
     let status = replicator.destination.send_once(ReplicationStatusRequest {}).await;
     let is_promoted = status.is_ok_and(|status| status.standby.is_some_and(|standby| standby.is_promoted));
     Err(Error::Other(
-        match !is_taken_over && !is_promoted && fence::lift(replicator.source.client()?).await.is_ok() {
-            true => anyhow!("{error}. The old cluster accepts writes again"),
-            false => anyhow!("{error}. The old cluster may still refuse writes: see `etcdctl alarm list` there"),
+        if !is_taken_over && !is_promoted && fence::lift(replicator.source.client()?).await.is_ok() {
+            anyhow!("{error}. The old cluster accepts writes again")
+        } else {
+            anyhow!("{error}. The old cluster may still refuse writes: see `etcdctl alarm list` there")
         },
     ))
 }
@@ -218,16 +223,18 @@ async fn finish_when_quiet(replicator: &Replicator<'_>, summary: &mut Summary) -
     };
     let deadline = Instant::now() + QUIET_TIMEOUT;
     while Instant::now() < deadline {
-        let (before, quiet_until) = (position().await?, Instant::now() + QUIET_TIME);
+        let before = position().await?;
+        let quiet_until = Instant::now() + QUIET_TIME;
         let are_equal = finish(replicator, summary).await?;
         sleep_until(quiet_until).await;
         if are_equal && position().await? == before {
             return Ok(());
         }
     }
-    let remedy = match replicator.scope.has_v3 {
-        true => "stop its clients or add --stop-writes",
-        false => "stop its clients",
+    let remedy = if replicator.scope.has_v3 {
+        "stop its clients or add --stop-writes"
+    } else {
+        "stop its clients"
     };
     Err(Error::Other(anyhow!(
         "the old cluster keeps changing, so the new one is still read-only: {remedy}, and run this command again"
@@ -244,7 +251,8 @@ async fn finish(replicator: &Replicator<'_>, summary: &mut Summary) -> Result<bo
     if !replicator.scope.has_v3 {
         return Ok(true);
     }
-    let (source, destination) = (replicator.source.client()?, replicator.destination.client().await?);
+    let source = replicator.source.client()?;
+    let destination = replicator.destination.client().await?;
     if summary.hashed_revision.is_none() || !summary.is_hash_slow {
         let hash = verify::hash(source, 0).await.map_err(Error::Source)?;
         if hash.revision != status.revision || !compare_history(replicator, hash, summary).await? {
@@ -256,6 +264,7 @@ async fn finish(replicator: &Replicator<'_>, summary: &mut Summary) -> Result<bo
         verify::keys(destination),
         replicator.source.position()
     )?;
-    ((summary.leases, summary.missing_leases), summary.keys) = (leases.unwrap_or_default(), Some(keys));
+    (summary.leases, summary.missing_leases) = leases.unwrap_or_default();
+    summary.keys = Some(keys);
     Ok(leases.is_some() && newest == status.revision)
 }

@@ -121,7 +121,8 @@ pub(crate) struct Writer<'a> {
 impl Writer<'_> {
     pub async fn write(&mut self, changes: Changes, is_base: bool) -> Result<(), Error> {
         let Changes { rows, checkpoint } = changes;
-        let (mut batch, mut bytes) = (Changes::default(), 0);
+        let mut batch = Changes::default();
+        let mut bytes = 0;
         for revision in rows.chunk_by(|one, next| one.revision == next.revision) {
             let size: usize = revision.iter().map(|row| row.encoded_len() + 4).sum();
             // Cut between revisions where possible, because a member holds the pieces of one message in memory.
@@ -133,9 +134,10 @@ impl Writer<'_> {
             bytes += size;
         }
         batch.checkpoint = checkpoint;
-        match batch == Changes::default() {
-            true => Ok(()),
-            false => self.write_whole(batch, is_base).await,
+        if batch == Changes::default() {
+            Ok(())
+        } else {
+            self.write_whole(batch, is_base).await
         }
     }
 
@@ -151,7 +153,8 @@ impl Writer<'_> {
                 is_base,
                 growth_bytes,
             };
-            let (writer, step) = (self.number, Some(Step::Part(part)));
+            let writer = self.number;
+            let step = Some(Step::Part(part));
             self.status = self.destination.send(Replicate { writer, step }).await?;
         }
         Ok(())

@@ -25,9 +25,10 @@ impl From<anyhow::Error> for Error {
 
 impl Error {
     pub(crate) fn of_source(status: Status) -> Self {
-        match status.is(ApiError::Compacted) {
-            true => Self::Gap,
-            false => Self::Source(status),
+        if status.is(ApiError::Compacted) {
+            Self::Gap
+        } else {
+            Self::Source(status)
         }
     }
 

@@ -177,7 +177,8 @@ impl<'a> Replicator<'a> {
                 let Some(first) = skipping.skip(changes, self.destination).await? else {
                     continue;
                 };
-                (changes, newer_base) = (first, None);
+                changes = first;
+                newer_base = None;
             }
             let has_checkpoint = changes.checkpoint.is_some();
             writer.write(changes, is_base).await?;

@@ -85,9 +85,10 @@ impl Tables {
                 self.leases.clear();
             }
             for lease in leases {
-                match lease.is_revoked {
-                    true => self.leases.remove(&lease.id),
-                    false => self.leases.insert(lease.id, *lease),
+                if lease.is_revoked {
+                    self.leases.remove(&lease.id)
+                } else {
+                    self.leases.insert(lease.id, *lease)
                 };
             }
         }
@@ -124,11 +125,14 @@ mod tests {
             Checkpoint::default(),
             checkpoint(false, &[("b", None), ("c", Some("4"))]),
         ];
-        let (mut single, mut merged, mut changes) = (Tables::default(), Tables::default(), Changes::default());
+        let mut single = Tables::default();
+        let mut merged = Tables::default();
+        let mut changes = Changes::default();
         merged.apply(&checkpoint(true, &[("old", Some("0"))]));
         for checkpoint in all {
             single.apply(&checkpoint);
-            let (rows, checkpoint) = (Vec::new(), Some(checkpoint));
+            let rows = Vec::new();
+            let checkpoint = Some(checkpoint);
             append(&mut changes, Changes { rows, checkpoint });
         }
         merged.apply(&changes.checkpoint.unwrap());

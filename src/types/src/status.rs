@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn the_kind_does_not_follow_from_the_text() {
         let error = Error::PermissionDenied;
-        let (typed, lookalike) = (Status::from(error), Status::new(error.code(), error.text()));
+        let typed = Status::from(error);
+        let lookalike = Status::new(error.code(), error.text());
         assert!(typed.is(error) && !typed.is(Error::UserEmpty) && !lookalike.is(error));
         assert_eq!(typed, lookalike);
     }

@@ -29,7 +29,8 @@ fn ours() -> Sheet {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
     let compiled = protox::compile(FILES, [root]).unwrap();
     let mut sheet = Sheet::default();
-    let (mut messages, mut enums) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut enums = Vec::new();
     for file in &compiled.file {
         let package = file.package().to_owned();
         for service in &file.service {
@@ -94,7 +95,8 @@ fn ours() -> Sheet {
     }
     for (within, of) in enums {
         for value in &of.value {
-            let (name, number) = (value.name(), value.number());
+            let name = value.name();
+            let number = value.number();
             sheet.enums.insert(format!("{within}.{}.{name} = {number}", of.name()));
         }
     }

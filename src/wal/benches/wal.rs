@@ -48,7 +48,9 @@ fn bytes_per_sync(root: &Path) {
             }
             file.sync().expect("sync");
             let data = vec![0x5a; bytes];
-            let (mut at, mut times, start) = (0, Vec::new(), Instant::now());
+            let mut at = 0;
+            let mut times = Vec::new();
+            let start = Instant::now();
             while start.elapsed() < RUN && at + bytes as u64 <= 64 << 20 {
                 let one = Instant::now();
                 file.write_at(&data, at).expect("write");
@@ -95,10 +97,13 @@ fn entry(index: u64, payload: &bytes::Bytes) -> Entry {
 fn one_client(root: &Path) {
     println!("\none client, one entry at a time");
     for bytes in [100, 1 << 10, 16 << 10, 256 << 10] {
-        let (dir, count) = (root.join("one"), Arc::new(Count::default()));
+        let dir = root.join("one");
+        let count = Arc::new(Count::default());
         let wal = open(&dir, &count);
         let payload = bytes::Bytes::from(vec![7; bytes]);
-        let (mut index, mut times, start) = (0, Vec::new(), Instant::now());
+        let mut index = 0;
+        let mut times = Vec::new();
+        let start = Instant::now();
         while start.elapsed() < RUN {
             let (sender, receiver) = mpsc::sync_channel(1);
             let one = Instant::now();
@@ -126,10 +131,14 @@ fn many_clients(root: &Path) {
     println!("\nentries of 256 B in flight");
     let payload = bytes::Bytes::from(vec![7; 256]);
     for in_flight in [1, 10, 100, 1000, 10_000] {
-        let (dir, count) = (root.join("many"), Arc::new(Count::default()));
+        let dir = root.join("many");
+        let count = Arc::new(Count::default());
         let wal = open(&dir, &count);
         let (sender, receiver) = mpsc::channel();
-        let (mut next, mut completed, start, cpu) = (0u64, 0u64, Instant::now(), cpu_time());
+        let mut next = 0u64;
+        let mut completed = 0u64;
+        let start = Instant::now();
+        let cpu = cpu_time();
         let send = |next: &mut u64| {
             let sender = sender.clone();
             wal.append(
@@ -151,7 +160,8 @@ fn many_clients(root: &Path) {
                 wal.purge(upto, Box::new(|outcome| outcome.expect("purged")));
             }
         }
-        let (took, cpu) = (start.elapsed(), cpu_time() - cpu);
+        let took = start.elapsed();
+        let cpu = cpu_time() - cpu;
         let batches = count.batches.load(Ordering::Relaxed);
         println!(
             "  {in_flight:>6}  {:>8.0} entries/s  {:>7.1} entries/sync  {:>5.0} syncs/s  {:>5.2} µs CPU/entry (bench's own included)",
@@ -183,7 +193,8 @@ fn cpu_time() -> Duration {
 fn replay(root: &Path) {
     println!("\nopen after a crash, and read back from the segments (warm page cache)");
     let payload = bytes::Bytes::from(vec![7; 4 << 10]);
-    let (dir, count) = (root.join("replay"), Arc::new(Count::default()));
+    let dir = root.join("replay");
+    let count = Arc::new(Count::default());
     for mib in [0u64, 64, 256] {
         let wal = open(&dir, &count);
         let entries = mib * 256;
@@ -197,7 +208,8 @@ fn replay(root: &Path) {
         let start = Instant::now();
         let wal = open(&dir, &count);
         let opened = start.elapsed();
-        let (mut next, start) = (0, Instant::now());
+        let mut next = 0;
+        let start = Instant::now();
         while next < entries {
             next += wal.read(next..entries, 1 << 20).expect("read").len() as u64;
         }

@@ -363,9 +363,12 @@ pub(crate) fn decode(kind: u8, body: &[u8]) -> Result<Record<'_>, String> {
     let Some(known) = Kind::from_byte(kind) else {
         return Err(format!("record of unknown kind {kind}"));
     };
-    let exactly = |bytes: usize| match body.len() == bytes {
-        true => Ok(()),
-        false => Err(format!("{known:?} record of {} bytes instead of {bytes}", body.len())),
+    let exactly = |bytes: usize| {
+        if body.len() == bytes {
+            Ok(())
+        } else {
+            Err(format!("{known:?} record of {} bytes instead of {bytes}", body.len()))
+        }
     };
     Ok(match known {
         Kind::Batch => {

@@ -111,11 +111,11 @@ struct State {
 
 impl State {
     fn fail(&mut self, error: Error, costly: bool, background: bool) {
-        let pause = match costly {
-            true => self
-                .pause
-                .map_or(RETRY_INTERVAL, |pause| (pause * 2).min(RETRY_INTERVAL_MAX)),
-            false => RETRY_INTERVAL,
+        let pause = if costly {
+            self.pause
+                .map_or(RETRY_INTERVAL, |pause| (pause * 2).min(RETRY_INTERVAL_MAX))
+        } else {
+            RETRY_INTERVAL
         };
         self.pause = costly.then_some(pause).or(self.pause);
         let until = background.then(|| Instant::now() + pause);
@@ -306,7 +306,8 @@ impl Preparer {
             match outcome {
                 Ok(spares) => {
                     state.spares.extend(spares);
-                    (state.failed, state.pause) = (None, None); // the removed segments may have freed enough space
+                    state.failed = None;
+                    state.pause = None; // the removed segments may have freed enough space
                 }
                 // Segments that keep their names do no harm: the next start finds them unused and retires them.
                 Err(error) => state.fail(error, true, self.background),
@@ -321,7 +322,8 @@ impl Preparer {
         match outcome {
             Ok(fresh) => {
                 self.space.store(true, Ordering::Release);
-                (state.failed, state.pause) = (None, None);
+                state.failed = None;
+                state.pause = None;
                 // The writer may have requested a larger one meanwhile. Then `create` removes this one first.
                 state
                     .request

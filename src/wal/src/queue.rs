@@ -233,7 +233,8 @@ impl Shared {
     pub(crate) fn refuse_appends(&self, last: Option<LogPos>) -> Vec<Done> {
         let mut core = self.core.lock();
         let mut end = last.map_or(0, |last| last.index + 1);
-        let (mut refused, mut kept) = (Vec::new(), VecDeque::new());
+        let mut refused = Vec::new();
+        let mut kept = VecDeque::new();
         for op in std::mem::take(&mut core.queue) {
             match op.operation {
                 Operation::Append(..) => refused.push(op.done),

@@ -311,7 +311,8 @@ impl Wal {
 
     fn find(&self, range: Range<u64>, max_bytes: usize) -> (Vec<EntryRead>, Vec<Entry>) {
         let core = self.0.shared.core.lock();
-        let (mut requested, mut recent) = (Vec::new(), Vec::new());
+        let mut requested = Vec::new();
+        let mut recent = Vec::new();
         let mut bytes = 0usize;
         for index in range.start.max(core.log.first())..range.end.min(core.log.next()) {
             let len = core.log.len_of(index).unwrap_or(0);

@@ -124,7 +124,8 @@ impl Writer {
                 Halt::Fatal(error) => error,
             })?;
         let current = self.current();
-        let (next, bytes) = (current.id.next(), self.shared.preparer.bytes_after(Some(current.bytes)));
+        let next = current.id.next();
+        let bytes = self.shared.preparer.bytes_after(Some(current.bytes));
         self.shared.preparer.request(next, bytes);
         self.idle_work();
         self.update_writable_bytes();
@@ -293,9 +294,12 @@ impl Writer {
     /// never fall: the last entry has the term of `pos` if it is at the same index, and at least that term if it is
     /// later.
     fn covers(&self, pos: LogPos) -> bool {
-        self.last.is_some_and(|last| match last.index == pos.index {
-            true => last.term == pos.term,
-            false => last.index > pos.index && last.term >= pos.term,
+        self.last.is_some_and(|last| {
+            if last.index == pos.index {
+                last.term == pos.term
+            } else {
+                last.index > pos.index && last.term >= pos.term
+            }
         })
     }
 
@@ -432,15 +436,17 @@ impl Writer {
         let current = self.current();
         let usual = self.shared.preparer.bytes_after(Some(current.bytes));
         let least = (HEADER + BATCH + STATE_MAX) as u64 + need;
-        let bytes = match format::usable(usual) >= need {
-            true => usual,
-            false => (least + format::reserve(format::SEGMENT_BYTES_MAX)).next_multiple_of(PAGE),
+        let bytes = if format::usable(usual) >= need {
+            usual
+        } else {
+            (least + format::reserve(format::SEGMENT_BYTES_MAX)).next_multiple_of(PAGE)
         };
         // Take the new segment before the flush. If there is no space, the caller can still undo the batch in memory.
         let next = current.id.next();
-        let fresh = match wait {
-            true => self.shared.preparer.take(next, bytes, need)?,
-            false => self.shared.preparer.take_ready(next, need).ok_or(Halt::NoSpace)?,
+        let fresh = if wait {
+            self.shared.preparer.take(next, bytes, need)?
+        } else {
+            self.shared.preparer.take_ready(next, need).ok_or(Halt::NoSpace)?
         };
         self.flush().map_err(Halt::Fatal)?;
         self.end = Location {
@@ -507,7 +513,8 @@ impl Writer {
         self.unsynced = false;
         self.end.offset += bytes;
         self.synced = self.end;
-        let (write, sync) = (between(start, written), between(written, now()));
+        let write = between(start, written);
+        let sync = between(written, now());
         self.options.observer.batch(bytes, write, sync);
         // Both times count, because a stalled disk can block the write as well as the sync.
         if write + sync >= SLOW_SYNC {

@@ -406,7 +406,8 @@ fn corruption_is_distinguished_from_a_torn_tail_across_zeros() {
     drop(wal);
     let locations = records(&disk, 1);
     let batches: Vec<_> = locations.iter().filter(|location| location.kind == BATCH).collect();
-    let (lost, last) = (batches[2].at, batches.last().unwrap().at);
+    let lost = batches[2].at;
+    let last = batches.last().unwrap().at;
     for until in [
         last,
         last - 8,
@@ -455,7 +456,8 @@ fn bit_flip_is_never_served() {
 fn bit_flip_under_a_running_log_is_never_served() {
     let (disk, entries) = sample(false);
     let (wal, _) = open(&disk).unwrap();
-    let (mut refusals, mut location) = (0, None);
+    let mut refusals = 0;
+    let mut location = None;
     for number in 1..=last_segment(&disk) {
         for entry in records(&disk, number)
             .into_iter()

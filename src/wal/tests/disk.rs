@@ -67,7 +67,8 @@ fn power_loss_may_bring_back_a_state_between_two_writes() {
 #[test]
 fn names_are_lost_until_the_directory_is_synced() {
     let (disk, file) = disk_with(10);
-    let (f, g) = (Path::new(DIR).join("f"), Path::new(DIR).join("g"));
+    let f = Path::new(DIR).join("f");
+    let g = Path::new(DIR).join("g");
     disk.rename(&f, &g).unwrap();
     let lost = disk.fork();
     lost.power_loss(Tear::Lose);

@@ -278,7 +278,8 @@ fn every_batch_is_observed() {
             self.0.lock().push(bytes);
         }
     }
-    let (disk, seen) = (FaultyDisk::new(), Arc::new(Seen::default()));
+    let disk = FaultyDisk::new();
+    let seen = Arc::new(Seen::default());
     disk.slow_syncs(Duration::from_millis(1));
     let (wal, _) = Wal::open(
         Options {
@@ -324,7 +325,8 @@ fn the_last_handle_may_go_in_a_callback() {
 fn readers_see_whole_entries_while_segments_are_recycled() {
     let disk = FaultyDisk::new();
     let (wal, _) = open(&disk).unwrap();
-    let (reader, stop) = (wal.clone(), Arc::new(AtomicUsize::new(0)));
+    let reader = wal.clone();
+    let stop = Arc::new(AtomicUsize::new(0));
     let stopped = stop.clone();
     let reading = std::thread::spawn(move || {
         let mut read = 0;
@@ -434,7 +436,8 @@ fn a_committed_position_waits_for_the_truncation_before_its_entry() {
     wal.save_vote(Bytes::new(), Box::new(|_| {}));
     until("the batch is written", || disk.contents(&segment(1)).unwrap() != before);
     // These entries exceed the limit of a batch, so the truncation is written in a later batch.
-    let (cut, (sender, receiver)) = (disk.clone(), mpsc::channel());
+    let cut = disk.clone();
+    let (sender, receiver) = mpsc::channel();
     wal.append(vec![entry(1, 1, 1 << 20)], Box::new(|_| {}));
     wal.append(vec![entry(3, 2, 1 << 20)], Box::new(|_| {}));
     wal.append(
@@ -586,7 +589,8 @@ fn queued_bytes_count_as_written() {
         ..options()
     };
     let (wal, _) = Wal::open(options, Arc::new(disk.clone())).unwrap();
-    let (before, blank) = (wal.writable_bytes(), disk.contents(&segment(1)).unwrap());
+    let before = wal.writable_bytes();
+    let blank = disk.contents(&segment(1)).unwrap();
     disk.hold_syncs(true);
     let (sender, receiver) = mpsc::channel();
     let mut left = Vec::new();

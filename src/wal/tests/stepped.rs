@@ -92,10 +92,8 @@ fn a_seed_gives_the_same_run_again() {
             let mut rng = Rng(seed);
             (0..150).map(move |_| rng.step())
         };
-        let (first, again) = (
-            run(seed, Runs::Stepped, false, steps()),
-            run(seed, Runs::Stepped, false, steps()),
-        );
+        let first = run(seed, Runs::Stepped, false, steps());
+        let again = run(seed, Runs::Stepped, false, steps());
         assert_eq!(first, again, "seed {seed}");
         hashes.push(first.0);
     }
@@ -139,7 +137,8 @@ fn batches_are_cut_alike() {
     let threaded = FaultyDisk::new();
     let (wal, _) = Wal::open(options(), Arc::new(threaded.clone())).unwrap();
     threaded.hold_syncs(true);
-    let (before, results) = (threaded.writes(), Results::default());
+    let before = threaded.writes();
+    let results = Results::default();
     wal.append(vec![entry(1, 0, 10)], collect_into(&results));
     until("the first batch is being written", || threaded.writes() > before);
     (1..30).for_each(|i| wal.append(vec![entry(1, i, 10)], collect_into(&results)));
@@ -217,9 +216,12 @@ fn a_callback_may_close_the_log_or_hold_its_last_handle() {
         let last = wal.clone();
         wal.append(
             vec![entry(1, 0, 10)],
-            Box::new(move |_| match close {
-                true => assert!(matches!(last.close(), Err(Error::Closed)), "the writer still runs"),
-                false => drop(last),
+            Box::new(move |_| {
+                if close {
+                    assert!(matches!(last.close(), Err(Error::Closed)), "the writer still runs")
+                } else {
+                    drop(last)
+                }
             }),
         );
         let results = Results::default();

@@ -24,7 +24,8 @@ impl Side {
             return Ok(Reply::Watch(Vec::new()));
         }
         let watcher = Watcher::new(request, self.recorded.len(), self.revision, self.compacted);
-        let (doomed, historical) = (watcher.doomed, request.start_revision > 0);
+        let doomed = watcher.doomed;
+        let historical = request.start_revision > 0;
         self.streams[stream].watchers.insert(created.watch_id, watcher);
         self.unsettled |= historical;
         if doomed {

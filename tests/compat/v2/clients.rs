@@ -78,14 +78,16 @@ fn agree(script: &str, module: &str, package: &str) {
     let running = [&two.ours, &two.etcd].map(|side| start(script, side));
     let [ours, etcd] = running.map(|running| running.join().unwrap());
     for (server, seen) in [("ours", &ours), ("etcd", &etcd)] {
-        let (printed, errors) = (text(&seen.stdout), text(&seen.stderr));
+        let printed = text(&seen.stdout);
+        let errors = text(&seen.stderr);
         assert!(
             seen.status.success(),
             "{script} on {server}: {}\n{printed}\n{errors}",
             seen.status
         );
     }
-    let (ours, etcd) = (text(&ours.stdout), text(&etcd.stdout));
+    let ours = text(&ours.stdout);
+    let etcd = text(&etcd.stdout);
     let differ = ours.lines().zip(etcd.lines()).filter(|(ours, etcd)| ours != etcd);
     let differ: Vec<_> = differ
         .map(|(ours, etcd)| format!("  ours {ours}\n  etcd {etcd}"))

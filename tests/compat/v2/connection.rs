@@ -209,7 +209,9 @@ impl Wait {
                 Err(error) => panic!("{}: {error}", self.target),
             }
         }
-        let (mut rest, mut body, mut ended) = (&self.raw[..], Vec::new(), false);
+        let mut rest = &self.raw[..];
+        let mut body = Vec::new();
+        let mut ended = false;
         loop {
             let before = rest;
             match read_chunk(&mut rest) {

@@ -121,8 +121,9 @@ fn query(dice: &mut Dice, index: u64) -> Call {
         ));
     }
     let in_query = verb == "DELETE" || dice.below(3) == 0;
-    match in_query {
-        true => Call::new(verb, format!("/v2/keys{path}?{}", fields.join("&"))),
-        false => Call::new(verb, format!("/v2/keys{path}")).form(fields.join("&")),
+    if in_query {
+        Call::new(verb, format!("/v2/keys{path}?{}", fields.join("&")))
+    } else {
+        Call::new(verb, format!("/v2/keys{path}")).form(fields.join("&"))
     }
 }

@@ -120,9 +120,12 @@ pub fn without_addresses(side: &Side, mut text: String) -> String {
     }
     let is_id = |word: &str| word.len() > 13 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let words = text.split_inclusive([' ', ':', '\n', '"']);
-    let hide = |word: &str| match is_id(&word[..word.len() - 1]) {
-        true => format!("ID{}", &word[word.len() - 1..]),
-        false => word.to_owned(),
+    let hide = |word: &str| {
+        if is_id(&word[..word.len() - 1]) {
+            format!("ID{}", &word[word.len() - 1..])
+        } else {
+            word.to_owned()
+        }
     };
     words.map(hide).collect()
 }

@@ -223,9 +223,10 @@ fn query(two: &mut Sides, query: &Call) -> Result<(), String> {
         let response = side.query(query);
         programs::without_addresses(side, response.shown())
     });
-    match ours == etcd {
-        true => Ok(()),
-        false => Err(format!("{query:?}\n  ours {ours}\n  etcd {etcd}")),
+    if ours == etcd {
+        Ok(())
+    } else {
+        Err(format!("{query:?}\n  ours {ours}\n  etcd {etcd}"))
     }
 }
 

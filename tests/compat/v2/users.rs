@@ -128,9 +128,10 @@ pub fn agree(two: &mut Sides) -> Result<(), String> {
             line => two.query(&parse(line)).err(),
         })
         .collect();
-    match differ.is_empty() {
-        true => Ok(()),
-        false => Err(differ.join("\n")),
+    if differ.is_empty() {
+        Ok(())
+    } else {
+        Err(differ.join("\n"))
     }
 }
 
@@ -138,7 +139,9 @@ fn parse(line: &str) -> Call {
     let (request, body) = line.split_once(" | ").unwrap_or((line, ""));
     let mut words = request.split(' ');
     let mut word = || words.next().unwrap();
-    let (user, method, target) = (word(), word(), word());
+    let user = word();
+    let method = word();
+    let target = word();
     let methods = ["GET", "PUT", "POST", "DELETE", "HEAD"];
     let method = methods.into_iter().find(|known| *known == method).unwrap();
     let mut query = Call::new(method, target);
@@ -162,9 +165,10 @@ fn align(two: &mut Sides) {
             let response = side.query(&parse("root:secret GET /v2/keys"));
             *index = response.header("x-etcd-index").unwrap().parse().unwrap();
         }
-        let behind = match indexes[0] < indexes[1] {
-            true => &mut two.ours,
-            false => &mut two.etcd,
+        let behind = if indexes[0] < indexes[1] {
+            &mut two.ours
+        } else {
+            &mut two.etcd
         };
         for _ in 0..u64::abs_diff(indexes[0], indexes[1]) {
             assert!(behind.query(&write).status < 300);

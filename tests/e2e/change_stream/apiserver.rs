@@ -98,7 +98,9 @@ fn watches_resume_without_a_gap_and_no_acknowledged_write_is_lost() {
     let mut new = Cluster::of(&binary()).members(3).with_client_tls().prepare();
     (0..3).for_each(|member| new[member].config.tls = Some(tls.clone()));
     new.start_all();
-    let (ca, cert, key) = (tls.ca.display(), tls.client.cert.display(), tls.client.key.display());
+    let ca = tls.ca.display();
+    let cert = tls.client.cert.display();
+    let key = tls.client.key.display();
     let files = format!("--cacert={ca} --cert={cert} --key={key}");
     // The name in the certificate is the user.
     for line in [

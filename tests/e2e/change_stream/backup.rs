@@ -43,12 +43,14 @@ pub fn restore(dir: &TestDir, flags: &str) -> Node {
 fn generated_histories_are_restored_at_random_moments() {
     let dir = TestDir::new();
     let mut node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     history.write(&db, 40);
     let line = format!("{RUN} --base-interval=3s --endpoints={}", url(&node));
     let mut run = Tool::spawn(dir.path(), &line);
     run.wait_for("stored a base");
-    let (mut moments, mut revisions) = (Vec::new(), Vec::new());
+    let mut moments = Vec::new();
+    let mut revisions = Vec::new();
     for round in 0..6 {
         match round % 3 {
             1 => {
@@ -112,7 +114,8 @@ fn generated_histories_are_restored_at_random_moments() {
         );
     }
     cluster.start_all();
-    let (copy, mut state) = (Db::of(&cluster[2]), db.state());
+    let copy = Db::of(&cluster[2]);
+    let mut state = db.state();
     assert!(copy.events(state.revision + 1, 0).unwrap_err().is(Error::Compacted));
     state.revision += 1_000_000_000;
     assert_eq!((copy.state(), copy.v2_keys()), (state, db.v2_keys()));
@@ -124,7 +127,8 @@ fn generated_histories_are_restored_at_random_moments() {
 fn a_gap_is_reported_and_a_new_base_is_taken() {
     let dir = TestDir::new();
     let node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     let metrics = std::net::SocketAddr::from(([127, 0, 0, 1], ports::free()));
     let line = format!("{RUN} --endpoints={} --listen-metrics={metrics}", url(&node));
     let mut run = Tool::spawn(dir.path(), &line);
@@ -166,10 +170,12 @@ fn a_gap_is_reported_and_a_new_base_is_taken() {
 fn an_undo_puts_one_prefix_back() {
     let dir = TestDir::new();
     let node = start(&dir);
-    let (db, endpoints) = (Db::of(&node), format!("--endpoints={}", url(&node)));
+    let db = Db::of(&node);
+    let endpoints = format!("--endpoints={}", url(&node));
     let mut run = Tool::spawn(dir.path(), &format!("{RUN} {endpoints}"));
     run.wait_for("stored a base");
-    let (living, ending) = (db.grant(600), db.grant(600));
+    let living = db.grant(600);
+    let ending = db.grant(600);
     for (key, lease) in [
         ("/app/changed", 0),
         ("/app/deleted", living),
@@ -186,10 +192,8 @@ fn an_undo_puts_one_prefix_back() {
     db.send(delete("/app/deleted", ""));
     db.send(LeaseRevokeRequest { id: ending });
     run.stop();
-    let (line, before) = (
-        format!("backup undo --prefix=/app/ --revision={revision} {endpoints}"),
-        db.state(),
-    );
+    let line = format!("backup undo --prefix=/app/ --revision={revision} {endpoints}");
+    let before = db.state();
     let difference = "overwrite /app/changed\ndelete    /app/created\ncreate    /app/deleted\nskip      /app/expired\n";
     assert_has(
         &ok(&dir, &format!("{line} --dry-run")),

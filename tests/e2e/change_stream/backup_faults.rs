@@ -35,7 +35,8 @@ fn last_good(printed: &str) -> &str {
 fn a_missing_truncated_or_changed_object_is_named() {
     let dir = TestDir::new();
     let node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     let line = format!("{RUN} --endpoints={}", url(&node));
     for base_interval in ["1h", "1s"] {
         let mut run = Tool::spawn(dir.path(), &format!("{line} --base-interval={base_interval}"));
@@ -53,7 +54,8 @@ fn a_missing_truncated_or_changed_object_is_named() {
     run.stop();
 
     let root = dir.path().join("quorate.backup");
-    let (segments, base_data) = (files(&root.join("segments")), files(&root.join("base-data")));
+    let segments = files(&root.join("segments"));
+    let base_data = files(&root.join("base-data"));
     let description: serde_json::Value = {
         let text = fs::read_to_string(files(&root.join("bases")).last().unwrap()).unwrap();
         serde_json::from_str(text.lines().next().unwrap()).unwrap()
@@ -66,10 +68,8 @@ fn a_missing_truncated_or_changed_object_is_named() {
         &newest_base,
         &root.join("head"),
     ] {
-        let (intact, name) = (
-            fs::read(object).unwrap(),
-            object.strip_prefix(&root).unwrap().to_str().unwrap(),
-        );
+        let intact = fs::read(object).unwrap();
+        let name = object.strip_prefix(&root).unwrap().to_str().unwrap();
         let mut changed = intact.clone();
         changed[intact.len() - 80] ^= 1;
         for damaged in [None, Some(&intact[..intact.len() - 1]), Some(&changed[..])] {
@@ -116,7 +116,8 @@ fn an_encrypted_backup_needs_its_key_and_opens_with_age() {
     };
     let recipient = String::from_utf8(shell("age-keygen -o wrong; age-keygen -o right; age-keygen -y right")).unwrap();
     let node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     history.write(&db, 20);
     let line = format!("{RUN} --endpoints={}", url(&node));
     let mut run = Tool::spawn(dir.path(), &format!("{line} --recipient={recipient}"));
@@ -153,7 +154,8 @@ fn a_full_disk_is_reported_and_the_backup_continues_when_there_is_room() {
     fs::create_dir(&root).unwrap();
     let _volume = Tmpfs::mount(&root, 4);
     let node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&node)));
     run.wait_for("stored a base");
     history.write(&db, 20);
@@ -186,7 +188,9 @@ fn a_full_disk_is_reported_and_the_backup_continues_when_there_is_room() {
 fn a_cluster_that_went_back_in_time_never_continues_the_backup() {
     let dir = TestDir::new();
     let mut node = start(&dir);
-    let (db, data_dir, copy) = (Db::of(&node), node.config.data_dir(), dir.path().join("copy"));
+    let db = Db::of(&node);
+    let data_dir = node.config.data_dir();
+    let copy = dir.path().join("copy");
     let write = |count, value| (0..count).for_each(|_| _ = db.put("a", value, 0));
     write(2, "common");
     node.kill();

@@ -39,7 +39,8 @@ impl Db {
     }
 
     pub fn login(node: &Node, user: &str, password: &str) -> Self {
-        let (user, password) = (user.to_owned(), password.to_owned());
+        let user = user.to_owned();
+        let password = password.to_owned();
         Self::with(node, Credentials::Password { user, password })
     }
 
@@ -127,7 +128,8 @@ impl Db {
             ..Default::default()
         };
         let read = async move {
-            let (mut watch, mut events) = (client.watch(request).await?, Vec::<Event>::new());
+            let mut watch = client.watch(request).await?;
+            let mut events = Vec::<Event>::new();
             while events
                 .last()
                 .is_none_or(|event| event.kv.as_ref().unwrap().mod_revision < last)
@@ -286,7 +288,8 @@ impl Generator {
     /// Writes to the v2 keys. Some of the requests are refused.
     pub fn write_v2(&mut self, db: &Db, count: usize) {
         for _ in 0..count {
-            let (directory, name) = (format!("/d{}", self.below(4)), self.below(4));
+            let directory = format!("/d{}", self.below(4));
+            let name = self.below(4);
             match self.below(9) {
                 0 => db.v2("DELETE", &format!("{directory}?recursive=true"), ""),
                 1 => db.v2("PUT", &directory, "value=file"),

@@ -12,10 +12,13 @@ use crate::support::TestDir;
 fn a_prefix_keeps_its_order_and_leases_and_watchers_are_told() {
     requires!(Etcd37);
     let dir = TestDir::new();
-    let (old_node, new_node) = (Node::start(config(&dir, Binary::oracle())), start(&dir));
-    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let old_node = Node::start(config(&dir, Binary::oracle()));
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
     new.put("/own", "1", 0);
-    let (holder, waiter) = (old.grant(600), old.grant(600));
+    let holder = old.grant(600);
+    let waiter = old.grant(600);
     for (key, lease) in [
         ("/app/z", 0),
         ("/app/lock/holder", holder),

@@ -42,8 +42,11 @@ fn from_quorate() {
 
 fn interrupted_import_is_exact(source: Binary) {
     let dir = TestDir::new();
-    let (mut old_node, mut new_node) = (Node::start(config(&dir, source)), start(&dir));
-    let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+    let mut old_node = Node::start(config(&dir, source));
+    let mut new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
+    let mut history = Generator::new();
     history.write(&old, 100);
     old.compact();
     history.write(&old, 50);
@@ -122,9 +125,12 @@ fn interrupted_import_is_exact(source: Binary) {
 fn leases_keep_their_remaining_time_and_expire_only_after_the_cutover() {
     requires!(Etcd37);
     let dir = TestDir::new();
-    let (old_node, new_node) = (Node::start(config(&dir, Binary::oracle())), start(&dir));
-    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
-    let (long, short) = (old.grant(600), old.grant(4));
+    let old_node = Node::start(config(&dir, Binary::oracle()));
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
+    let long = old.grant(600);
+    let short = old.grant(4);
     old.put("/short", "1", short);
     let _renewal = Tool::spawn(
         dir.path(),
@@ -156,7 +162,8 @@ fn passwords_and_permissions_arrive_although_they_change_during_the_import() {
     for source in [Binary::etcd34(), Binary::oracle(), binary()] {
         let dir = TestDir::new();
         let cheap = |binary| Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
-        let (old_node, new_node) = (cheap(source), cheap(binary()));
+        let old_node = cheap(source);
+        let new_node = cheap(binary());
         let at_old = format!("--endpoints={} --user=root:pw", url(&old_node));
         for line in [
             "put /app/a 1",
@@ -177,7 +184,8 @@ fn passwords_and_permissions_arrive_although_they_change_during_the_import() {
         );
         let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
         import.wait_for("following");
-        let (name, password) = ("app".to_owned(), "second".to_owned());
+        let name = "app".to_owned();
+        let password = "second".to_owned();
         Db::login(&old_node, "root", "pw").send(AuthUserChangePasswordRequest {
             name,
             password,
@@ -229,7 +237,8 @@ fn revisions_that_exceed_a_request_arrive_whole() {
         let dir = TestDir::new();
         let old_node = Node::start(config(&dir, source));
         let new_node = Node::start(config(&dir, binary()).flag("--max-request-bytes=20000"));
-        let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+        let old = Db::of(&old_node);
+        let new = Db::of(&new_node);
         old.put("/large", &"x".repeat(1_200_000), 0);
         for batch in 0..10 {
             let key = |nth| format!("/many/{batch}/{nth}/{}", "k".repeat(300));
@@ -253,8 +262,10 @@ fn without_a_fence_a_busy_source_is_not_called_equal() {
     // A pause of the writer would look like its end.
     let _alone = crate::concurrency::alone();
     let dir = TestDir::new();
-    let (old_node, new_node) = (start(&dir), start(&dir));
-    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let old_node = start(&dir);
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
     let line = format!("import --from={} --endpoints={}", url(&old_node), url(&new_node));
     let mut import = Tool::spawn(dir.path(), &line);
     while import.child.try_wait().unwrap().is_none() {
@@ -275,8 +286,10 @@ fn without_a_fence_a_busy_source_is_not_called_equal() {
 fn another_history_with_the_same_id_is_never_promoted() {
     requires!(Etcd37);
     let dir = TestDir::new();
-    let (mut old_node, new_node) = (Node::start(config(&dir, Binary::oracle())), start(&dir));
-    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let mut old_node = Node::start(config(&dir, Binary::oracle()));
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
     let write = |count, value| (0..count).for_each(|_| _ = old.put("a", value, 0));
     write(5, "first");
     let line = format!(
@@ -310,7 +323,8 @@ fn another_history_with_the_same_id_is_never_promoted() {
 fn an_etcd_that_was_restored_with_a_bump_is_imported() {
     requires!(Etcd37);
     let dir = TestDir::new();
-    let (first, mut history) = (start(&dir), Generator::new());
+    let first = start(&dir);
+    let mut history = Generator::new();
     history.write(&Db::of(&first), 150);
     ok(&dir, &format!("snapshot save first.db --endpoints={}", url(&first)));
     let restored = config(&dir, Binary::oracle());
@@ -322,8 +336,10 @@ fn an_etcd_that_was_restored_with_a_bump_is_imported() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    let (old_node, new_node) = (Node::start(restored), start(&dir));
-    let (old, new) = (Db::of(&old_node), Db::of(&new_node));
+    let old_node = Node::start(restored);
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
     old.put("/after-the-bump", "1", 0);
     let line = format!("import --from={} --endpoints={}", url(&old_node), url(&new_node));
     ok(&dir, &line);
@@ -347,8 +363,11 @@ fn an_etcd_that_was_restored_with_a_bump_is_imported() {
 fn both_imports_of_one_etcd_can_be_repeated() {
     requires!(Etcd34);
     let dir = TestDir::new();
-    let (old_node, new_node) = (Node::start(config(&dir, Binary::etcd34())), start(&dir));
-    let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+    let old_node = Node::start(config(&dir, Binary::etcd34()));
+    let new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
+    let mut history = Generator::new();
     history.write(&old, 20);
     history.write_v2(&old, 20);
     let lines =

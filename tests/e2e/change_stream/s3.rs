@@ -53,7 +53,8 @@ fn a_bucket_that_is_away_stalls_only_the_backup() {
     let tool = |line: &str| tool_with(line, "password", true);
 
     let node = start(&dir);
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     // Random letters hardly compress, so the base has several parts.
     let mut random = rand::rngs::StdRng::seed_from_u64(1);
     for nth in 0..12 {

@@ -20,7 +20,8 @@ fn state(dir: &TestDir, node: &Node) -> String {
 }
 
 fn stage(config: &Config, token: &str, command: &str) -> String {
-    let (data_dir, peer) = (config.data_dir(), config.advertised_peer_url());
+    let data_dir = config.data_dir();
+    let peer = config.advertised_peer_url();
     let member = format!("--name={} --peer-url={peer} --token={token}", config.name);
     format!(
         "job --result=result --stage={} {member} -- {command}",
@@ -87,7 +88,8 @@ fn a_staged_restore_replaces_the_data_once_and_keeps_the_old_ones() {
 #[test]
 fn a_running_cluster_is_staged_with_its_revisions() {
     let dir = TestDir::new();
-    let (source, node) = (start(&dir), start(&dir));
+    let source = start(&dir);
+    let node = start(&dir);
     let plain = node.config.clone();
     ctl(&dir, &source, "put state imported");
     ok(

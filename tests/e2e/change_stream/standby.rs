@@ -29,7 +29,8 @@ fn a_standby_survives_leader_changes_and_is_promoted_without_its_source() {
         .heartbeat_ms(50)
         .election_ms(500)
         .start();
-    let (old, mut history) = (Db::of(&source), Generator::new());
+    let old = Db::of(&source);
+    let mut history = Generator::new();
     history.write(&old, 50);
     let endpoints = format!("--endpoints={}", standby.endpoints());
     assert_has(
@@ -56,7 +57,8 @@ fn a_standby_survives_leader_changes_and_is_promoted_without_its_source() {
     standby[leader].restart();
     let short = old.grant(15);
     let last = old.put("/short", "1", short);
-    let (state, v2_keys) = (old.state(), old.v2_keys());
+    let state = old.state();
+    let v2_keys = old.v2_keys();
     wait::until("the standby to catch up", TIMEOUT, || {
         (new.revision() >= last && new.send(LeaseTimeToLiveRequest { id: short, keys: false }).granted_ttl == 15)
             .then_some(())
@@ -92,8 +94,10 @@ fn a_standby_survives_leader_changes_and_is_promoted_without_its_source() {
 #[test]
 fn a_promotion_with_the_source_takes_over_from_the_running_command() {
     let dir = TestDir::new();
-    let (source, standby) = (start(&dir), start(&dir));
-    let (old, new) = (Db::of(&source), Db::of(&standby));
+    let source = start(&dir);
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    let new = Db::of(&standby);
     let flags = format!("--from={} --endpoints={}", url(&source), url(&standby));
     let mut run = Tool::spawn(dir.path(), &format!("standby run {flags}"));
     run.wait_for("following");

@@ -19,8 +19,11 @@ fn an_import_from_etcd_keeps_indexes_queues_and_ttls() {
     requires!(Etcd34);
     for prefix in ["", "--prefix=/app"] {
         let dir = TestDir::new();
-        let (old_node, new_node) = (Node::start(config(&dir, Binary::etcd34())), start(&dir));
-        let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+        let old_node = Node::start(config(&dir, Binary::etcd34()));
+        let new_node = start(&dir);
+        let old = Db::of(&old_node);
+        let new = Db::of(&new_node);
+        let mut history = Generator::new();
         history.write_v2(&old, 60);
         old.v2("POST", "/app/queue", "value=first");
         old.v2("PUT", "/app/session", "dir=true&ttl=600");
@@ -57,8 +60,11 @@ fn an_import_from_etcd_keeps_indexes_queues_and_ttls() {
 #[test]
 fn an_import_from_quorate_has_hidden_keys_and_history() {
     let dir = TestDir::new();
-    let (old_node, mut new_node) = (start(&dir), start(&dir));
-    let (old, new, mut history) = (Db::of(&old_node), Db::of(&new_node), Generator::new());
+    let old_node = start(&dir);
+    let mut new_node = start(&dir);
+    let old = Db::of(&old_node);
+    let new = Db::of(&new_node);
+    let mut history = Generator::new();
     history.write_v2(&old, 60);
     let index = old.v2("PUT", "/_hidden", "value=1")["node"]["modifiedIndex"].clone();
     let line = format!(
@@ -94,7 +100,8 @@ fn a_snapshot_has_the_v2_data_and_etcd_still_restores_it() {
     requires!(Etcd37, Etcd34);
     let dir = TestDir::new();
     let node = Node::start(config(&dir, binary()).flag("--bcrypt-cost=4"));
-    let (db, mut history) = (Db::of(&node), Generator::new());
+    let db = Db::of(&node);
+    let mut history = Generator::new();
     history.write(&db, 20);
     history.write_v2(&db, 60);
     // Longer than a key of etcd's database may be.
@@ -117,7 +124,8 @@ fn a_snapshot_has_the_v2_data_and_etcd_still_restores_it() {
     let restored = config(&dir, binary());
     ok(&dir, &format!("snapshot restore piped.db {}", member_flags(&restored)));
     let copied = config(&dir, binary());
-    let (from, to) = (node.config.data_dir(), copied.data_dir());
+    let from = node.config.data_dir();
+    let to = copied.data_dir();
     ok(
         &dir,
         &format!(

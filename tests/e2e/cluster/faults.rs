@@ -159,7 +159,9 @@ fn run(size: usize, has_learner: bool, rounds: usize, first: usize) {
         }
         let record = load.finish();
         record.check();
-        let (responded, failed, unknown) = (record.responded(), record.failed(), record.unknown());
+        let responded = record.responded();
+        let failed = record.failed();
+        let unknown = record.unknown();
         println!("{done} rounds: {responded} completed, {failed} failed, {unknown} unknown");
         if let Some(learner) = learner {
             cluster.wait_equal_with_learner(learner);
@@ -209,7 +211,8 @@ fn hostile_network() {
             .sum::<usize>()
     };
     until("flipped bits to be noticed", millis(120_000), || {
-        let (one, other) = (rand::random_range(0..3), rand::random_range(0..3));
+        let one = rand::random_range(0..3);
+        let other = rand::random_range(0..3);
         if one != other {
             cluster.links().reset(one, other);
         }
@@ -270,7 +273,8 @@ fn paused_member_never_serves_stale_read() {
         // Reads arrive at the leader for two seconds, during its pause and after it.
         let reads: Vec<_> = (0..50)
             .map(|number: u64| {
-                let (client, key) = (asleep.clone(), key.clone());
+                let client = asleep.clone();
+                let key = key.clone();
                 quorate_kit::background::handle().spawn(async move {
                     tokio::time::sleep(millis(number * 40)).await;
                     let called = std::time::Instant::now();

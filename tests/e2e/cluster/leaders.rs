@@ -79,10 +79,8 @@ fn rolling_restart_loses_nothing() {
 fn writes_resume_after_the_leader_is_killed() {
     let _permit = concurrency::shared();
     let kills = from_env("QUORATE_KILLS", 11);
-    let (heartbeat, election) = (
-        from_env("QUORATE_HEARTBEAT_MS", 50),
-        from_env("QUORATE_ELECTION_MS", 500),
-    );
+    let heartbeat = from_env("QUORATE_HEARTBEAT_MS", 50);
+    let election = from_env("QUORATE_ELECTION_MS", 500);
     let mut cluster = Cluster::of(&binary())
         .members(3)
         .heartbeat_ms(heartbeat)
@@ -332,9 +330,10 @@ fn a_leader_transfer_fails_no_request() {
                     let mut worst = Duration::ZERO;
                     while began.elapsed() < millis(250) {
                         let asked = Instant::now();
-                        match client < 3 {
-                            true => drop(support::put(&rpc, "w", "v").await.unwrap()),
-                            false => drop(support::get(&rpc, "w").await.unwrap()),
+                        if client < 3 {
+                            drop(support::put(&rpc, "w", "v").await.unwrap());
+                        } else {
+                            drop(support::get(&rpc, "w").await.unwrap());
                         }
                         // Ignore the first requests, which open the connection.
                         if began.elapsed() > millis(40) {
@@ -351,7 +350,8 @@ fn a_leader_transfer_fails_no_request() {
             worst.push(wait_for(async move { client.await.unwrap() }));
         }
     }
-    let (median, longest) = (percentile(&mut worst, 50), percentile(&mut worst, 100));
+    let median = percentile(&mut worst, 50);
+    let longest = percentile(&mut worst, 100);
     latency::record("slowest request during a leader transfer, median", median, millis(100));
     latency::record("slowest request during a leader transfer", longest, millis(400));
 }

@@ -129,7 +129,8 @@ fn every_member_serves_everything() {
     let leader = cluster.wait_leader();
     let leader_id = cluster.member_id(leader);
     for member in 0..3 {
-        let (rpc, id) = (cluster[member].rpc(), cluster.member_id(member));
+        let rpc = cluster[member].rpc();
+        let id = cluster.member_id(member);
         wait_for(async move { use_everything(&rpc, id, member).await });
     }
     // An alarm that is raised through one member applies to all, and can be cleared through any other.

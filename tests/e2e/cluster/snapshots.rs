@@ -95,7 +95,8 @@ fn half_snapshot_is_never_applied() {
     let mut cluster = short_log().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
-    let (behind, third) = (rest[0], rest[1]);
+    let behind = rest[0];
+    let third = rest[1];
     cluster[behind].kill();
     fill(&cluster, leader, 300, 40_000);
     write_until_purged(&cluster, leader);
@@ -195,7 +196,8 @@ fn writers_slow_down_before_a_transfer_fills_the_disk() {
     const VALUE_BYTES: usize = 200_000;
     requires!(Procfs, Mounts);
     let _permit = concurrency::shared();
-    let (leader, behind) = (0, 2);
+    let leader = 0;
+    let behind = 2;
     let mut cluster = short_log().prepare();
     let data_dir = cluster[leader].config.data_dir();
     std::fs::create_dir_all(&data_dir).unwrap();
@@ -231,7 +233,8 @@ fn writers_slow_down_before_a_transfer_fills_the_disk() {
 fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
     requires!(Procfs, Mounts);
     let _permit = concurrency::shared();
-    let (leader, behind) = (0, 2);
+    let leader = 0;
+    let behind = 2;
     let mut cluster = short_log().prepare();
     let data_dir = cluster[behind].config.data_dir();
     std::fs::create_dir_all(&data_dir).unwrap();

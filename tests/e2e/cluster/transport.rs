@@ -20,7 +20,8 @@ fn a_follower_with_a_blocked_port_follows() {
     let mut cluster = members(3).with_links().start();
     let leader = cluster.wait_leader();
     let rest = others(&cluster, leader);
-    let (shut, third) = (rest[0], rest[1]);
+    let shut = rest[0];
+    let third = rest[1];
     cluster.links().shut(shut);
     let put = |cluster: &Cluster, through: usize, value: &'static str| {
         let client = cluster.client_of(&[through]).within(LIMIT);

@@ -165,9 +165,10 @@ pub async fn check_revisions(rpc: &Rpc, shared: &Shared, round: usize) {
 
 async fn count_up(rpc: &Rpc, writer: usize, count: u64, shared: &Shared) -> Result<(), Status> {
     let large = shared.long.load(Ordering::Relaxed) && writer.is_multiple_of(LARGE_EVERY);
-    let value = match large {
-        true => format!("{count} {}", "x".repeat(LARGE_BYTES)),
-        false => count.to_string(),
+    let value = if large {
+        format!("{count} {}", "x".repeat(LARGE_BYTES))
+    } else {
+        count.to_string()
     };
     let put = |half: &str| RequestOp {
         request: Some(Request::RequestPut(PutRequest {
@@ -229,7 +230,8 @@ fn lease_id(cycle: u64) -> i64 {
 }
 
 async fn lease(rpc: &Rpc, count: u64, shared: &Shared) -> Result<(), Status> {
-    let (cycle, step) = ((count - 1) / 3, (count - 1) % 3);
+    let cycle = (count - 1) / 3;
+    let step = (count - 1) % 3;
     let id = lease_id(cycle);
     let header = match step {
         0 => {

@@ -16,7 +16,8 @@ fn in_domain(config: Config, domain: &str) -> Config {
 
 fn records(service: &str, domain: &str, members: &[Config]) -> Vec<String> {
     let record = |member: &Config| {
-        let (name, port) = (&member.name, member.peer_port);
+        let name = &member.name;
+        let port = member.peer_port;
         format!("--srv-host=_{service}._tcp.{domain},{name}.{domain},{port}")
     };
     members.iter().map(record).collect()
@@ -53,10 +54,11 @@ fn unusual_names_and_records_of_both_schemes_found_a_cluster() {
         let configs = members(dir.path(), 2, |config| in_domain(config, domain));
         let mut all = records("etcd-server", domain, &configs);
         all.push(format!("--address=/{domain}/127.0.0.1"));
-        match has_both {
-            true => all.extend(records("etcd-server-ssl", domain, &configs)),
+        if has_both {
+            all.extend(records("etcd-server-ssl", domain, &configs));
+        } else {
             // Its target is ".".
-            false => all.push(format!("--srv-host=_etcd-server-ssl._tcp.{domain}")),
+            all.push(format!("--srv-host=_etcd-server-ssl._tcp.{domain}"));
         }
         let dns = Dns::start(dir.path(), &all);
         let mut nodes: Vec<_> = configs
@@ -90,7 +92,8 @@ fn secure_discovery_trusts_only_certificates_of_the_domain() {
     let made = rcgen::generate_simple_self_signed(["a.host.test", "domain.test"].map(String::from)).unwrap();
     fs::write(dir.path().join("cert"), made.cert.pem()).unwrap();
     fs::write(dir.path().join("key"), made.signing_key.serialize_pem()).unwrap();
-    let (config, port) = (Config::new(binary(), dir.path()), ports::free());
+    let config = Config::new(binary(), dir.path());
+    let port = ports::free();
     let listen = format!("--listen-client-urls={},https://127.0.0.1:{port}", config.client_url());
     let node = Node::start(config.flag(&listen).flag("--cert-file=cert").flag("--key-file=key"));
     let domains = [("host.test", true), ("domain.test", true), ("ost.test", false)];

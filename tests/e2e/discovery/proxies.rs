@@ -26,7 +26,8 @@ impl Daemon {
     }
 
     fn tinyproxy(dir: &Path) -> Option<Self> {
-        let (program, port) = (require(tools::program("tinyproxy"))?, ports::free());
+        let program = require(tools::program("tinyproxy"))?;
+        let port = ports::free();
         let settings = format!("Listen 127.0.0.1\nPort {port}\nTimeout 60\nBasicAuth user hunter2\n");
         Some(Self::start(
             Command::new(program).args(["-d", "-c"]),
@@ -54,7 +55,8 @@ impl Drop for Daemon {
 }
 
 fn nginx_tls(port: u16, tls: &Material) -> String {
-    let (cert, key) = (tls.server.cert.display(), tls.server.key.display());
+    let cert = tls.server.cert.display();
+    let key = tls.server.key.display();
     format!("listen 127.0.0.1:{port} ssl; ssl_certificate {cert}; ssl_certificate_key {key};")
 }
 
@@ -64,7 +66,9 @@ fn discovery_follows_a_redirect_and_logs_in_without_logging_secrets() {
     let dir = TestDir::new();
     let tls = Material::create(&dir.path().join("tls"));
     let keeper = Node::start(Config::new(binary(), dir.path()).flag("--serve-discovery"));
-    let (http, https, service) = (ports::free(), ports::free(), keeper.config.client_url());
+    let http = ports::free();
+    let https = ports::free();
+    let service = keeper.config.client_url();
     fs::write(dir.path().join("users"), "web:{PLAIN}hunter@3\n").unwrap();
     let servers = format!(
         "server {{ listen 127.0.0.1:{http}; return 301 https://127.0.0.1:{https}$request_uri; }}
@@ -135,7 +139,8 @@ fn quoratectl_uses_the_proxy_of_its_environment() {
 fn the_log_explains_an_http_proxy_between_members() {
     let dir = TestDir::new();
     let tls = Material::create(&dir.path().join("tls"));
-    let (http, https) = (ports::free(), ports::free());
+    let http = ports::free();
+    let https = ports::free();
     let server = format!(
         "server {{ listen 127.0.0.1:{http}; {} return 502; }}",
         nginx_tls(https, &tls)

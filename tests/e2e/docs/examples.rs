@@ -99,7 +99,8 @@ fn programs() -> Option<Vec<PathBuf>> {
 /// Runs the examples against `endpoint` and compares their output. Their background jobs live as long as the result.
 fn check(page: &str, endpoint: &str, programs: &[PathBuf]) -> Shell {
     let page = page.replace("localhost:2379", endpoint);
-    let (commands, expected) = (blocks(&page, "sh"), blocks(&page, "text"));
+    let commands = blocks(&page, "sh");
+    let expected = blocks(&page, "text");
     assert!(!commands.is_empty(), "the page has no examples");
     assert_eq!(commands.len(), expected.len(), "each example needs its output");
 
@@ -128,7 +129,8 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 }
 
 fn matches(expected: &str, output: &str) -> bool {
-    let (expected, output) = (expected.trim().lines(), output.trim().lines());
+    let expected = expected.trim().lines();
+    let output = output.trim().lines();
     expected.clone().count() == output.clone().count()
         && expected.zip(output).all(|(pattern, line)| line_matches(pattern, line))
 }

@@ -82,7 +82,8 @@ fn anchors(text: &str) -> HashSet<String> {
             Event::End(TagEnd::Heading(_)) => {
                 let mut slug = heading.to_lowercase().replace(' ', "-");
                 slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
-                let (mut anchor, mut repeats) = (slug.clone(), 0);
+                let mut anchor = slug.clone();
+                let mut repeats = 0;
                 while !anchors.insert(anchor) {
                     repeats += 1;
                     anchor = format!("{slug}-{repeats}");

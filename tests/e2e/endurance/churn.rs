@@ -34,8 +34,11 @@ impl Churn {
     /// Requests may fail meanwhile, because of the faults.
     pub fn start(cluster: &Cluster) -> Self {
         let _runtime = quorate_kit::background::handle().enter();
-        let (client, member, stop) = (cluster.client(), cluster[0].address(), Arc::<AtomicBool>::default());
-        let (writer, stopped) = (client.clone(), Arc::clone(&stop));
+        let client = cluster.client();
+        let member = cluster[0].address();
+        let stop = Arc::<AtomicBool>::default();
+        let writer = client.clone();
+        let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
             let mut done = 0;
             while !stopped.load(Ordering::Relaxed) {

@@ -53,7 +53,8 @@ impl Counter {
         let history = Arc::new(History::default());
         history.seen.store(first, Ordering::SeqCst);
         let client = |at: usize| {
-            let (member, history) = (cluster[at].address(), Arc::clone(&history));
+            let member = cluster[at].address();
+            let history = Arc::clone(&history);
             thread::spawn(move || {
                 while !history.stop.load(Ordering::SeqCst) {
                     history.increment(api, member);

@@ -237,7 +237,8 @@ fn directories_of_etcdctl_backup_are_imported() {
     old.terminate();
     for (flag, v3_keys) in [("--with-v3=false", ""), ("--with-v3", "b\n1\n")] {
         let dir = TestDir::new();
-        let (backup, config) = (dir.path().join("backup"), successor(&dir));
+        let backup = dir.path().join("backup");
+        let config = successor(&dir);
         let mut etcdctl = std::process::Command::new(quorate_kit::etcdctl::program());
         etcdctl
             .env("ETCDCTL_API", "2")

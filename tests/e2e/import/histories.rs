@@ -40,7 +40,8 @@ fn check_histories(etcd: &Binary) {
     let first = number("QUORATE_SEED", 1);
     for seed in first..first + number("QUORATE_IMPORT_HISTORIES", 6) {
         println!("QUORATE_SEED={seed}");
-        let (dir, mut requests) = (TestDir::new(), Requests::new(seed));
+        let dir = TestDir::new();
+        let mut requests = Requests::new(seed);
         let mut old = make_history(etcd, dir.path(), &mut requests);
         let stopped = dir.path().join("stopped");
         copy(&old.config.data_dir(), &stopped);
@@ -82,7 +83,8 @@ fn make_history(etcd: &Binary, dir: &Path, requests: &mut Requests) -> Node {
     let takes_snapshots = requests.one_in(3);
     let mut old = Node::start(config(etcd, dir, takes_snapshots, requests));
     requests.set_up(&old);
-    let (database, earlier) = (old.config.data_dir().join("member/snap/db"), dir.join("earlier.db"));
+    let database = old.config.data_dir().join("member/snap/db");
+    let earlier = dir.join("earlier.db");
     (0..requests.pick(&[0, 10, 30])).for_each(|_| requests.send_one(&old));
     old.pause();
     fs::copy(&database, &earlier).unwrap();
@@ -190,7 +192,8 @@ fn corrupt(data_dir: &Path, requests: &mut Requests) {
         "db" => requests.pick(&places_in_database(&bytes)),
         _ => requests.random.random_range(first..used),
     };
-    let (sector, kind) = (at / 512 * 512, requests.random.random_range(0..8));
+    let sector = at / 512 * 512;
+    let kind = requests.random.random_range(0..8);
     println!("corruption {kind} at byte {at} of {used} in {}", path.display());
     let done = match kind {
         0 => fs::remove_file(&path),

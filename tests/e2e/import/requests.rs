@@ -261,7 +261,8 @@ impl Requests {
     }
 
     fn v2(&mut self, node: &Node) {
-        let (key, value) = (self.pick(&KEYS), self.random.random::<u16>());
+        let key = self.pick(&KEYS);
+        let value = self.random.random::<u16>();
         match self.random.random_range(0..5) {
             0 => drop(query(node, "DELETE", key)),
             1 => drop(query(node, "POST", &format!("queue?value={value}"))),

@@ -13,7 +13,9 @@ use quorate_types::proto::etcdserverpb::*;
 pub const PASSWORDS: [&str; 2] = ["one", "two"];
 
 pub fn call<A: Message + Default>(rpc: &Rpc, method: &str, request: &impl Message) -> Result<A, String> {
-    let (rpc, path, bytes) = (rpc.clone(), format!("/etcdserverpb.{method}"), request.encode_to_vec());
+    let rpc = rpc.clone();
+    let path = format!("/etcdserverpb.{method}");
+    let bytes = request.encode_to_vec();
     let response = wait_for(async move { rpc.unary_bytes(&path, bytes.into()).await });
     response
         .map(|bytes| A::decode(bytes).unwrap())
@@ -21,13 +23,11 @@ pub fn call<A: Message + Default>(rpc: &Rpc, method: &str, request: &impl Messag
 }
 
 pub fn log_in(node: &Node, user: &str, password: &str) -> Option<Rpc> {
-    let (rpc, request) = (
-        node.rpc(),
-        AuthenticateRequest {
-            name: user.into(),
-            password: password.into(),
-        },
-    );
+    let rpc = node.rpc();
+    let request = AuthenticateRequest {
+        name: user.into(),
+        password: password.into(),
+    };
     let response: AuthenticateResponse = call(&rpc, "Auth/Authenticate", &request).ok()?;
     Some(rpc.with_token(&response.token))
 }

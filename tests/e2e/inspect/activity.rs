@@ -77,13 +77,11 @@ fn top_adds_the_requests_of_all_members_and_protocols() {
 fn a_watcher_that_does_not_read_is_listed_first() {
     let test = start();
     let watch = |key: &'static str| {
-        let (rpc, create) = (
-            Rpc::new(&test.node.config.client_url()),
-            WatchCreateRequest {
-                key: key.into(),
-                ..Default::default()
-            },
-        );
+        let rpc = Rpc::new(&test.node.config.client_url());
+        let create = WatchCreateRequest {
+            key: key.into(),
+            ..Default::default()
+        };
         let request_union = Some(RequestUnion::CreateRequest(create));
         wait_for(async move { rpc.bidi(WATCH, &WatchRequest { request_union }).await.unwrap() })
     };

@@ -13,7 +13,8 @@ fn a_user_above_its_rate_is_refused_and_keeps_its_leases() {
     let test = start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
     enable_auth(&test.node);
     let anonymous = Gateway::of(&test.node);
-    let (root, shop) = (anonymous.log_in("root"), anonymous.log_in("shop"));
+    let root = anonymous.log_in("root");
+    let shop = anonymous.log_in("shop");
     root.ok("lease/grant", json!({ "ID": 1, "TTL": 600 }));
     let (status, refusal) = (0..50)
         .map(|_| shop.put("/shop/a", "1"))

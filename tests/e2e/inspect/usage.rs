@@ -20,7 +20,8 @@ fn names(key: &[u8]) -> Vec<(Vec<u8>, bool)> {
 }
 
 fn fill(gateway: &Gateway) -> Model {
-    let (mut random, mut model) = (StdRng::seed_from_u64(34), Model::new());
+    let mut random = StdRng::seed_from_u64(34);
+    let mut model = Model::new();
     for _ in 0..30 {
         let mut ops = BTreeMap::new();
         for _ in 0..120 {
@@ -178,7 +179,8 @@ fn a_user_with_one_prefix_learns_nothing_of_the_others() {
     }
     anonymous.put("/shop0", "hidden");
     enable_auth(&test.node);
-    let (root, shop) = (anonymous.log_in("root"), anonymous.log_in("shop"));
+    let root = anonymous.log_in("root");
+    let shop = anonymous.log_in("shop");
     root.put("/hidden/key", "1");
     shop.put("/shop/key", "1");
 

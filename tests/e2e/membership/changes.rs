@@ -223,7 +223,8 @@ fn a_removed_member_exits_and_stays_removed() {
     let _permit = concurrency::shared();
     let mut cluster = of(5).flag("--strict-reconfig-check=false").start();
     let leader = cluster.wait_leader();
-    let (follower, dead) = ((leader + 1) % 5, (leader + 2) % 5);
+    let follower = (leader + 1) % 5;
+    let dead = (leader + 2) % 5;
     let ids = [leader, follower, dead].map(|member| hex(cluster.member_id(member)));
     cluster[dead].kill();
     cluster.remove(dead);

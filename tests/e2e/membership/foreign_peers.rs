@@ -57,7 +57,8 @@ fn a_wiped_member_that_queries_no_peer_is_never_counted() {
     put(&cluster, 0, "a", "1");
     cluster.wait_equal();
     let leader = cluster.wait_leader();
-    let (wiped, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let wiped = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster[wiped].kill();
     cluster[wiped].wipe();
     cluster.links().refuse(wiped, leader);

@@ -132,7 +132,8 @@ fn a_peer_that_lies_is_refused_and_nothing_is_lost() {
     let _permit = concurrency::shared();
     let mut cluster = of(3).with_peer_tls().start();
     let leader = cluster.wait_leader();
-    let (down, asked) = ((leader + 1) % 3, (leader + 2) % 3);
+    let down = (leader + 1) % 3;
+    let asked = (leader + 2) % 3;
     let incarnation = incarnation(&cluster, down);
     cluster[down].kill();
     cluster.wait_leader();
@@ -246,7 +247,9 @@ async fn links(lie: &ForgedIdentity) {
             commit,
         })
     };
-    let (term, last, far) = (lie.term, lie.last, 1 << 61);
+    let term = lie.term;
+    let last = lie.last;
+    let far = 1 << 61;
     let asks = |vote, last| VoteRequest {
         vote,
         last,
@@ -366,7 +369,8 @@ async fn snapshots(lie: &ForgedIdentity) {
         })
     };
     let head = |hello, vote, last| SnapshotHead { hello, vote, last };
-    let (hello, term) = (Some(lie.hello), lie.term);
+    let hello = Some(lie.hello);
+    let term = lie.term;
     let unknown_member = Hello { from: 7, ..lie.hello };
     for (head, pieces) in [
         (head(None, None, None), 0),

@@ -184,7 +184,8 @@ fn a_full_member_installs_a_snapshot_and_agrees_with_larger_members() {
     limited.hold(&mut cluster[0].config);
     cluster[1].config.binary = last_release;
     cluster.start_all();
-    let (small, large) = (cluster[0].address(), cluster[1].address());
+    let small = cluster[0].address();
+    let large = cluster[1].address();
     until("the v2 API", WAIT_TIMEOUT, || {
         (set(small, "/last", 1).status < 300).then_some(())
     });

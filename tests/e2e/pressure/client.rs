@@ -73,7 +73,8 @@ impl Entry {
         let value = "x".repeat(value_bytes);
         match self {
             Self::Grpc => {
-                let (key, value) = ("a".into(), value.into());
+                let key = "a".into();
+                let value = value.into();
                 let put = pb::PutRequest {
                     key,
                     value,
@@ -106,7 +107,8 @@ pub async fn start(
     target: Arc<Target>,
     load: Vec<(Request, usize)>,
 ) -> (JoinSet<()>, mpsc::Receiver<Outcome>) {
-    let (mut clients, (report, outcomes)) = (JoinSet::new(), mpsc::channel());
+    let mut clients = JoinSet::new();
+    let (report, outcomes) = mpsc::channel();
     for request in load
         .into_iter()
         .flat_map(|(request, count)| std::iter::repeat_n(request, count))
@@ -115,9 +117,11 @@ pub async fn start(
         socket.set_nodelay(true).unwrap();
         // Otherwise closed connections would use up the local ports.
         socket.set_zero_linger().unwrap();
-        let (target, report) = (target.clone(), report.clone());
+        let target = target.clone();
+        let report = report.clone();
         clients.spawn(async move {
-            let (mut socket, mut tasks) = (BufReader::new(socket), JoinSet::new());
+            let mut socket = BufReader::new(socket);
+            let mut tasks = JoinSet::new();
             let sent = match entry {
                 Entry::Grpc => grpc(socket.into_inner(), &mut tasks, &target, request).await,
                 Entry::WebSocket => websocket(&mut socket, &target, request).await,

@@ -14,7 +14,9 @@ fn every_workload_is_measured() {
     let endpoints = format!("--endpoints={}", own.node.config.client_url());
     let pid = format!("--pid={}", own.node.pid().as_raw_nonzero());
     let dir = own.dir.path();
-    let (json, svg, png) = (dir.join("all.json"), dir.join("a.svg"), dir.join("a.png"));
+    let json = dir.join("all.json");
+    let svg = dir.join("a.svg");
+    let png = dir.join("a.png");
     for workload in ["put", "range", "list", "txn", "mixed", "watch", "lease", "v2"] {
         let to = format!("--json={}", json.display());
         let call = [

@@ -33,7 +33,8 @@ fn offline_commands_keep_the_owner() {
     let dir = TestDir::new();
     let mut node = filled(dir.path());
     node.terminate();
-    let (data_dir, flag) = (node.config.data_dir(), flag(&node));
+    let data_dir = node.config.data_dir();
+    let flag = flag(&node);
     set_owner(&data_dir, MEMBER);
     let run = |command: &[&str]| {
         let _ = fs::remove_file(data_dir.join("lock"));

@@ -24,7 +24,8 @@ fn keys_of_a_running_etcd_are_copied_while_clients_write() {
     requires!(Etcd34);
     let dir = TestDir::new();
     let (old, new) = pair(&dir);
-    let (ctl, new_ctl) = (old.etcdctl(), new.etcdctl());
+    let ctl = old.etcdctl();
+    let new_ctl = new.etcdctl();
     let lease = ctl.ok(&["lease", "grant", "600"]);
     let lease = lease.split_whitespace().nth(1).unwrap().to_owned();
     for number in 0..150 {

@@ -156,9 +156,10 @@ fn a_following_import_changes_no_key_of_a_client() {
             source(&old, &format!("{write} {prefix}d/k old"));
             let following = Following::start(&dir, &import(&old, &new, &format!("{mode} --prefix={prefix}")));
             destination(&new, &format!("{client_write} {prefix}d/k mine"));
-            match deletes {
-                true => source(&old, &format!("{delete} {prefix}d")),
-                false => source(&old, &format!("{write} {prefix}d/k newer")),
+            if deletes {
+                source(&old, &format!("{delete} {prefix}d"))
+            } else {
+                source(&old, &format!("{write} {prefix}d/k newer"))
             };
             following.fails_with(&format!("a client has written {prefix}d/k"));
             assert!(destination(&new, &format!("get {prefix}d/k")).contains("mine"));
@@ -197,7 +198,8 @@ fn a_following_v2_import_changes_its_own_keys() {
 
 #[test]
 fn replace_deletes_nothing_before_all_checks_have_passed() {
-    let (dir, other) = (TestDir::new(), TestDir::new());
+    let dir = TestDir::new();
+    let other = TestDir::new();
     let old = Node::start(Config::new(binary(), dir.path()));
     let new = Node::start(Config::new(binary(), other.path()).flag("--max-request-bytes=4000"));
     v3(&new, "put /keep 1");

@@ -149,8 +149,10 @@ fn members_are_listed_and_changed_by_name() {
 
 #[test]
 fn a_snapshot_is_saved_from_one_of_several_endpoints() {
-    let (one, mut other) = (start(), start());
-    let (url, file) = (one.node.config.client_url(), one.dir.path().join("a.db"));
+    let one = start();
+    let mut other = start();
+    let url = one.node.config.client_url();
+    let file = one.dir.path().join("a.db");
     let both = format!("{},{url}", other.node.config.client_url());
     let save = |flags: &[&str]| {
         let mut command = program(&["snapshot", "save"]);

@@ -17,7 +17,8 @@ fn a_mirror_follows_its_source() {
     let mut config = Config::new(binary(), dir.path());
     config.name = "mirror".to_owned();
     let mirror = Node::start(config);
-    let (ctl, copy) = (source.node.etcdctl(), mirror.etcdctl());
+    let ctl = source.node.etcdctl();
+    let copy = mirror.etcdctl();
     ctl.ok(&["put", "/a/1", "one"]);
     let endpoints = format!("--endpoints={}", source.node.config.client_url());
     let mut command = program(&[

@@ -91,7 +91,8 @@ pub fn restore(snapshot: &Path, config: &Config) -> String {
 #[test]
 fn a_sole_member_is_recovered_from_any_corruption_of_log_and_identity() {
     requires!(Etcd34);
-    let (dir, other) = (TestDir::new(), TestDir::new());
+    let dir = TestDir::new();
+    let other = TestDir::new();
     let mut stranger = Node::start(Config::new(binary(), other.path()));
     stranger.terminate();
     let from_stranger =
@@ -258,7 +259,8 @@ fn a_removed_member_does_not_get_the_identity_of_the_remaining_one() {
 #[test]
 fn a_store_of_another_incarnation_or_cluster_is_refused_and_kept() {
     requires!(Etcd34);
-    let (dir, other) = (TestDir::new(), TestDir::new());
+    let dir = TestDir::new();
+    let other = TestDir::new();
     let [(mut node, earlier), (_, foreign)] = [&dir, &other].map(|dir| {
         let mut node = Node::start(Config::new(binary(), dir.path()));
         node.terminate();

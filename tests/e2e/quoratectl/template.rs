@@ -18,7 +18,9 @@ fn files_follow_their_keys() {
     let ctl = own.node.etcdctl();
     ctl.ok(&["put", "/app/servers/a", "10.0.0.1"]);
     let dir = own.dir.path();
-    let (src, dest, reloads) = (dir.join("app.tmpl"), dir.join("app.conf"), dir.join("reloads"));
+    let src = dir.join("app.tmpl");
+    let dest = dir.join("app.conf");
+    let reloads = dir.join("reloads");
     // As saved by an editor on Windows.
     fs::write(&src, "\u{feff}{{range getvs \"/servers/*\"}}server {{.}}\r\n{{end}}").unwrap();
     // A link stays a link.

@@ -72,7 +72,8 @@ impl Drill {
 
     fn restore(&mut self, members: [usize; 3]) {
         self.site.write(members[0]);
-        let (snapshot, saved) = (self.site.snapshot(members[0]), self.site.keys.clone());
+        let snapshot = self.site.snapshot(members[0]);
+        let saved = self.site.keys.clone();
         self.site.write(members[2]);
         self.site.nodes.kill_all();
         self.site.keys = saved;

@@ -9,7 +9,8 @@ use super::site::{OTHER_LINEAGE, Site};
 fn an_old_member_does_not_disturb_a_restored_cluster() {
     requires!(Etcd34);
     let mut site = Site::new(3, "new");
-    let (snapshot, saved) = (site.snapshot(0), site.keys.clone());
+    let snapshot = site.snapshot(0);
+    let saved = site.keys.clone();
     for _ in 0..2 {
         let before = site.report(0);
         site.stop(&[0, 1, 2]);

@@ -67,7 +67,8 @@ fn a_majority_that_serves_from_old_copies_and_its_witness_stay_apart() {
     requires!(Etcd34);
     let mut site = Site::new(3, "new");
     site.stop(&[0, 1, 2]);
-    let (copies, saved) = ([0, 1].map(|member| site.copy_disk(member)), site.keys.clone());
+    let copies = [0, 1].map(|member| site.copy_disk(member));
+    let saved = site.keys.clone();
     site.start(&[0, 1, 2]);
     site.check(&[2]);
     site.stop(&[0, 1, 2]);

@@ -53,7 +53,8 @@ impl Site {
 
     pub fn write(&mut self, member: usize) {
         self.counter += 1;
-        let (key, value) = (format!("key/{}", self.counter), format!("by-{member}"));
+        let key = format!("key/{}", self.counter);
+        let value = format!("by-{member}");
         self.nodes[member]
             .etcdctl()
             .ok(&["--command-timeout=15s", "put", &key, &value]);
@@ -145,7 +146,8 @@ impl Site {
 
     /// Wipes a stopped member, and adds it to the cluster of `via` with a new id.
     pub fn replace(&mut self, member: usize, via: usize) {
-        let (ctl, node) = (self.nodes[via].etcdctl(), &mut self.nodes[member]);
+        let ctl = self.nodes[via].etcdctl();
+        let node = &mut self.nodes[member];
         let url = node.config.peer_url();
         if let Some(row) = ctl
             .ok(&["member", "list"])

@@ -19,7 +19,8 @@ impl Site {
     fn start() -> Self {
         let (mut config, dir) = config();
         let material = Material::create(&dir.path().join("tls"));
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let trusted = std::fs::read_to_string(&material.ca).unwrap() + &params.self_signed(&key).unwrap().pem();
         std::fs::write(&material.ca, trusted).unwrap();
@@ -34,7 +35,8 @@ impl Site {
 
     /// A client with up to two common names.
     fn client(&self, names: &[DnValue]) -> Rpc {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "test");
         for (kind, name) in [DnType::CommonName, DnType::CustomDnType(vec![2, 5, 4, 3])]

@@ -66,7 +66,8 @@ fn a_late_member_checks_permissions_against_the_state_that_it_reads() {
     requires!(Procfs);
     let mut cluster = members(3).with_links().election_ms(1000).start();
     let late = follower(&mut cluster);
-    let (rpc, current) = (cluster[late].rpc(), cluster[(late + 2) % 3].rpc());
+    let rpc = cluster[late].rpc();
+    let current = cluster[(late + 2) % 3].rpc();
     let anonymous = after_missing(&cluster, late, || drop(set_up(&current)), || refusal(get(&rpc, "x")));
     assert_eq!(anonymous, EMPTY);
 

@@ -70,7 +70,8 @@ fn health_needs_no_password() {
 
 /// Runs 100 logins at once, and returns how many succeed.
 fn in_parallel(login: impl Fn(usize) -> bool + Sync) -> usize {
-    let (start, login) = (&std::sync::Barrier::new(100), &login);
+    let start = &std::sync::Barrier::new(100);
+    let login = &login;
     std::thread::scope(|scope| {
         let spawn = |nth| {
             scope.spawn(move || {
@@ -95,7 +96,8 @@ fn correct_parallel_logins_succeed_after_a_restart() {
     (0..100).for_each(|nth| add_user(&root, &format!("user{nth}"), "right").unwrap());
     test.node.kill();
     test.node.restart();
-    let (rpc, address) = (test.node.rpc(), test.node.address());
+    let rpc = test.node.rpc();
+    let address = test.node.address();
     assert_eq!(in_parallel(|_| token(&rpc, "alice", "a").is_ok()), 100);
     assert_eq!(
         in_parallel(|nth| token(&rpc, &format!("user{nth}"), "right").is_ok()),
@@ -122,7 +124,8 @@ async fn send(url: String, make: impl Fn(u32) -> pb::AuthenticateRequest, path: 
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     for number in 0.. {
         ticks.tick().await;
-        let (client, request) = (clients[number as usize % clients.len()].clone(), make(number));
+        let client = clients[number as usize % clients.len()].clone();
+        let request = make(number);
         tokio::spawn(async move { client.unary::<pb::AuthenticateResponse>(path, &request).await });
     }
 }

@@ -111,7 +111,8 @@ fn every_rpc_follows_the_permission_table() {
             ("alice", &alice, needs != Needs::Root),
             ("root", &root, true),
         ] {
-            let (rpc, request) = (rpc.clone(), request.clone());
+            let rpc = rpc.clone();
+            let request = request.clone();
             let response = wait_for(async move { rpc.unary_bytes(path, request.into()).await });
             let refused = [EMPTY, DENIED].contains(&&*refusal(response));
             if refused == may {

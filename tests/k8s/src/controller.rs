@@ -101,9 +101,10 @@ fn set_replicas(count: u64) {
         let list = get(&["--namespace", NAMESPACE, "pods"])?;
         let pods = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
         let ready = pods.iter().filter(|pod| crate::release::is_ready(pod)).count() as u64;
-        match (ready, pods.len() as u64) == (count, count) {
-            true => Ok(()),
-            false => Err(format!("{} pods, {ready} of them ready", pods.len())),
+        if (ready, pods.len() as u64) == (count, count) {
+            Ok(())
+        } else {
+            Err(format!("{} pods, {ready} of them ready", pods.len()))
         }
     });
 }

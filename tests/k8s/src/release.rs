@@ -247,7 +247,8 @@ impl Drop for Release {
             diagnostics::print(&self.settings, &self.namespace);
         }
         let delete = |args: &[&str]| attempt("kubectl", &[&["delete"], args].concat(), "");
-        let (namespace, kind) = (self.namespace.as_str(), self.kind);
+        let namespace = self.namespace.as_str();
+        let kind = self.kind;
         // Pods first, because Kubernetes would look only once a minute whether those in a deleted namespace have
         // exited.
         let deleted = delete(&[

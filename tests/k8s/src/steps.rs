@@ -118,7 +118,8 @@ pub fn run_named(names: &[&str]) -> ExitCode {
 /// Runs the chosen steps, and prints a line for each.
 pub fn run(chosen: impl Fn(&Step) -> bool) -> ExitCode {
     let settings = Settings::from_environment();
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for Step { name, run, .. } in STEPS.iter().filter(|step| chosen(step)) {
         let began = Instant::now();
         // The panic hook prints the reason of a failure.

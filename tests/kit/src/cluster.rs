@@ -112,7 +112,8 @@ impl Cluster {
     /// Adds the node and its link proxy to this cluster's tables, without starting its process.
     fn join(&mut self, config: Config) -> usize {
         let number = self.nodes.len();
-        let (target, advertised) = (config.peer_port, config.advertised_peer_port);
+        let target = config.peer_port;
+        let advertised = config.advertised_peer_port;
         let node = Node::prepare(config);
         if let (Some(links), Some(port)) = (&mut self.links, advertised) {
             links.put_before_at(number, target, node.running_pid(), port);

@@ -394,8 +394,10 @@ async fn lets_through(mut line: watch::Receiver<LinkSettings>, stream: &TcpStrea
 /// Runs both directions until each has ended by itself. Returns false as soon as one of them requires a reset of the
 /// connection.
 async fn both(there: impl Future<Output = End>, here: impl Future<Output = End>) -> bool {
-    let (mut there, mut here) = (std::pin::pin!(there), std::pin::pin!(here));
-    let (mut there_open, mut here_open) = (true, true);
+    let mut there = std::pin::pin!(there);
+    let mut here = std::pin::pin!(here);
+    let mut there_open = true;
+    let mut here_open = true;
     while there_open || here_open {
         let end = tokio::select! {
             end = &mut there, if there_open => { there_open = false; end }

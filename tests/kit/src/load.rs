@@ -279,9 +279,10 @@ impl Load {
         });
         let mut member_clients = Vec::new();
         let mut way = |first, all| {
-            let client = match all {
-                true => self.client(first),
-                false => self.client_at(first).without_retries(),
+            let client = if all {
+                self.client(first)
+            } else {
+                self.client_at(first).without_retries()
             };
             let known = client.clone();
             member_clients.push(MemberClient {

@@ -37,7 +37,8 @@ async fn first_after(caller: &mut Caller, burst: usize, rpc: Rpc, body: &Bytes, 
     for _ in 0..repeats {
         let mut parallel = JoinSet::new();
         for _ in 0..burst {
-            let (mut caller, body) = (caller.clone(), body.clone());
+            let mut caller = caller.clone();
+            let body = body.clone();
             parallel.spawn(async move { caller.unary_raw(rpc, body).await });
         }
         for response in parallel.join_all().await {

@@ -48,7 +48,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let body = json!({"metadata": {"name": format!("load-{namespace}")}});
         server.api.call(Method::POST, "/api/v1/namespaces", Some(body)).await?;
     }
-    let (objects, next) = (bench.options.sizes.apiserver_objects, Arc::default());
+    let objects = bench.options.sizes.apiserver_objects;
+    let next = Arc::default();
     let clients = |verb| -> Vec<_> {
         let client = |number| Client {
             api: server.api.clone(),
@@ -64,7 +65,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
     // Long enough for a p99 of the lists.
     let window = Limit::Time(Duration::from_secs(if bench.options.quick { 1 } else { 15 }));
-    let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
+    let cpu = bench.cluster.cpu_time()?;
+    let began = Instant::now();
     let sampler = Sampler::start(bench.cluster.pids());
     let [updates, gets, lists] = MIX.map(|(verb, rate, _)| paced::run(clients(verb), window, Some(rate)));
     let samples: [_; 3] = tokio::try_join!(updates, gets, lists)?.into();

@@ -35,7 +35,8 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
     }
 
     let (mut writer, before) = PacedWriter::idle(bench).await?;
-    let (was, cpu) = (status(&mut caller).await?, bench.cluster.cpu_time()?);
+    let was = status(&mut caller).await?;
+    let cpu = bench.cluster.cpu_time()?;
     writer.take_slowest();
     let began = Instant::now();
     if at_once {
@@ -46,14 +47,15 @@ pub async fn run(bench: &mut Bench<'_>, at_once: bool) -> anyhow::Result<()> {
     tokio::time::sleep(DRAIN_TIME).await;
     let meanwhile = writer.take_latencies().await?;
     let slowest = writer.take_slowest().map_or(Duration::ZERO, |due| due - began);
-    let (is, cpu) = (status(&mut caller).await?, bench.cluster.cpu_time()? - cpu);
+    let is = status(&mut caller).await?;
+    let cpu = bench.cluster.cpu_time()? - cpu;
     ensure!(
         is.db_size < was.db_size,
         "the file did not shrink: {} MiB",
         mib(is.db_size as u64)
     );
-    let ([p50, p99], [p50_then, p99_then, max_then]) =
-        (before.quantiles([0.5, 0.99]), meanwhile.quantiles([0.5, 0.99, 1.0]));
+    let [p50, p99] = before.quantiles([0.5, 0.99]);
+    let [p50_then, p99_then, max_then] = meanwhile.quantiles([0.5, 0.99, 1.0]);
     let metrics = vec![
         ("defragmentation, s", took.as_secs_f64()),
         ("file before, MiB", mib(was.db_size as u64)),

@@ -39,7 +39,8 @@ pub fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 /// Returns the members' CPU time per put and the median latency, in microseconds.
 fn measure(dir: &Path, puts: u32, pace: Duration) -> anyhow::Result<(f64, f64)> {
     let (mut client, mut served) = connection()?;
-    let (mut followers, mut members) = (Vec::new(), Vec::new());
+    let mut followers = Vec::new();
+    let mut members = Vec::new();
     for _ in 0..2 {
         let (to_follower, mut leader) = connection()?;
         followers.push(to_follower);

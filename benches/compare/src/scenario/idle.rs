@@ -11,7 +11,8 @@ const CPU: &str = "CPU of all, ms per second";
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     wait_until_idle(&bench.cluster.pids()).await?;
     tokio::time::sleep(bench.options.sizes.warm_up).await;
-    let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
+    let cpu = bench.cluster.cpu_time()?;
+    let began = Instant::now();
     tokio::time::sleep(Duration::from_secs(if bench.options.quick { 1 } else { 3 })).await;
     let cpu = (bench.cluster.cpu_time()? - cpu).div_f64(began.elapsed().as_secs_f64());
     let memory = memory::largest(bench)?;

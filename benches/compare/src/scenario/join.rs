@@ -34,19 +34,22 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (mut writer, before) = PacedWriter::idle(bench).await?;
 
     let leader = bench.cluster.leadership().await?.leader;
-    let (cpu, sent) = (bench.cluster.cpu_time()?, writer.sent());
+    let cpu = bench.cluster.cpu_time()?;
+    let sent = writer.sent();
     let (new, began) = bench.cluster.add_member().await?;
     bench.cluster.wait_until_caught_up(new, leader).await?;
     let equal = began.elapsed();
     bench.cluster.node_mut(new).wait_until_serving(None).await?;
     let caught_up = began.elapsed();
     let meanwhile = writer.take_latencies().await?;
-    let (cpu, sent) = (bench.cluster.cpu_time()? - cpu, writer.sent() - sent);
+    let cpu = bench.cluster.cpu_time()? - cpu;
+    let sent = writer.sent() - sent;
     let peak = usage::memory(bench.cluster.nodes()[new].pid())?.high_water();
     count(bench, new, keys).await?;
 
     let completed = meanwhile.len();
-    let ([p50, p99], [p50_then, p99_then]) = (before.quantiles([0.5, 0.99]), meanwhile.quantiles([0.5, 0.99]));
+    let [p50, p99] = before.quantiles([0.5, 0.99]);
+    let [p50_then, p99_then] = meanwhile.quantiles([0.5, 0.99]);
     let metrics = vec![
         (CAUGHT_UP, caught_up.as_secs_f64()),
         ("… until its revision was the leader's, s", equal.as_secs_f64()),

@@ -31,14 +31,16 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Loads the keys in scattered order. Returns the size of each value.
 async fn load(bench: &mut Bench<'_>) -> anyhow::Result<usize> {
-    let (keys, bytes) = (bench.options.sizes.large_keys, bench.options.sizes.large_bytes);
+    let keys = bench.options.sizes.large_keys;
+    let bytes = bench.options.sizes.large_bytes;
     let pair_bytes = bytes / keys;
     ensure!(
         (KEY_BYTES..TXN_BYTES_MAX / 2).contains(&pair_bytes),
         "--large-mib and --large-keys give {pair_bytes} bytes per key; expected {KEY_BYTES} to 512 KiB"
     );
     let value_bytes = (pair_bytes - KEY_BYTES) as usize;
-    let (pool, next) = (bench.pool(LOADERS).await?, Arc::default());
+    let pool = bench.pool(LOADERS).await?;
+    let next = Arc::default();
     let loaders = (0..LOADERS).map(|client| Loader {
         caller: pool.caller(client),
         values: bench.values.clone(),

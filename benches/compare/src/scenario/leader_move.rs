@@ -32,7 +32,8 @@ enum Operation {
 }
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    let (mut callers, mut ids) = (Vec::new(), Vec::new());
+    let mut callers = Vec::new();
+    let mut ids = Vec::new();
     for node in bench.cluster.nodes() {
         let mut caller = Caller::connect(&node.endpoint()).await?;
         let status: StatusResponse = caller.unary(Rpc::Status, &StatusRequest::default()).await?;
@@ -40,7 +41,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         callers.push(caller);
     }
 
-    let (mut longest, mut failed) = (Vec::new(), 0);
+    let mut longest = Vec::new();
+    let mut failed = 0;
     for _ in 0..bench.options.sizes.repeats {
         let leader = bench.cluster.leadership().await?.leader;
         let (stop, stopped) = watch::channel(false);
@@ -78,7 +80,8 @@ async fn client(mut caller: Caller, operation: Operation, stopped: watch::Receiv
         key: KEY.into(),
         ..Default::default()
     };
-    let (mut longest, mut failed) = (Duration::ZERO, 0);
+    let mut longest = Duration::ZERO;
+    let mut failed = 0;
     while !*stopped.borrow() {
         let began = Instant::now();
         let call = async {

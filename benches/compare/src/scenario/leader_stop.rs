@@ -20,8 +20,11 @@ const AFTERMATH: u32 = 3;
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let timeout = election_timeout(bench.options);
     let load = RetryingWriters::start(bench).await?;
-    let (mut gaps, mut slowest, mut exits) = (Vec::new(), Duration::ZERO, Vec::new());
-    let (began, mut terms) = (Instant::now(), 0);
+    let mut gaps = Vec::new();
+    let mut slowest = Duration::ZERO;
+    let mut exits = Vec::new();
+    let began = Instant::now();
+    let mut terms = 0;
     for _ in 0..bench.options.sizes.repeats {
         load.wait_for_success().await?;
         tokio::time::sleep(timeout).await;

@@ -111,7 +111,8 @@ impl Timings {
 /// Puts until the limit, or until a put fails.
 async fn puts(caller: &mut Caller, warm_up: Duration, limit: Limit) -> Timings {
     tokio::time::sleep(warm_up).await;
-    let (began, mut timings) = (Instant::now(), Timings::default());
+    let began = Instant::now();
+    let mut timings = Timings::default();
     loop {
         timings.time(put(caller, "/login-flood".into(), "v".into())).await;
         let is_complete = match limit {
@@ -166,17 +167,18 @@ impl Flood {
         let mut sent = 0;
         loop {
             tokio::select! {
-                _ = ticks.tick() => {
-                    let (mut caller, body) = (self.callers[sent % self.callers.len()].clone(), request(sent));
-                    in_flight.spawn(async move { caller.unary_raw(rpc, body).await });
-                    sent += 1;
-                }
-                Some(result) = in_flight.join_next() => match result.context("a client died")? {
-                    Ok(_) => bail!("{rpc:?}: the server accepted an invalid request"),
-                    Err(CallError::Status { .. }) => {}
-                    Err(CallError::Transport(error)) => return Err(error),
-                },
-            }
+                            _ = ticks.tick() => {
+                                let mut caller = self.callers[sent % self.callers.len()].clone();
+            let body = request(sent);
+                                in_flight.spawn(async move { caller.unary_raw(rpc, body).await });
+                                sent += 1;
+                            }
+                            Some(result) = in_flight.join_next() => match result.context("a client died")? {
+                                Ok(_) => bail!("{rpc:?}: the server accepted an invalid request"),
+                                Err(CallError::Status { .. }) => {}
+                                Err(CallError::Transport(error)) => return Err(error),
+                            },
+                        }
         }
     }
 }

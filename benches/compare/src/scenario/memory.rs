@@ -37,7 +37,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let keys = bench.options.sizes.memory_keys;
     let last_key = data::memory_key(data::scattered(keys - 1, keys)); // the newest write, which would be lost first
 
-    let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
+    let cpu = bench.cluster.cpu_time()?;
+    let began = Instant::now();
     let sampler = Sampler::start(bench.cluster.pids());
     bench.fill(keys, VALUE_BYTES, data::memory_key).await?;
     let elapsed = began.elapsed();

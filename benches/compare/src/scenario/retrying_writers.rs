@@ -75,7 +75,8 @@ impl RetryingWriters {
 
     /// Waits until another write succeeds.
     pub async fn wait_for_success(&self) -> anyhow::Result<()> {
-        let (began, before) = (Instant::now(), self.succeeded());
+        let began = Instant::now();
+        let before = self.succeeded();
         while self.succeeded() == before {
             ensure!(
                 began.elapsed() < Duration::from_secs(60),
@@ -146,7 +147,8 @@ impl RequestLog {
     fn impact(&self, from: Instant, until: Instant) -> Impact {
         let before = self.done.iter().rev().map(|(_, end)| *end).find(|end| *end <= from);
         let mut last = before.unwrap_or(from);
-        let (mut gap, mut slowest) = (Duration::ZERO, Duration::ZERO);
+        let mut gap = Duration::ZERO;
+        let mut slowest = Duration::ZERO;
         let within = self.done.iter().filter(|(_, end)| *end > from && *end <= until);
         for (begin, end) in within {
             gap = gap.max(end.saturating_duration_since(last));
@@ -178,7 +180,8 @@ struct Writer {
 impl Writer {
     async fn run(self, stopped: watch::Receiver<bool>) -> u64 {
         let mut random = Random::new(self.number as u64);
-        let (mut next, mut acknowledged) = (self.number as u64, self.number as u64);
+        let mut next = self.number as u64;
+        let mut acknowledged = self.number as u64;
         while !*stopped.borrow() {
             next += WRITERS as u64;
             let mut value = self.values.cut(&mut random, VALUE_BYTES).to_vec();

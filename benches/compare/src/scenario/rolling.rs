@@ -27,14 +27,20 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     tokio::time::sleep(timeout * SETTLE).await;
 
     let members = bench.cluster.nodes().len();
-    let (mut changes, mut most_changes, mut most_terms) = (0, 0, 0);
-    let (mut gap, mut slowest, mut back) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
-    let (began, before) = (Instant::now(), load.succeeded());
+    let mut changes = 0;
+    let mut most_changes = 0;
+    let mut most_terms = 0;
+    let mut gap = Duration::ZERO;
+    let mut slowest = Duration::ZERO;
+    let mut back = Duration::ZERO;
+    let began = Instant::now();
+    let before = load.succeeded();
     let leader = bench.cluster.leadership().await?.leader;
     // Restart the leader second. The member before it must then rejoin as its follower, and a member after it may have
     // become leader.
     for at in (0..members).map(|step| (leader + members - 1 + step) % members) {
-        let (leaders, term) = (terms.leaders(), terms.highest());
+        let leaders = terms.leaders();
+        let term = terms.highest();
         let stopped = Instant::now();
         bench.cluster.node_mut(at).stop(Stop::Terminate).await?;
         let down = Instant::now();
@@ -43,7 +49,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         load.wait_for_success().await?;
         tokio::time::sleep(timeout * SETTLE).await;
         let impact = load.impact_since(stopped);
-        (gap, slowest) = (gap.max(impact.gap), slowest.max(impact.slowest));
+        gap = gap.max(impact.gap);
+        slowest = slowest.max(impact.slowest);
         let new_leaders = terms.leaders() - leaders;
         changes += new_leaders;
         most_changes = most_changes.max(new_leaders);

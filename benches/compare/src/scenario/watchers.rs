@@ -39,7 +39,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         .await?;
     }
     wait_until_idle(&pids).await?;
-    let (idle, cpu) = (resident(&pids)?, bench.cluster.cpu_time()?);
+    let idle = resident(&pids)?;
+    let cpu = bench.cluster.cpu_time()?;
 
     let pool = bench.pool(streams as usize).await?;
     let mut open = Vec::new();
@@ -52,7 +53,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         open.push((requests, responses));
     }
     wait_until_idle(&pids).await?;
-    let (watching, cpu) = (resident(&pids)?, bench.cluster.cpu_time()? - cpu);
+    let watching = resident(&pids)?;
+    let cpu = bench.cluster.cpu_time()? - cpu;
 
     // Trigger one event on each stream, for a different watcher each time. This shows that the watchers work and get
     // only their own events.

@@ -157,7 +157,8 @@ impl Owned {
             "{clients} clients are more than the {} objects of this workload",
             revisions.len()
         );
-        let (client, clients) = (client as u64, clients as u64);
+        let client = client as u64;
+        let clients = clients as u64;
         Ok(Self {
             random: Random::new(client),
             client,

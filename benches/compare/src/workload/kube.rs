@@ -28,7 +28,8 @@ fn prefix(resource: u64) -> String {
 }
 
 fn object_key(number: u64) -> Bytes {
-    let (resource, object) = (number % RESOURCES, number / RESOURCES);
+    let resource = number % RESOURCES;
+    let object = number / RESOURCES;
     format!("{}namespace-{:02}/object-{object:06}", prefix(resource), object % 20).into()
 }
 
@@ -41,7 +42,8 @@ pub async fn mix(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let writes = Arc::new(AtomicU64::new(0));
     for clients in bench.clients() {
         let pool = bench.pool(clients).await?;
-        let (before, written) = (bench.revision().await?, writes.load(Ordering::Relaxed));
+        let before = bench.revision().await?;
+        let written = writes.load(Ordering::Relaxed);
         let workers = (0..clients)
             .map(|client| {
                 Ok(ApiServer {
@@ -87,10 +89,8 @@ impl ApiServer {
             ..Default::default()
         };
         let response: RangeResponse = self.caller.unary(Rpc::Range, &request).await?;
-        let (found, known) = (
-            response.kvs.first().map_or(0, |kv| kv.mod_revision),
-            self.owned.revision(number),
-        );
+        let found = response.kvs.first().map_or(0, |kv| kv.mod_revision);
+        let known = self.owned.revision(number);
         ensure!(
             found == known,
             "a get found revision {found}; the last write was acknowledged at {known}"

@@ -114,7 +114,8 @@ pub async fn revoke(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let granted: Arc<[i64]> = granted.workers.into_iter().flat_map(|worker| worker.granted).collect();
 
         let pool = bench.pool(clients).await?;
-        let (next, limit) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(leases / 10)));
+        let next = Arc::new(AtomicUsize::new(0));
+        let limit = Arc::new(AtomicU64::new(leases / 10));
         let workers = (0..clients)
             .map(|client| Revoke {
                 caller: pool.caller(client),

@@ -137,7 +137,9 @@ impl Lister {
     /// Reads a streamed list and checks that its parts are complete together. Only one part carries the count.
     async fn read_stream(&mut self, request: &RangeRequest) -> anyhow::Result<()> {
         let mut responses = self.caller.server_stream(Rpc::RangeStream, frame(request)).await?;
-        let (mut kvs, mut count, mut smallest) = (0, 0, usize::MAX);
+        let mut kvs = 0;
+        let mut count = 0;
+        let mut smallest = usize::MAX;
         while let Some(response) = responses.next().await? {
             for field in response_scan::Fields::of(&response) {
                 let (1, response_scan::Field::Bytes(part)) = field.map_err(|_| malformed())? else {

@@ -35,7 +35,8 @@ impl Watches {
         let mut readers = JoinSet::new();
         for (at, prefix) in prefixes.enumerate() {
             let range_end = data::prefix_end(&prefix);
-            let (key, prev_kv) = (prefix.into(), true);
+            let key = prefix.into();
+            let prev_kv = true;
             let create = WatchCreateRequest {
                 key,
                 range_end,

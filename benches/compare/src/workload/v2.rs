@@ -123,7 +123,8 @@ pub async fn wait(bench: &mut Bench<'_>, waiters: usize) -> anyhow::Result<()> {
     let mut waiting = JoinSet::new();
     for _ in 0..waiters {
         let mut connection = Connection::open(&bench.cluster.any()).await?;
-        let (deliveries, sent_at) = (deliveries.clone(), sent_at.clone());
+        let deliveries = deliveries.clone();
+        let sent_at = sent_at.clone();
         waiting.spawn(async move {
             let mut index = first;
             loop {

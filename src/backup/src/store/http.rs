@@ -74,9 +74,10 @@ impl HttpService for Service {
         } else {
             body.len() >> 20
         };
-        let timeout = match is_metadata {
-            true => METADATA_TIMEOUT,
-            false => TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX >> 8),
+        let timeout = if is_metadata {
+            METADATA_TIMEOUT
+        } else {
+            TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX >> 8)
         };
         match self
             .client

@@ -41,7 +41,10 @@ impl Writer<'_> {
                 Ok(base) => {
                     self.reporter
                         .note(&format!("stored a base of {} bytes at {}", base.bytes, base.moment));
-                    self.update(|stored| (stored.base, stored.segment_bytes) = (Some(base), 0));
+                    self.update(|stored| {
+                        stored.base = Some(base);
+                        stored.segment_bytes = 0;
+                    });
                     backoff.reset();
                 }
                 Err(error) => self.back_off(error.context("take a base"), backoff.next_delay()).await,
@@ -50,7 +53,8 @@ impl Writer<'_> {
     }
 
     pub(super) fn is_base_due(&self) -> bool {
-        let (buffer, stored) = (self.buffer.borrow(), self.stored.borrow());
+        let buffer = self.buffer.borrow();
+        let stored = self.stored.borrow();
         // The segments must have all changes since the base, so their stream has to begin first.
         if buffer.revision == 0 {
             return false;
@@ -64,7 +68,8 @@ impl Writer<'_> {
     }
 
     async fn take_base(&self) -> anyhow::Result<Base> {
-        let (chain, first_segment) = (self.buffer.borrow().chain, self.buffer.borrow().number);
+        let chain = self.buffer.borrow().chain;
+        let first_segment = self.buffer.borrow().number;
         // Then the base's first segment exists, and no other base has its number.
         self.buffer.borrow_mut().close();
         self.changed.send_replace(());
@@ -99,7 +104,8 @@ impl Writer<'_> {
             data: header.name,
             bytes,
         };
-        let (name, description) = (base_name(first_segment), object::of_header(&base)?);
+        let name = base_name(first_segment);
+        let description = object::of_header(&base)?;
         self.retry(&name, async || self.store.put(&name, description.clone()).await)
             .await;
         self.metrics.uploaded_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -114,7 +120,9 @@ impl Writer<'_> {
         upload: &mut dyn MultipartUpload,
     ) -> anyhow::Result<Option<(Moment, u64)>> {
         let mut encoder = Encoder::new(header, &self.options.recipients)?;
-        let (mut pending, mut frame, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut pending = Vec::new();
+        let mut frame = Vec::new();
+        let mut bytes = 0;
         let newest = self.buffer.borrow().revision;
         // Some stores need parts of one size.
         let mut put_parts = async |pending: &mut Vec<u8>, bytes_min: usize| {

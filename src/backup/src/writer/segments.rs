@@ -79,7 +79,8 @@ impl Buffer {
         }
         self.revision = changes.rows.last().map_or(self.revision, |row| row.revision);
         if let Some(checkpoint) = &changes.checkpoint {
-            (self.revision, self.moment) = (checkpoint.revision, Moment::of(checkpoint));
+            self.revision = checkpoint.revision;
+            self.moment = Moment::of(checkpoint);
         }
     }
 
@@ -127,7 +128,8 @@ impl Writer<'_> {
     pub(super) async fn read_changes(&self) -> anyhow::Error {
         let mut backoff = BACKOFF;
         loop {
-            let (revision, before) = (self.buffer.borrow().revision, self.buffer.borrow().moment);
+            let revision = self.buffer.borrow().revision;
+            let before = self.buffer.borrow().moment;
             let start = if revision > 0 {
                 Start::After(revision)
             } else {
@@ -190,7 +192,8 @@ impl Writer<'_> {
         self.changed.send_replace(());
         self.wait_until(|| self.buffer.borrow().frames.is_empty()).await;
         let mut buffer = self.buffer.borrow_mut();
-        (buffer.chain, buffer.revision) = (buffer.number, 0);
+        buffer.chain = buffer.number;
+        buffer.revision = 0;
     }
 
     /// Returns after the last segment, or if another writer has taken over.
@@ -220,9 +223,11 @@ impl Writer<'_> {
                 (segment, std::mem::take(&mut buffer.frames), buffer.is_last)
             };
             self.changed.send_replace(());
-            let (mut last_segment, mut bytes) = (segment.number - 1, 0);
+            let mut last_segment = segment.number - 1;
+            let mut bytes = 0;
             if !frames.is_empty() {
-                (last_segment, bytes) = (segment.number, self.upload(&segment, frames).await?);
+                bytes = self.upload(&segment, frames).await?;
+                last_segment = segment.number;
             }
             let head = object::of_header(&Head {
                 id: self.id.clone(),
@@ -254,7 +259,8 @@ impl Writer<'_> {
         let mut object = encoder.write(&frames)?;
         drop(frames);
         object.extend(encoder.finish()?);
-        let (name, object) = (segment_name(segment.number), Bytes::from(object));
+        let name = segment_name(segment.number);
+        let object = Bytes::from(object);
         let is_created = self
             .retry(&name, async || self.store.create(&name, object.clone()).await)
             .await;

@@ -90,7 +90,8 @@ fn specifications_that_contradict_themselves_are_refused() {
 #[test]
 fn what_exists_cannot_change() {
     let change = |old: Value, new: Value| {
-        let (old, new) = (cluster("kv", old), cluster("kv", new));
+        let old = cluster("kv", old);
+        let new = cluster("kv", new);
         refusal(&new, Some(&old)).unwrap_or_default()
     };
     let size = |size: &str| json!({ "storage": { "size": size } });

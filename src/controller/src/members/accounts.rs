@@ -37,11 +37,9 @@ fn unless<T>(expected: Error, result: Result<T, Status>) -> Result<Option<T>, St
 
 /// Writes only what differs, because each change of a user or role makes all clients log in again.
 pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<Obstacle>, Status> {
-    let (name, role, password) = (
-        || account.name.clone(),
-        || role_of(&account.name),
-        || account.password.clone(),
-    );
+    let name = || account.name.clone();
+    let role = || role_of(&account.name);
+    let password = || account.password.clone();
     if !client.send(pb::AuthStatusRequest {}).await?.enabled {
         return Ok(Some(Obstacle::AuthDisabled));
     }
@@ -96,9 +94,10 @@ async fn set_permissions(client: &Client, account: &Account, granted: Vec<Permis
     let permission = |declared: &user::Permission| {
         // A role has one permission for each range, so the wider one of two declarations counts.
         let is_write = |other: &user::Permission| other.prefix == declared.prefix && other.access == Access::ReadWrite;
-        let kind = match account.permissions.iter().any(is_write) {
-            true => permission::Type::Readwrite,
-            false => permission::Type::Read,
+        let kind = if account.permissions.iter().any(is_write) {
+            permission::Type::Readwrite
+        } else {
+            permission::Type::Read
         };
         Permission {
             perm_type: kind.into(),

@@ -11,14 +11,13 @@ use super::*;
 /// The values of the chart, and the specification that means the same.
 fn settings() -> Vec<(Value, Value)> {
     let password = json!({ "secret": "root", "key": "word" });
-    let (env, labels) = (json!([{ "name": "A", "value": "1" }]), json!({ "team": "a" }));
+    let env = json!([{ "name": "A", "value": "1" }]);
+    let labels = json!({ "team": "a" });
     let volumes = json!([{ "name": "keys", "secret": { "secretName": "jwt" } }]);
     let mounts = json!([{ "name": "keys", "mountPath": "/keys" }]);
     let service = json!({ "type": "LoadBalancer", "annotations": { "a": "b" } });
-    let (hosts, issuer) = (
-        json!(["kv.example", "10.0.0.7"]),
-        json!({ "name": "mine", "kind": "ClusterIssuer" }),
-    );
+    let hosts = json!(["kv.example", "10.0.0.7"]);
+    let issuer = json!({ "name": "mine", "kind": "ClusterIssuer" });
     let secrets = json!({ "server": "a", "peer": "b", "client": "c" });
     let policy = json!({ "enabled": true, "clients": [{ "podSelector": { "matchLabels": labels } }] });
     let mut chart_policy = policy.clone();
@@ -107,7 +106,8 @@ fn of_chart(values: &Value) -> Option<Vec<Value>> {
 
 fn of_controller(spec: Value) -> Vec<Value> {
     let owner = cluster(spec);
-    let (cluster, spec) = (Cluster::new(&owner, "cluster.local"), &owner.spec);
+    let cluster = Cluster::new(&owner, "cluster.local");
+    let spec = &owner.spec;
     let mut objects = vec![
         json!(statefulset::statefulset(&cluster, live(3))),
         json!(services::headless(&cluster)),

@@ -27,7 +27,8 @@ const SEED_PEERS: u32 = 9;
 
 /// The first members.
 pub fn founders(cluster: &Cluster<'_>, founders: u32) -> ConfigMap {
-    let (name, domain) = (&cluster.name, cluster.host_domain());
+    let name = &cluster.name;
+    let domain = cluster.host_domain();
     let url = |ordinal| format!("{name}-{ordinal}=https://{name}-{ordinal}.{domain}:2380");
     let list = (0..founders).map(url).collect::<Vec<_>>().join(",");
     let mut data = BTreeMap::from([(INITIAL_CLUSTER.to_owned(), list)]);

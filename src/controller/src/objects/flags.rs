@@ -55,7 +55,8 @@ fn name_of(flag: &str) -> &str {
 pub fn arguments(cluster: &Cluster<'_>) -> Vec<String> {
     let Cluster { name, namespace, .. } = cluster;
     let domain = cluster.host_domain();
-    let (clients, scheme) = (&cluster.spec.clients, cluster.spec.clients.mode.scheme());
+    let clients = &cluster.spec.clients;
+    let scheme = cluster.spec.clients.mode.scheme();
     let mut arguments = vec![
         "--name=$(POD_NAME)".to_owned(),
         "--data-dir=/var/lib/quorate".to_owned(),

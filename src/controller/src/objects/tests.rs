@@ -95,7 +95,8 @@ fn objects_are_deleted_with_their_cluster() {
             (1, "u-1", Some(true))
         );
     }
-    let (one, other) = (cert_manager::issuers(&cluster), 8);
+    let one = cert_manager::issuers(&cluster);
+    let other = 8;
     assert_eq!(
         one.len(),
         other,

@@ -251,17 +251,16 @@ fn degraded(problems: &[Problem]) -> Condition {
 fn even(world: &World) -> Condition {
     let desired = world.desired();
     let is_even = desired > 0 && desired.is_multiple_of(2);
-    let verdict = match is_even {
-        true => {
-            let text = format!(
-                "{desired} members survive the loss of no more members than {} do: scale to {} or {}",
-                desired - 1,
-                desired - 1,
-                desired + 1
-            );
-            (true, "EvenNumber", text)
-        }
-        false => (false, "OddNumber", format!("{desired} members are wanted")),
+    let verdict = if is_even {
+        let text = format!(
+            "{desired} members survive the loss of no more members than {} do: scale to {} or {}",
+            desired - 1,
+            desired - 1,
+            desired + 1
+        );
+        (true, "EvenNumber", text)
+    } else {
+        (false, "OddNumber", format!("{desired} members are wanted"))
     };
     condition(ConditionType::EvenMembers, verdict)
 }
@@ -271,16 +270,15 @@ fn unknown(world: &World) -> Condition {
     let foreign: Vec<_> = foreign
         .map(|member| format!("{} {}", member.id, member.label))
         .collect();
-    let verdict = match foreign.is_empty() {
-        false => {
-            let text = format!(
-                "these members belong to no pod of this StatefulSet: {}. The controller leaves them alone, and they count \
+    let verdict = if foreign.is_empty() {
+        (false, "AllHavePods", "each member has a pod".to_owned())
+    } else {
+        let text = format!(
+            "these members belong to no pod of this StatefulSet: {}. The controller leaves them alone, and they count \
                  for the quorum. Remove them with 'etcdctl member remove ID' if they are not yours",
-                foreign.join(", ")
-            );
-            (true, "NoPod", text)
-        }
-        true => (false, "AllHavePods", "each member has a pod".to_owned()),
+            foreign.join(", ")
+        );
+        (true, "NoPod", text)
     };
     condition(ConditionType::UnknownMembers, verdict)
 }

@@ -54,9 +54,10 @@ fn members_missing(world: &World, voters: usize, problems: &[Problem]) -> String
         "Get their pods to run"
     };
     let text = format!("{cause}. The controller removes and replaces nothing until they are back. {advice}");
-    match problems.is_empty() {
-        true => text,
-        false => format!("{text}: {}", summary(problems)),
+    if problems.is_empty() {
+        text
+    } else {
+        format!("{text}: {}", summary(problems))
     }
 }
 

@@ -64,9 +64,10 @@ fn replicas_for_quorum(world: &World, members: &[Member]) -> Option<u32> {
         if !slot.is_some_and(has_data) {
             continue;
         }
-        match ordinal < Ordinal(world.replicas) || has_pod {
-            true => present += 1,
-            false => missing.push(ordinal),
+        if ordinal < Ordinal(world.replicas) || has_pod {
+            present += 1;
+        } else {
+            missing.push(ordinal);
         }
     }
     missing.sort_unstable();

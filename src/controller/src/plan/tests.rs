@@ -135,7 +135,8 @@ impl World {
     fn pod_deleted(self, ordinal: u32) -> Self {
         self.with(|world| {
             let slot = world.slot(ordinal);
-            (slot.pod, slot.member_state) = (None, MemberState::Unresponsive);
+            slot.pod = None;
+            slot.member_state = MemberState::Unresponsive;
         })
     }
 

@@ -30,9 +30,10 @@ pub struct Certificates {
 impl Certificates {
     /// `is_reachable`: a member has responded in the last round, and no pod may be waiting for a Secret.
     pub fn is_due(&self, generation: Option<i64>, is_reachable: bool) -> bool {
-        let interval = match is_reachable && self.fault.is_none() {
-            true => INTERVAL,
-            false => RETRY_INTERVAL,
+        let interval = if is_reachable && self.fault.is_none() {
+            INTERVAL
+        } else {
+            RETRY_INTERVAL
         };
         self.generation != generation
             || self
@@ -42,7 +43,8 @@ impl Certificates {
 
     /// Begins a pass: a renewal, and then [`Self::check`]. The certificates stay due until the pass is complete.
     pub fn begin(&mut self) {
-        (self.checked_at, self.fault) = (None, None);
+        self.checked_at = None;
+        self.fault = None;
     }
 
     /// Creates the certificates that a `QuorateCluster` lacks. `has_members`: there is a StatefulSet already.

@@ -122,7 +122,8 @@ impl Reconciler {
         set: Option<StatefulSet>,
         founders: u32,
     ) -> Result<StatefulSet, RoundError> {
-        let (namespace, defaults) = (&self.namespace, &self.context.defaults);
+        let namespace = &self.namespace;
+        let defaults = &self.context.defaults;
         let is_current = set.as_ref().is_some_and(|set| apply::is_current(owner, set));
         // Other clients may have changed the objects since.
         let is_due = self.applied_at.is_none_or(|at| at.elapsed() >= REQUEUE_STALLED);
@@ -148,9 +149,10 @@ impl Reconciler {
     async fn maintain_release(&mut self, set: StatefulSet) -> Result<StatefulSet, RoundError> {
         check_sizes(&set)?;
         self.obstacle = None;
-        let set = match is_on(&set, names::PAUSED) {
-            true => set,
-            false => release::maintain(&self.namespace, set).await?,
+        let set = if is_on(&set, names::PAUSED) {
+            set
+        } else {
+            release::maintain(&self.namespace, set).await?
         };
         if self.are_certificates_due(None) {
             self.certificates.begin();

@@ -54,7 +54,8 @@ impl Rotation {
         if self.settled.as_ref() == Some(&request) || is_recent || world.is_paused {
             return Ok(false);
         }
-        (self.checked_at, self.settled) = (Some(Instant::now()), None);
+        self.checked_at = Some(Instant::now());
+        self.settled = None;
         let name = |suffix: &str| format!("{}-{suffix}", world.name);
         let read = secrets::read(namespace, &["ca", "peer-ca", "server", "peer", "client"].map(name)).await?;
         let found = secrets::found(&read, |secret| ownership::is_part_of(secret, &world.name));
@@ -86,9 +87,10 @@ impl Rotation {
             pause.0.unsigned_abs().max(tasks::user::POLL_IDLE)
         });
         let states: Vec<_> = pending.iter().map(|(_, ca)| State::of(ca)).collect();
-        let step = match states.contains(&State::Reissuing) {
-            true => "step 2 of 3, the new CA has issued all certificates",
-            false => "step 1 of 3, both CAs are trusted",
+        let step = if states.contains(&State::Reissuing) {
+            "step 2 of 3, the new CA has issued all certificates"
+        } else {
+            "step 1 of 3, both CAs are trusted"
         };
         if let Some(cause) = self.wait(&states, pause, behind(world, statuses, &found)) {
             self.condition = condition(true, "RotatesCA", &format!("{step}: {cause}"));

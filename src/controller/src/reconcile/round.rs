@@ -46,11 +46,10 @@ impl Reconciler {
             message: error.to_string(),
         })?;
         let unresponsive = assemble::unresponsive(&resources, &statuses);
-        let node_failures = match self.context.can_read_nodes {
-            true => {
-                lost_volumes::find(&self.context.client, &resources, &unresponsive, &mut self.missing_nodes).await?
-            }
-            false => NodeFailures::default(),
+        let node_failures = if self.context.can_read_nodes {
+            lost_volumes::find(&self.context.client, &resources, &unresponsive, &mut self.missing_nodes).await?
+        } else {
+            NodeFailures::default()
         };
         let desired = owner.as_ref().map(|owner| desired_state(owner, &resources));
         let world = assemble::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
@@ -176,7 +175,8 @@ impl Reconciler {
         world: &World,
         done: Result<(), execute::Error>,
     ) -> Result<Requeue, RoundError> {
-        let (namespace, cluster) = (&self.namespace.name, &self.name);
+        let namespace = &self.namespace.name;
+        let cluster = &self.name;
         let pod = execute::subject(action, world).map(|ordinal| world.pod_name(ordinal));
         let pod = pod.unwrap_or_default();
         let name = execute::name(action);
@@ -207,9 +207,10 @@ impl Reconciler {
             "Available" => condition.is_true == Some(true) || condition.reason == "Hibernates",
             _ => true,
         };
-        match self.conditions.iter().all(is_idle) {
-            true => REQUEUE_IDLE,
-            false => REQUEUE_BUSY,
+        if self.conditions.iter().all(is_idle) {
+            REQUEUE_IDLE
+        } else {
+            REQUEUE_BUSY
         }
     }
 }
@@ -223,9 +224,10 @@ fn desired_state(owner: &QuorateCluster, resources: &Resources) -> DesiredState 
             OnScaleDown::Delete => apply::peak_replicas(owner, Some(&resources.set)),
             OnScaleDown::Keep => 0,
         },
-        repairs_max: match repair.enabled {
-            true => u32::try_from(repair.max_replacements_per_hour).unwrap_or_default(),
-            false => 0,
+        repairs_max: if repair.enabled {
+            u32::try_from(repair.max_replacements_per_hour).unwrap_or_default()
+        } else {
+            0
         },
     }
 }

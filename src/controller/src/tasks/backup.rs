@@ -139,7 +139,8 @@ impl Backup {
         writer: &Workload<'_>,
         status: &BackupStatus,
     ) -> Result<Option<ClusterCondition>, Error> {
-        let (spec, workload) = (&backup.spec, Workload::new(&self.namespace, backup, "trial"));
+        let spec = &backup.spec;
+        let workload = Workload::new(&self.namespace, backup, "trial");
         let Some(schedule) = &spec.trial_restore_schedule else {
             if status.conditions.iter().any(|condition| condition.type_ == TRIAL) {
                 workload.delete::<CronJob>().await?;
@@ -229,7 +230,8 @@ fn single(run: Option<Run>, status: &mut BackupStatus, reason: &'static str) -> 
 /// Returns the error that the pod reports.
 fn record(result: JobResult, status: &mut BackupStatus) -> Option<String> {
     if result.time.is_some() {
-        (status.last_restorable_time, status.last_restorable_revision) = (result.time, result.revision);
+        status.last_restorable_time = result.time;
+        status.last_restorable_revision = result.revision;
     }
     result.error
 }

@@ -73,7 +73,8 @@ impl Progress {
             .into_iter()
             .chain(self.more.clone())
             .collect();
-        let (old, mut new) = (json!(object)["status"].take(), json!(status));
+        let old = json!(object)["status"].take();
+        let mut new = json!(status);
         let before: Vec<_> = serde_json::from_value(old["conditions"].clone()).unwrap_or_default();
         let generation = object.meta().generation;
         new["conditions"] = json!(conditions::for_status(
@@ -86,7 +87,8 @@ impl Progress {
         if new == old {
             return Ok(());
         }
-        let (kind, name) = (K::kind(&()), object.name_any());
+        let kind = K::kind(&());
+        let name = object.name_any();
         let whole = json!({
             "apiVersion": K::api_version(&()),
             "kind": kind,

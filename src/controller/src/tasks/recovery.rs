@@ -48,7 +48,9 @@ pub(super) async fn clear_leftovers(cluster: &Cluster<'_>) -> Result<(), Error> 
 }
 
 fn not_needed(status: &mut RecoveryStatus) -> Progress {
-    (status.phase, status.confirm_with, status.old_pods) = (RecoveryPhase::Completed, None, None);
+    status.phase = RecoveryPhase::Completed;
+    status.confirm_with = None;
+    status.old_pods = None;
     Progress::ready("NotNeeded", "a quorum serves, so the recovery has changed nothing")
 }
 
@@ -87,7 +89,8 @@ fn propose(cluster: &Cluster<'_>, recovery: &QuorateRecovery, status: &mut Recov
     status.lineage = cluster
         .report(Some(&chosen.pod))
         .map(|report| lineage(report).to_owned());
-    (status.phase, status.pod) = (RecoveryPhase::Forcing, Some(chosen.pod));
+    status.phase = RecoveryPhase::Forcing;
+    status.pod = Some(chosen.pod);
     forcing(status)
 }
 
@@ -162,7 +165,8 @@ fn forcing(status: &RecoveryStatus) -> Progress {
 }
 
 async fn force(cluster: &Cluster<'_>, status: &mut RecoveryStatus) -> Result<Progress, Error> {
-    let (pod, world) = (status.pod.clone(), cluster.world);
+    let pod = status.pod.clone();
+    let world = cluster.world;
     let report = cluster.report(pod.as_deref());
     let Some(id) = world
         .records
@@ -173,7 +177,8 @@ async fn force(cluster: &Cluster<'_>, status: &mut RecoveryStatus) -> Result<Pro
     };
     let serving = report.filter(|report| report.is_serving());
     if serving.is_some_and(|report| Some(lineage(report)) != status.lineage.as_deref()) {
-        (status.phase, status.old_pods) = (RecoveryPhase::Switching, None);
+        status.phase = RecoveryPhase::Switching;
+        status.old_pods = None;
         return Ok(Progress::working(
             "Switching",
             "the survivor serves; restarting the other pods",
@@ -210,7 +215,8 @@ async fn switch(cluster: &Cluster<'_>, status: &mut RecoveryStatus) -> Result<Pr
         .await?
     {
         status.previous_data = status.lineage.as_ref().map(|lineage| format!("lineage-{lineage}"));
-        (status.phase, status.old_pods) = (RecoveryPhase::Joining, None);
+        status.phase = RecoveryPhase::Joining;
+        status.old_pods = None;
     }
     Ok(Progress::working(
         "Switching",

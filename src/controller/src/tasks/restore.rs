@@ -41,7 +41,8 @@ pub(super) async fn advance(cluster: &Cluster<'_>, restore: &QuorateRestore) -> 
 }
 
 fn begin(cluster: &Cluster<'_>, restore: &QuorateRestore, status: &mut RestoreStatus) -> Progress {
-    let (world, name) = (cluster.world, &cluster.world.name);
+    let world = cluster.world;
+    let name = &cluster.world.name;
     let awaits_restore =
         world.records.cluster.is_none() && cluster.resources.set.annotations().contains_key(names::BOOTSTRAP);
     if !awaits_restore && !restore.spec.replace_data {
@@ -67,7 +68,8 @@ fn begin(cluster: &Cluster<'_>, restore: &QuorateRestore, status: &mut RestoreSt
         let pod = named.map_or_else(|| format!("a pod of {name}"), str::to_owned);
         return Progress::working("WaitsForPod", format!("waits until {pod} is on a Node that is ready"));
     };
-    (status.phase, status.pod) = (RestorePhase::Staging, Some(world.pod_name(*ordinal)));
+    status.phase = RestorePhase::Staging;
+    status.pod = Some(world.pod_name(*ordinal));
     staging(status, None)
 }
 
@@ -90,7 +92,9 @@ async fn stage(cluster: &Cluster<'_>, restore: &QuorateRestore, status: &mut Res
     Ok(match workload.outcome(&job).await? {
         Run::Succeeded(result) => {
             status.previous_data = result.cluster_id.as_ref().map(|id| format!("before-{id}"));
-            (status.phase, status.cluster_id, status.time) = (RestorePhase::Switching, result.cluster_id, result.time);
+            status.phase = RestorePhase::Switching;
+            status.cluster_id = result.cluster_id;
+            status.time = result.time;
             Progress::working("Switching", "the data are restored; restarting the members")
         }
         Run::Failed(error) => {
@@ -105,7 +109,8 @@ async fn stage(cluster: &Cluster<'_>, restore: &QuorateRestore, status: &mut Res
 }
 
 fn job_pod(cluster: &Cluster<'_>, restore: &QuorateRestore, mut pod: JobPod, ordinal: Ordinal) -> JobPod {
-    let (layout, from) = (&cluster.resources.layout, &restore.spec.from);
+    let layout = &cluster.resources.layout;
+    let from = &restore.spec.from;
     pod.mount_claim("data", DATA_DIR, &layout.claim_name(ordinal));
     pod.run_beside("statefulset.kubernetes.io/pod-name", &layout.pod_name(ordinal));
     pod.job_flags.extend([
@@ -181,7 +186,8 @@ async fn switch(cluster: &Cluster<'_>, status: &mut RestoreStatus) -> Result<Pro
         .as_ref()
         .is_some_and(|(_, listing)| listing.cluster == id);
     if has_restarted && serves {
-        (status.phase, status.old_pods) = (RestorePhase::Joining, None);
+        status.phase = RestorePhase::Joining;
+        status.old_pods = None;
         return Ok(join(cluster, status));
     }
     let pod = status.pod.as_deref().unwrap_or_default();

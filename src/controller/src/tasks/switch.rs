@@ -137,7 +137,8 @@ impl Cluster<'_> {
             Membership::Confirmed { members, .. } => members.iter().filter(|member| !member.is_learner).count(),
             _ => 0,
         };
-        let (desired, problems) = (self.world.desired() as usize, self.problems());
+        let desired = self.world.desired() as usize;
+        let problems = self.problems();
         (voters < desired || problems.is_some()).then(|| {
             let text = format!(
                 "{voters} of {desired} members have joined: {}",

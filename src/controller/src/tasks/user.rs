@@ -71,9 +71,10 @@ impl User {
         let is_deleted = user.metadata.deletion_timestamp.is_some();
         let cluster = &user.spec.cluster;
         let Some(set) = super::members(&self.namespace, cluster).await? else {
-            return match is_deleted {
-                true => self.set_finalizer(user, false).await.map(|()| None),
-                false => Ok(Some(Progress::working("NoCluster", super::no_cluster(cluster)))),
+            return if is_deleted {
+                self.set_finalizer(user, false).await.map(|()| None)
+            } else {
+                Ok(Some(Progress::working("NoCluster", super::no_cluster(cluster))))
             };
         };
         let resources = Resources::read(&self.namespace, set).await?;

@@ -137,7 +137,8 @@ impl FakeApi {
                 .iter()
                 .find(|((_, of, _, is), _)| of == resource && is == name);
             let (key, object) = found.unwrap_or_else(|| panic!("there is no {resource} {name}"));
-            let (key, mut object) = (key.clone(), object.clone());
+            let key = key.clone();
+            let mut object = object.clone();
             edit(&mut object);
             store.write(key, object, manager)
         });
@@ -257,13 +258,12 @@ impl Store {
             ("create", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap_or_default().to_owned();
                 let key = (key.0, key.1, key.2, name);
-                match self.objects.contains_key(&key) {
-                    true => refusal(409, "AlreadyExists"),
-                    false => {
-                        let mut body = body;
-                        body["metadata"]["namespace"] = json!(call.namespace);
-                        (201, self.write(key, body, manager))
-                    }
+                if self.objects.contains_key(&key) {
+                    refusal(409, "AlreadyExists")
+                } else {
+                    let mut body = body;
+                    body["metadata"]["namespace"] = json!(call.namespace);
+                    (201, self.write(key, body, manager))
                 }
             }
             ("patch", None) if query.contains_key("force") && subresource.is_empty() => {
@@ -464,7 +464,8 @@ impl FakeApi {
         let state = (self.clone(), self.changed.subscribe(), from);
         let call = Call { verb: "list", ..call };
         let lines = stream::unfold(state, move |(fake, mut changed, mut at)| {
-            let (call, query) = (call.clone(), query.clone());
+            let call = call.clone();
+            let query = query.clone();
             async move {
                 loop {
                     let found = {

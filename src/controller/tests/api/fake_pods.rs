@@ -284,9 +284,10 @@ impl FakeMember {
         let running = self.pods.running();
         let mut cluster = self.pods.cluster.lock().unwrap();
         let is_mute = cluster.mute.contains(&self.pod) || !running.contains(&self.pod);
-        let response = match self.pods.serving(&cluster, &running) && !is_mute {
-            true => change(&mut cluster),
-            false => Err("etcdserver: request timed out".to_owned()),
+        let response = if self.pods.serving(&cluster, &running) && !is_mute {
+            change(&mut cluster)
+        } else {
+            Err("etcdserver: request timed out".to_owned())
         };
         Box::pin(std::future::ready(response.map_err(Error::Request)))
     }
@@ -347,9 +348,10 @@ impl Member for FakeMember {
                 .map(listed)
                 .collect(),
         };
-        match is_confirmed {
-            true => self.with_quorum(|cluster| Ok(listing(cluster))),
-            false => Box::pin(std::future::ready(Ok(listing(&self.pods.cluster.lock().unwrap())))),
+        if is_confirmed {
+            self.with_quorum(|cluster| Ok(listing(cluster)))
+        } else {
+            Box::pin(std::future::ready(Ok(listing(&self.pods.cluster.lock().unwrap()))))
         }
     }
 

@@ -85,10 +85,8 @@ async fn a_service_that_the_user_has_replaced_stays_and_the_cluster_goes_on() {
 async fn a_release_leaves_the_config_map_and_the_secrets_of_others_alone() {
     let fixture = Fixture::new();
     fixture.install(3);
-    let (map, secrets) = (
-        foreign(&fixture, ("", "configmaps", "kv-cluster")),
-        fixture.api.all("secrets"),
-    );
+    let map = foreign(&fixture, ("", "configmaps", "kv-cluster"));
+    let secrets = fixture.api.all("secrets");
     let _controller = controller(&fixture.api, &fixture.pods, "a");
     pass(60).await;
     assert_eq!(fixture.api.get("configmaps", "kv-cluster"), map);

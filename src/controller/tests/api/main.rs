@@ -217,7 +217,8 @@ async fn members_follow_kubectl_scale() {
         "rolling updates stay with Kubernetes"
     );
     pass(60).await;
-    let (before, changes) = (fixture.api.calls().len(), fixture.pods.changes().len());
+    let before = fixture.api.calls().len();
+    let changes = fixture.pods.changes().len();
     pass(600).await;
     let calls = fixture.api.calls();
     let writes: Vec<_> = calls[before..]

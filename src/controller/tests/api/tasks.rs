@@ -119,7 +119,8 @@ async fn a_restore_restarts_each_pod_once_despite_lost_responses() {
     pass(60).await;
     fixture.end_job("a-restore", 0, r#"{"clusterId":"c2"}"#);
     pass(120).await;
-    let (binding, after) = (fixture.binding(), fixture.pod_uids());
+    let binding = fixture.binding();
+    let after = fixture.pod_uids();
     assert_eq!(
         [&binding["ETCD_EXPECT_CLUSTER_ID"], &binding["ETCD_RESTORED_CLUSTER_ID"]],
         ["c2", "c2"]

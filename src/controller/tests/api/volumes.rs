@@ -33,9 +33,10 @@ async fn an_object_that_is_created_again_smaller_keeps_the_old_volumes() {
         fixture.create_cluster(json!({ "replicas": 1, "storage": { "onDelete": "Delete" } }));
         pass(300).await;
         assert_eq!(founders(&fixture), 3);
-        let (kind, text) = match has_binding {
-            true => ("Available", "scale to 3"),
-            false => ("Progressing", "The unused volumes of kv-1, kv-2 are kept"),
+        let (kind, text) = if has_binding {
+            ("Available", "scale to 3")
+        } else {
+            ("Progressing", "The unused volumes of kv-1, kv-2 are kept")
         };
         assert!(
             fixture.condition(kind).to_string().contains(text),

@@ -60,8 +60,10 @@ impl Disaster {
             Self::Force(ordinal) => next.force(ordinal)?,
             Self::Unregister(ordinal) => {
                 let model_slot = &mut next.model_slots[ordinal as usize];
-                (model_slot.claim == Claim::Bound)
-                    .then(|| (model_slot.pod, model_slot.claim) = (Pod::Absent, Claim::Away))?;
+                (model_slot.claim == Claim::Bound).then(|| {
+                    model_slot.pod = Pod::Absent;
+                    model_slot.claim = Claim::Away;
+                })?;
             }
         }
         next.settle();
@@ -76,7 +78,8 @@ fn subset(bits: u8) -> impl Iterator<Item = usize> {
 impl Model {
     fn uninstall(&mut self, claims_own_binding: bool) {
         for model_slot in &mut self.model_slots {
-            (model_slot.pod, model_slot.is_current) = (Pod::Absent, true);
+            model_slot.pod = Pod::Absent;
+            model_slot.is_current = true;
             model_slot.owns_binding &= claims_own_binding;
         }
         self.is_bound &= self.model_slots.iter().any(|model_slot| model_slot.owns_binding);
@@ -89,7 +92,8 @@ impl Model {
             .iter()
             .all(|model_slot| model_slot.claim == Claim::Absent)
         {
-            (self.is_founded, self.rows) = (false, [None; MAX]);
+            self.is_founded = false;
+            self.rows = [None; MAX];
         }
     }
 
@@ -143,9 +147,12 @@ impl Model {
     /// The state after the user has followed the advice in the status. `None`: there is no such advice.
     pub fn after_advice(&self) -> Option<Self> {
         let mut next = *self;
-        let is_in_the_way = |model_slot: &&mut ModelSlot| match self.is_founded {
-            true => model_slot.disk == Disk::OtherHistory && self.has_quorum(),
-            false => model_slot.claim == Claim::Lost,
+        let is_in_the_way = |model_slot: &&mut ModelSlot| {
+            if self.is_founded {
+                model_slot.disk == Disk::OtherHistory && self.has_quorum()
+            } else {
+                model_slot.claim == Claim::Lost
+            }
         };
         if let Some(model_slot) = next.model_slots[..self.replicas as usize]
             .iter_mut()

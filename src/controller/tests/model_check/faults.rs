@@ -50,7 +50,10 @@ impl Fault {
         match self {
             Self::Scale(to) => {
                 match &mut next.owner {
-                    Owner::User { before_raise } => (*before_raise, next.replicas) = (None, to),
+                    Owner::User { before_raise } => {
+                        *before_raise = None;
+                        next.replicas = to;
+                    }
                     Owner::Controller { desired } => *desired = to,
                 }
                 return (next != *model).then_some(next);
@@ -95,7 +98,9 @@ impl Fault {
             Self::LoseNode(ordinal) => {
                 let model_slot = &mut next.model_slots[ordinal as usize];
                 (model_slot.claim == Claim::Bound).then(|| {
-                    (model_slot.pod, model_slot.claim, model_slot.disk) = (Pod::Absent, Claim::Lost, Disk::Empty)
+                    model_slot.pod = Pod::Absent;
+                    model_slot.claim = Claim::Lost;
+                    model_slot.disk = Disk::Empty;
                 })?;
             }
             Self::Corruption(ordinal) => next.corrupt(ordinal, Health::Unreadable)?,

@@ -342,7 +342,8 @@ impl Model {
         match (model_slot.pod, is_desired) {
             (Pod::Absent, true) => {
                 if model_slot.claim == Claim::Absent {
-                    (model_slot.claim, model_slot.disk) = (Claim::Bound, Disk::Empty);
+                    model_slot.claim = Claim::Bound;
+                    model_slot.disk = Disk::Empty;
                 }
                 model_slot.is_current = true;
                 model_slot.pod = if model_slot.claim != Claim::Bound {
@@ -353,7 +354,9 @@ impl Model {
             }
             // Kubernetes creates the missing claim of a pod that has not started.
             (Pod::Pending, true) if model_slot.claim == Claim::Absent => {
-                (model_slot.pod, model_slot.claim, model_slot.disk) = (Pod::Running, Claim::Bound, Disk::Empty);
+                model_slot.pod = Pod::Running;
+                model_slot.claim = Claim::Bound;
+                model_slot.disk = Disk::Empty;
             }
             (Pod::Pending, true) if model_slot.claim == Claim::Bound => model_slot.pod = Pod::Running,
             (Pod::Pending, false) => model_slot.pod = Pod::Absent,

@@ -82,9 +82,10 @@ impl Observer {
                 pod: self.pod(kube, ordinal),
                 claim: self.claim(kube, ordinal),
                 last_entry: None,
-                member_state: match blind.to_member == Some(ordinal) {
-                    true => MemberState::Unresponsive,
-                    false => member_state(members, ordinal, blind),
+                member_state: if blind.to_member == Some(ordinal) {
+                    MemberState::Unresponsive
+                } else {
+                    member_state(members, ordinal, blind)
                 },
             };
             let is_known = ordinal < kube.replicas || slot != Slot::default();
@@ -174,12 +175,13 @@ impl Observer {
             })
         });
         let rows = rows.collect();
-        match members.has_quorum() && !blind.to_quorum {
-            true => Membership::Confirmed {
+        if members.has_quorum() && !blind.to_quorum {
+            Membership::Confirmed {
                 cluster: CLUSTER,
                 members: rows,
-            },
-            false => Membership::Unconfirmed(rows),
+            }
+        } else {
+            Membership::Unconfirmed(rows)
         }
     }
 }

@@ -278,10 +278,8 @@ impl Search {
     ) -> Result<(), String> {
         self.reach(before, Event::Happens(change), now, fault_budget);
         let old = &before.model;
-        let (same_objects, same_members) = (
-            observer::objects_are_same(old, &now),
-            observer::members_are_same(old, &now),
-        );
+        let same_objects = observer::objects_are_same(old, &now);
+        let same_members = observer::members_are_same(old, &now);
         let decided = match (same_objects, same_members) {
             (true, _) | (_, true) => [desired, None],
             _ => [(old, &now), (&now, old)].map(|(kube, members)| self.decide(kube, members, BlindSpot::default())),

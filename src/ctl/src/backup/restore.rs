@@ -45,11 +45,10 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self, runtime: &Runtime, output: &mut Output) -> Result<()> {
         let target = self.moment.target();
-        let (store, identities) = (
-            self.location.open(runtime, target)?,
-            Identities::read(&self.keys.identity)?,
-        );
-        let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
+        let store = self.location.open(runtime, target)?;
+        let identities = Identities::read(&self.keys.identity)?;
+        let catalog = runtime.block_on(Catalog::read(&store))?;
+        let console = Console::default();
         let open = || Replay::open(runtime, &catalog, &identities, &console, target);
         let (stream, restored) = with_older_bases(&catalog, target, &console, || {
             let stream = LazyReplay {
@@ -61,7 +60,8 @@ impl Arguments {
                 stream: &stream,
                 bump_revision: self.bump_revision,
             };
-            let (data_dir, wal_dir) = (self.data_dir.clone(), self.wal_dir.clone());
+            let data_dir = self.data_dir.clone();
+            let wal_dir = self.wal_dir.clone();
             let restored = restore::restore(&self.member.clone().settings(input, data_dir, wal_dir));
             let restored =
                 restored.map_err(|error| match stream.replay.get().filter(|_| !stream.has_failed.get()) {

@@ -59,23 +59,28 @@ impl Arguments {
             recipients: Recipients::parse(&self.recipient)?,
             once: self.once,
         };
-        let (console, metrics) = (Arc::new(Console::default()), Arc::new(Metrics::default()));
+        let console = Arc::new(Console::default());
+        let metrics = Arc::new(Metrics::default());
         if let Some(address) = &self.listen_metrics {
             serve_metrics(address, metrics.clone()).await?;
         }
         let source = source_flags::source(cluster, console.clone())
             .await?
-            .map_err(|status| match is_denied(&status) {
-                true => anyhow!("{}: a backup needs a --user with the role root", status.message()),
-                false => anyhow!("{}", status.message()),
+            .map_err(|status| {
+                if is_denied(&status) {
+                    anyhow!("{}: a backup needs a --user with the role root", status.message())
+                } else {
+                    anyhow!("{}", status.message())
+                }
             })?;
         ensure!(
             source.is_quorate(),
             "a continuous backup needs Quorate 0.3 or later: use `snapshot save`, or back up a standby of this cluster"
         );
-        let location = match self.per_lineage {
-            true => lineages::location(&self.location.location, &source),
-            false => self.location.location,
+        let location = if self.per_lineage {
+            lineages::location(&self.location.location, &source)
+        } else {
+            self.location.location
         };
         let store = Store::open(&location, true)?;
         let mut stop = StopSignal::new()?;

@@ -43,11 +43,10 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self, runtime: &Runtime, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
         let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
-        let (store, identities) = (
-            self.location.open(runtime, self.moment.target())?,
-            Identities::read(&self.keys.identity)?,
-        );
-        let (catalog, console) = (runtime.block_on(Catalog::read(&store))?, Console::default());
+        let store = self.location.open(runtime, self.moment.target())?;
+        let identities = Identities::read(&self.keys.identity)?;
+        let catalog = runtime.block_on(Catalog::read(&store))?;
+        let console = Console::default();
         let target = self.moment.target();
         let (replay, past) = with_older_bases(&catalog, target, &console, || {
             let replay = Replay::open(runtime, &catalog, &identities, &console, target)?;

@@ -34,7 +34,8 @@ struct Writer {
 
 impl Worker for Writer {
     async fn step(&mut self) -> Result<Step> {
-        let (client, sent) = (&mut self.client, &self.sent);
+        let client = &mut self.client;
+        let sent = &self.sent;
         let note = |value: &Bytes| {
             let mut sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
             sent.insert(value.clone(), Instant::now());
@@ -109,7 +110,8 @@ pub async fn watch(
             latency,
         }));
     }
-    let (got, expected) = (samples.all.len(), written.all.len() * watchers);
+    let got = samples.all.len();
+    let expected = written.all.len() * watchers;
     ensure!(got == expected, "the watchers got {got} of {expected} events");
     Ok(samples)
 }

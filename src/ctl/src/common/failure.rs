@@ -47,9 +47,10 @@ impl Failure {
 impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         // etcdctl logs in while it connects.
-        let code = match status.is(Error::AuthFailed) {
-            true => BAD_CONNECTION,
-            false => FAILED,
+        let code = if status.is(Error::AuthFailed) {
+            BAD_CONNECTION
+        } else {
+            FAILED
         };
         match status.message() {
             // Scripts look for the words of etcdctl. The reason follows them.

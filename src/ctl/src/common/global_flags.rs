@@ -128,7 +128,8 @@ pub fn merge_endpoint_flags(words: &[OsString]) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let (flags, rest) = words.split_at(end);
-    let (mut others, mut lists) = (Vec::new(), Vec::new());
+    let mut others = Vec::new();
+    let mut lists = Vec::new();
     let mut flags = flags.iter();
     while let Some(word) = flags.next() {
         let text = word.to_str().unwrap_or_default();
@@ -214,11 +215,13 @@ impl GlobalFlags {
         self.endpoints = default("ENDPOINTS");
         self.cacert = self.cacert.take().or_else(|| default("CACERT"));
         if self.cert.is_none() && self.key.is_none() {
-            (self.cert, self.key) = (default("CERT"), default("KEY"));
+            self.cert = default("CERT");
+            self.key = default("KEY");
         }
         if self.user.is_none() && self.password.is_none() {
             let password = default("PASSWORD").map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
-            (self.user, self.password) = (default("USER"), password);
+            self.user = default("USER");
+            self.password = password;
         }
     }
 
@@ -370,9 +373,10 @@ impl GlobalFlags {
             (None, None) => None,
             _ => return Err(Failure::args("--cert and --key go together: give both, or none")),
         };
-        let trust = match is_on("insecure-skip-tls-verify", &self.insecure_skip_tls_verify)? {
-            true => Trust::Anyone,
-            false => Trust::Verified,
+        let trust = if is_on("insecure-skip-tls-verify", &self.insecure_skip_tls_verify)? {
+            Trust::Anyone
+        } else {
+            Trust::Verified
         };
         let is_plain = self.insecure_transport.is_none() || is_on("insecure-transport", &self.insecure_transport)?;
         let is_requested = identity.is_some() || trusted_ca_file.is_some() || trust == Trust::Anyone || !is_plain;

@@ -19,9 +19,10 @@ impl Object {
     }
 
     pub fn number<T: Display + Default + PartialEq>(self, name: &str, value: T) -> Self {
-        match value == T::default() {
-            true => self,
-            false => self.raw(name, value),
+        if value == T::default() {
+            self
+        } else {
+            self.raw(name, value)
         }
     }
 

@@ -68,9 +68,10 @@ pub fn size(bytes: u64) -> String {
         unit += 1;
     }
     let value = (value * 10.0 + 0.5).floor() / 10.0;
-    match value < 10.0 {
-        true => format!("{value:.1} {}", units[unit]),
-        false => format!("{value:.0} {}", units[unit]),
+    if value < 10.0 {
+        format!("{value:.1} {}", units[unit])
+    } else {
+        format!("{value:.0} {}", units[unit])
     }
 }
 

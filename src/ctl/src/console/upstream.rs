@@ -71,9 +71,10 @@ impl Upstream {
             || [Error::UserEmpty, Error::AuthOldRevision]
                 .iter()
                 .any(|error| is(&response, *error));
-        match needs_login && matches!(self.credentials, Credentials::Password { .. }) {
-            true => self.send(with(&self.log_in(&token).await?)).await,
-            false => Ok(response),
+        if needs_login && matches!(self.credentials, Credentials::Password { .. }) {
+            self.send(with(&self.log_in(&token).await?)).await
+        } else {
+            Ok(response)
         }
     }
 

@@ -166,9 +166,10 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if password.is_empty() {
         return Err(Failure::args("empty password"));
     }
-    match prompt_password(&format!("Type password of {name} again for confirmation: "))? == password {
-        true => Ok(password),
-        false => Err(Failure::args("given passwords are different")),
+    if prompt_password(&format!("Type password of {name} again for confirmation: "))? == password {
+        Ok(password)
+    } else {
+        Err(Failure::args("given passwords are different"))
     }
 }
 

@@ -134,8 +134,11 @@ async fn write(
             connection = Some(session.global.client().await?.within(REQUEST_TIMEOUT));
         }
         let Some(client) = connection.clone() else { break };
-        let (stats, pacer, bar) = (stats.clone(), pacer.clone(), bar.clone());
-        let (prefix, value) = (prefix.to_owned(), vec![0; value_bytes]);
+        let stats = stats.clone();
+        let pacer = pacer.clone();
+        let bar = bar.clone();
+        let prefix = prefix.to_owned();
+        let value = vec![0; value_bytes];
         local.spawn_local(async move {
             while pacer.take().await {
                 let mut key = prefix.clone().into_bytes();
@@ -184,12 +187,13 @@ async fn require_empty_prefix(client: &Client, prefix: &str) -> CommandResult {
         limit: 1,
         ..Default::default()
     };
-    match client.send(request).await?.kvs.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if client.send(request).await?.kvs.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(
             BAD_INPUT,
             format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first"),
-        )),
+        ))
     }
 }
 
@@ -262,9 +266,10 @@ impl Perf {
         for line in lines {
             writeln!(session.out, "{line}")?;
         }
-        match is_good {
-            true => Ok(()),
-            false => Err(Failure::already_printed(FAILED)),
+        if is_good {
+            Ok(())
+        } else {
+            Err(Failure::already_printed(FAILED))
         }
     }
 }

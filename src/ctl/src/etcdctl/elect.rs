@@ -29,7 +29,8 @@ impl Elect {
             [_] if !self.listen => Err(Failure::args("no proposal argument but -l not set")),
             [_, _] if self.listen => Err(Failure::args("proposal given but -l is set")),
             [name] => {
-                let (mut stop, name) = (StopSignal::new()?, bytes(name));
+                let mut stop = StopSignal::new()?;
+                let name = bytes(name);
                 tokio::select! {
                     lost = observe(session, &name) => lost,
                     () = stop.received() => Ok(()),

@@ -115,9 +115,10 @@ async fn health(session: Session<'_>, endpoints: Vec<String>) -> CommandResult {
     session
         .printer
         .show_list(&List(all), Some((&heads, rows)), session.out)?;
-    match is_unhealthy {
-        true => Err(Failure::new(FAILED, "unhealthy cluster")),
-        false => Ok(()),
+    if is_unhealthy {
+        Err(Failure::new(FAILED, "unhealthy cluster"))
+    } else {
+        Ok(())
     }
 }
 
@@ -148,9 +149,10 @@ async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), Strin
         .iter()
         .map(|alarm| format!("{} ", alarm_name(alarm.alarm)))
         .collect();
-    match names.is_empty() {
-        true => Ok(()),
-        false => Err(format!("Active Alarm(s): {names}")),
+    if names.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("Active Alarm(s): {names}"))
     }
 }
 
@@ -196,7 +198,8 @@ async fn query_each<C: quorate_client::Call>(
     what: &str,
     request: C,
 ) -> Result<(Vec<(String, C::Response)>, Option<String>), Failure> {
-    let (mut responses, mut failed) = (Vec::new(), None);
+    let mut responses = Vec::new();
+    let mut failed = None;
     for endpoint in endpoints {
         let client = session.global.client_for(vec![endpoint.clone()])?;
         match client.send(request.clone()).await {

@@ -196,9 +196,10 @@ impl Get {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request()?;
         let client = session.global.client().await?;
-        let response = match self.stream {
-            true => range_stream(&client, request).await?,
-            false => client.send(request).await?,
+        let response = if self.stream {
+            range_stream(&client, request).await?
+        } else {
+            client.send(request).await?
         };
         let format = session.printer.format;
         if self.count_only && format != Format::Fields {

@@ -198,9 +198,10 @@ impl Show for TimeToLive {
     }
 
     fn json(&self, _: bool) -> String {
-        let keys = match self.response.keys.is_empty() {
-            true => "null".to_owned(),
-            false => json::array(self.response.keys.iter().map(|key| json::base64(key))),
+        let keys = if self.response.keys.is_empty() {
+            "null".to_owned()
+        } else {
+            json::array(self.response.keys.iter().map(|key| json::base64(key)))
         };
         Object::default()
             .flat_header(self.response.header)

@@ -214,9 +214,10 @@ fn row(member: &MemberInfo) -> Vec<String> {
 }
 
 fn member(member: &MemberInfo, hex: bool) -> String {
-    let object = match hex {
-        true => Object::default().raw("ID", format_args!("\"{:x}\"", member.id)),
-        false => Object::default().number("ID", member.id),
+    let object = if hex {
+        Object::default().raw("ID", format_args!("\"{:x}\"", member.id))
+    } else {
+        Object::default().number("ID", member.id)
     };
     object
         .text("name", &member.name)

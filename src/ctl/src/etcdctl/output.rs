@@ -90,9 +90,10 @@ impl Printer {
             (Format::Protobuf, _) => response.protobuf().map(|bytes| text.0.extend(bytes)).is_some(),
             (Format::Table, None) => false,
         };
-        match is_known {
-            true => text.write(out),
-            false => Err(self.unsupported()),
+        if is_known {
+            text.write(out)
+        } else {
+            Err(self.unsupported())
         }
     }
 
@@ -128,9 +129,10 @@ impl Text {
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) {
-        match self.1 {
-            true => self.line(bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>()),
-            false => self.line(bytes),
+        if self.1 {
+            self.line(bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect::<String>())
+        } else {
+            self.line(bytes)
         }
     }
 
@@ -140,17 +142,19 @@ impl Text {
 
     /// An id of a lease.
     pub fn lease(&mut self, name: &str, id: i64) {
-        match self.1 {
-            true => self.field(name, format_args!("{id:016x}")),
-            false => self.field(name, id),
+        if self.1 {
+            self.field(name, format_args!("{id:016x}"))
+        } else {
+            self.field(name, id)
         }
     }
 
     /// An id of a member or a cluster.
     pub fn id(&mut self, name: &str, id: u64) {
-        match self.1 {
-            true => self.field(name, format_args!("{id:x}")),
-            false => self.field(name, id),
+        if self.1 {
+            self.field(name, format_args!("{id:x}"))
+        } else {
+            self.field(name, id)
         }
     }
 

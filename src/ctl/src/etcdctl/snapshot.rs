@@ -51,9 +51,10 @@ impl Snapshot {
         let file = Path::new(file);
         let is_piped = file == Path::new("-");
         let saved = tokio::time::timeout(limit, async {
-            match is_piped {
-                true => receive(&client, session.out).await,
-                false => save(&client, file).await,
+            if is_piped {
+                receive(&client, session.out).await
+            } else {
+                save(&client, file).await
             }
         });
         let saved = saved
@@ -90,7 +91,8 @@ async fn most_recent(settings: &GlobalFlags, endpoints: &[String]) -> Result<Str
         .map(|endpoint| settings.client_for(vec![endpoint.clone()]));
     let clients: Vec<_> = clients.collect::<Result<_, _>>()?;
     let responses = join_all(clients.iter().map(|client| client.send(StatusRequest {}))).await;
-    let (mut voters, mut reasons) = (Vec::new(), Vec::new());
+    let mut voters = Vec::new();
+    let mut reasons = Vec::new();
     for (endpoint, response) in endpoints.iter().zip(responses) {
         match response {
             Ok(status) if status.is_learner => reasons.push(format!("{endpoint} is a learner")),

@@ -142,9 +142,10 @@ pub async fn report_until(replicator: &Replicator<'_>, stop: impl Future<Output 
                 continue;
             };
             let lag_secs = quorate_stream::now_ms().saturating_sub(standby.time_ms).max(0) as f64 / 1000.0;
-            replicator.reporter.note(&match replicator.scope.has_v3 {
-                true => format!("at revision {}, {lag_secs:.1} s behind", status.revision),
-                false => format!("at v2 index {}, {lag_secs:.1} s behind", status.v2_index),
+            replicator.reporter.note(&if replicator.scope.has_v3 {
+                format!("at revision {}, {lag_secs:.1} s behind", status.revision)
+            } else {
+                format!("at v2 index {}, {lag_secs:.1} s behind", status.v2_index)
             });
         }
     };
@@ -230,27 +231,27 @@ fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {
         output.line(format_args!("{keys} keys are equal in both clusters"));
     }
     if let Some(hashed) = summary.hashed_revision {
-        output.line(match summary.has_compared_keys {
-            false => format!("the hashes of the history are equal up to revision {hashed}"),
-            true => format!(
+        output.line(if summary.has_compared_keys {
+format!(
                 "all keys are equal at revision {hashed}, with their revisions and leases. The hashes differ, as they do \
                  after `etcdutl snapshot restore --bump-revision`, so the older versions were not compared"
-            ),
-        });
+            )
+} else {
+format!("the hashes of the history are equal up to revision {hashed}")
+});
         if hashed < standby.revision {
             output.line(format_args!(
                 "the {} later revisions were copied without a gap",
                 standby.revision - hashed
             ));
         }
-        match standby.has_source_users || *users == 0 {
-            true => output.line(format_args!("{leases} leases and {users} users are equal")),
-            false => {
-                output.line(format_args!("{leases} leases are equal"));
-                output.warn(format_args!(
-                    "not copied: {users} users, because authentication is enabled in the new cluster and not in the old one"
-                ));
-            }
+        if standby.has_source_users || *users == 0 {
+            output.line(format_args!("{leases} leases and {users} users are equal"));
+        } else {
+            output.line(format_args!("{leases} leases are equal"));
+            output.warn(format_args!(
+                "not copied: {users} users, because authentication is enabled in the new cluster and not in the old one"
+            ));
         }
     }
     if summary.missing_leases > 0 {

@@ -156,10 +156,12 @@ async fn transfer(copy: &Copier, live: &LiveFlags, output: &mut Output) -> Resul
 }
 
 async fn finish(stream: &mut ChangeStream<'_>, live: &LiveFlags) -> Result<Difference> {
-    let (copy, deadline) = (stream.copy, Instant::now() + QUIET_TIMEOUT);
+    let copy = stream.copy;
+    let deadline = Instant::now() + QUIET_TIMEOUT;
     let found = loop {
         stream.reach(newest(copy).await?).await?;
-        let (changes, quiet_until) = (stream.changes, Instant::now() + QUIET_TIME);
+        let changes = stream.changes;
+        let quiet_until = Instant::now() + QUIET_TIME;
         let found = compare(copy, stream.at).await.context("compare the clusters")?;
         if !live.stop_writes {
             tokio::time::sleep_until(quiet_until).await;
@@ -223,9 +225,10 @@ async fn reject_same_cluster(copy: &Copier) -> Result<()> {
     };
     let old = cluster(&copy.from).await.context("ask the old cluster")?;
     let new = cluster(&copy.to).await.context("ask the new cluster")?;
-    match old == new && shares_leases(copy).await.context("compare the clusters")? {
-        true => bail!(SAME_CLUSTER),
-        false => Ok(()),
+    if old == new && shares_leases(copy).await.context("compare the clusters")? {
+        bail!(SAME_CLUSTER)
+    } else {
+        Ok(())
     }
 }
 
@@ -303,17 +306,20 @@ async fn compare(copy: &Copier, revision: i64) -> Result<Difference> {
     let mut old = Keys::new(Pages::new(&copy.from, &copy.prefix, revision));
     let mut new = Keys::new(Pages::new(&copy.to, &copy.new_prefix, 0));
     let mut found = Difference::default();
-    let (mut one, mut other) = (old.next().await?, new.next().await?);
+    let mut one = old.next().await?;
+    let mut other = new.next().await?;
     loop {
         let key = one.as_ref().map(|kv| copy.renamed(&kv.key));
         match (&one, &other, key) {
             (None, None, _) => return Ok(found),
             (Some(left), Some(right), Some(key)) if key == right.key => {
-                match left.value == right.value {
-                    true => found.equal += 1,
-                    false => found.add(&right.key),
+                if left.value == right.value {
+                    found.equal += 1;
+                } else {
+                    found.add(&right.key);
                 }
-                (one, other) = (old.next().await?, new.next().await?);
+                one = old.next().await?;
+                other = new.next().await?;
             }
             (_, Some(right), key) if key.as_ref().is_none_or(|key| *key > right.key) => {
                 found.add(&right.key);

@@ -123,7 +123,9 @@ async fn look_up(client: &Client, key: &str) -> Result<(bool, u64)> {
 async fn is_one_cluster(from: &Client, to: &Client, directory: &str) -> Result<bool> {
     let probe = format!("/_quoratectl-import-{:016x}", rand::random::<u64>());
     let index = async |client| anyhow::Ok(look_up(client, &format!("{directory}{probe}")).await?.1);
-    let (before, between, after) = (index(from).await?, index(to).await?, index(from).await?);
+    let before = index(from).await?;
+    let between = index(to).await?;
+    let after = index(from).await?;
     if !(before..=after).contains(&between) {
         return Ok(false);
     }
@@ -140,7 +142,8 @@ async fn reject_same_cluster(from: &Client, destination: &Destination, prefix: &
     let Destination::V2(to) = destination else {
         return Ok(());
     };
-    let (outer, inner) = (prefix.min(new_prefix), prefix.max(new_prefix));
+    let outer = prefix.min(new_prefix);
+    let inner = prefix.max(new_prefix);
     if is_within(inner, outer)
         && is_one_cluster(from, to, inner)
             .await
@@ -160,11 +163,12 @@ pub async fn run(
     output: &mut Output,
 ) -> Result<()> {
     let from = v2_client(source).await.context("connect to the old cluster")?;
-    let destination = match live.v2_to_v3 {
-        true => Destination::V3(settings.client().await?),
-        false => Destination::V2(Box::new(
+    let destination = if live.v2_to_v3 {
+        Destination::V3(settings.client().await?)
+    } else {
+        Destination::V2(Box::new(
             v2_client(settings).await.context("connect to the new cluster")?,
-        )),
+        ))
     };
     let prefix = &normalized(&live.prefix);
     let new_prefix = &match &live.dest_prefix {

@@ -84,7 +84,8 @@ fn as_tree(usage: UsageResponse) -> String {
     let mut entries = Vec::from_iter(usage.entries.iter().enumerate());
     entries.sort_by_cached_key(path);
     let row = |entry: &Usage, name: String| {
-        let (keys, versions) = (entry.keys.to_string(), entry.history_versions.to_string());
+        let keys = entry.keys.to_string();
+        let versions = entry.history_versions.to_string();
         vec![size(entry.bytes), keys, size(entry.history_bytes), versions, name]
     };
     let indented = |(_, entry): (usize, &Usage)| {

@@ -28,17 +28,16 @@ impl LogLevel {
             level: self.level.unwrap_or_default(),
         };
         with_client(&mut self.global, async |global, client, is_json| {
-            let endpoints = match self.cluster || global.all_members {
-                true => {
-                    let listed = client.send(MemberListRequest::default()).await.map_err(explain)?;
-                    Vec::from_iter(
-                        listed
-                            .members
-                            .into_iter()
-                            .filter_map(|member| member.client_ur_ls.into_iter().next()),
-                    )
-                }
-                false => global.endpoints().await?,
+            let endpoints = if self.cluster || global.all_members {
+                let listed = client.send(MemberListRequest::default()).await.map_err(explain)?;
+                Vec::from_iter(
+                    listed
+                        .members
+                        .into_iter()
+                        .filter_map(|member| member.client_ur_ls.into_iter().next()),
+                )
+            } else {
+                global.endpoints().await?
             };
             let mut failures = Vec::new();
             for endpoint in endpoints {

@@ -136,7 +136,8 @@ fn as_text(activity: &ActivityResponse) -> String {
         .iter()
         .filter(|watcher| watcher.lag_revisions > 0 || watcher.queued_bytes > 0);
     let watcher = |watcher: &Watcher| {
-        let (lag, queued) = (watcher.lag_revisions.to_string(), size(watcher.queued_bytes));
+        let lag = watcher.lag_revisions.to_string();
+        let queued = size(watcher.queued_bytes);
         vec![
             lag,
             queued,

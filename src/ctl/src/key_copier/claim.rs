@@ -132,7 +132,8 @@ impl Claim {
             self.checked = self.last();
             self.runs.clear();
         }
-        let (marker, value) = (marker_key(&copy.new_prefix), self.encode()?);
+        let marker = marker_key(&copy.new_prefix);
+        let value = self.encode()?;
         let mut checked = self.checked;
         loop {
             let response = copy
@@ -221,10 +222,12 @@ pub fn marker_key(prefix: &[u8]) -> Bytes {
 
 /// The keys with this prefix, as starts and ends of ranges.
 pub fn ranges_without_markers(prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let ((start, end), (before, after)) = (range_of(prefix), range_of(MARKERS));
-    match MARKERS.starts_with(prefix) {
-        true => vec![(start, before), (after, end)],
-        false => vec![(start, end)],
+    let (start, end) = range_of(prefix);
+    let (before, after) = range_of(MARKERS);
+    if MARKERS.starts_with(prefix) {
+        vec![(start, before), (after, end)]
+    } else {
+        vec![(start, end)]
     }
 }
 

@@ -51,9 +51,10 @@ impl Leaf {
     /// `None` if there is no certificate yet.
     pub fn read(&self) -> Result<Option<Certificate>> {
         let path = self.cert();
-        match path.try_exists().with_context(|| format!("read {}", path.display()))? {
-            true => Ok(load::certificates(&path)?.into_iter().next()),
-            false => Ok(None),
+        if path.try_exists().with_context(|| format!("read {}", path.display()))? {
+            Ok(load::certificates(&path)?.into_iter().next())
+        } else {
+            Ok(None)
         }
     }
 }
@@ -66,9 +67,12 @@ impl PkiDir {
     }
 
     pub fn open(path: &Path) -> Result<Self> {
-        let opened = File::open(path).and_then(|lock| match lock.metadata()?.is_dir() {
-            true => Ok(lock),
-            false => Err(io::ErrorKind::NotADirectory.into()),
+        let opened = File::open(path).and_then(|lock| {
+            if lock.metadata()?.is_dir() {
+                Ok(lock)
+            } else {
+                Err(io::ErrorKind::NotADirectory.into())
+            }
         });
         let lock = opened.map_err(|error| {
             let hint = match error.kind() {

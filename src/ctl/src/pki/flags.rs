@@ -31,7 +31,8 @@ pub fn print(pki: &PkiDir, output: &mut Output) -> Result<()> {
     let ca = quoted(&pki.bundle());
     let pair = |leaf: &Leaf| (quoted(&leaf.cert()), quoted(&leaf.key()));
     if let Some((server, peer)) = find(Role::Server).zip(find(Role::Peer)) {
-        let ((cert, key), (peer_cert, peer_key)) = (pair(server), pair(peer));
+        let (cert, key) = pair(server);
+        let (peer_cert, peer_key) = pair(peer);
         let others = match leaves.iter().filter(|leaf| leaf.role == Role::Server).count() {
             1 => "",
             _ => ", and the others with their own files",
@@ -60,8 +61,9 @@ pub fn print(pki: &PkiDir, output: &mut Output) -> Result<()> {
 pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+:@%".contains(letter);
-    match text.chars().all(is_plain) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(is_plain) {
+        text
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

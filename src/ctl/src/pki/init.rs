@@ -53,9 +53,10 @@ pub struct Arguments {
 }
 
 pub(super) fn service(text: &str) -> Result<String, String> {
-    match is_kubernetes_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err("expected the name of a service: lowercase letters, digits and '-'".to_owned()),
+    if is_kubernetes_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected the name of a service: lowercase letters, digits and '-'".to_owned())
     }
 }
 
@@ -121,9 +122,10 @@ impl Arguments {
             required.extend(pair(pki, &pods.name, &pods.pod_hosts(&domain), &for_clients));
         }
         let has_client = pki.leaves()?.iter().any(|leaf| leaf.role == Role::Client);
-        let first = match self.clients.is_empty() && !has_client {
-            true => FIRST_CLIENT.parse().ok(),
-            false => None,
+        let first = if self.clients.is_empty() && !has_client {
+            FIRST_CLIENT.parse().ok()
+        } else {
+            None
         };
         let clients = self.clients.iter().chain(&first);
         required.extend(clients.map(|name| (pki.client(name), Vec::new())));
@@ -150,7 +152,8 @@ impl Arguments {
 
     /// The CA of the directory, or a new one if there is none.
     fn authority(&self, pki: &PkiDir, output: &mut Output) -> Result<Authority> {
-        let (path, key_path) = (pki.bundle(), pki.ca_key());
+        let path = pki.bundle();
+        let key_path = pki.ca_key();
         if path.exists() {
             return issue::authority(pki, &load::certificates(&path)?);
         }
@@ -162,13 +165,12 @@ impl Arguments {
             );
         }
         // An interrupted first run has left a key without a certificate.
-        let key = match key_path.exists() {
-            true => load::key(&key_path)?,
-            false => {
-                let key = new_key()?;
-                StagedFile::key(&key_path, &key.serialize_pem())?.commit()?;
-                key
-            }
+        let key = if key_path.exists() {
+            load::key(&key_path)?
+        } else {
+            let key = new_key()?;
+            StagedFile::key(&key_path, &key.serialize_pem())?.commit()?;
+            key
         };
         let authority = Authority::create(key, self.ca_lifetime.0)?;
         let Certificate { subject, not_after, .. } = &authority.certificate;

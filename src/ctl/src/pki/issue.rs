@@ -104,9 +104,10 @@ pub fn reissue(
     if !same.replaces(old) {
         bail!("another program made it, because its subject, names or usages differ: renew it there");
     }
-    match new_key {
-        true => issue_with_new_key(authority, leaf, &old.hosts, lifetime),
-        false => issue(authority, leaf, &old.hosts, lifetime),
+    if new_key {
+        issue_with_new_key(authority, leaf, &old.hosts, lifetime)
+    } else {
+        issue(authority, leaf, &old.hosts, lifetime)
     }
 }
 

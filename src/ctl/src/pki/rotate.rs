@@ -166,7 +166,8 @@ impl Reissue {
         if State::of(pki) == State::Begun {
             StagedFile::cert(&pki.old_ca(), &bundle::pem(&old))?.commit()?;
             // This replaces the key of the old CA, which must issue nothing more.
-            let (next, current) = (pki.next_ca_key(), pki.ca_key());
+            let next = pki.next_ca_key();
+            let current = pki.ca_key();
             rename(&next, &current).with_context(|| format!("rename {} to {}", next.display(), current.display()))?;
         }
         output.line(format_args!(

@@ -80,7 +80,8 @@ impl Arguments {
                 format!("{}-{suffix}", self.secrets),
             )
         });
-        let (mut read, mut found) = (BTreeMap::new(), Secrets::new());
+        let mut read = BTreeMap::new();
+        let mut found = Secrets::new();
         for (role, secret) in &names {
             if let Some(object) = api.get(secret)? {
                 found.insert(role.clone(), existing(&object)?);

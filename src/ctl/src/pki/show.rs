@@ -116,9 +116,10 @@ impl CertificateInfo {
     fn print(&self, output: &mut Output) {
         let left = self.end.duration_since(utc::now());
         let end = self.end.strftime("%Y-%m-%d %H:%M UTC");
-        let when = match left.is_positive() {
-            true => format!("in {}", rounded(left)),
-            false => format!("{} ago", rounded(left)),
+        let when = if left.is_positive() {
+            format!("in {}", rounded(left))
+        } else {
+            format!("{} ago", rounded(left))
         };
         output.line(&self.file);
         output.line(format_args!("  subject  {}", self.subject));

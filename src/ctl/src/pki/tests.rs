@@ -43,7 +43,8 @@ impl Pki {
         let mut words: Vec<_> = ["pki"].into_iter().chain(command.split(' ')).map(Into::into).collect();
         words.push("--dir".into());
         words.push(self.path("").into());
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let status = crate::run_own_command(words.into_iter(), &mut out, &mut err);
         let [out, err] = [out, err].map(|text| String::from_utf8(text).unwrap());
         assert!(!out.contains("PRIVATE") && !err.contains("PRIVATE"), "{out}{err}");

@@ -173,7 +173,8 @@ impl<'a> Task<'a> {
 
     /// Prints each new message. Fails when the object needs the user.
     fn follow(&self, is_reached: impl Fn(&Value) -> bool, out: &mut impl Write) -> Result<Value> {
-        let (mut printed, began) = (String::new(), Instant::now());
+        let mut printed = String::new();
+        let began = Instant::now();
         loop {
             let object = self.kubectl.get(&[&self.name])?;
             if object["status"]["observedGeneration"] == object["metadata"]["generation"] {

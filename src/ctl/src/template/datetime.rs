@@ -125,9 +125,10 @@ fn offset<'a>(time: &Zoned, layout: &'a str) -> Option<(String, &'a str)> {
     let digits = layout.strip_prefix(['-', 'Z'])?;
     let shapes = ["07:00:00", "070000", "07:00", "0700", "07"];
     let shape = shapes.into_iter().find(|shape| digits.starts_with(shape))?;
-    let mut text = match layout.starts_with('Z') && time.offset().is_zero() {
-        true => "Z".to_owned(),
-        false => time.strftime("%::z").to_string(),
+    let mut text = if layout.starts_with('Z') && time.offset().is_zero() {
+        "Z".to_owned()
+    } else {
+        time.strftime("%::z").to_string()
     };
     text.retain(|letter| letter != ':' || shape.contains(':'));
     text.truncate(1 + shape.len());

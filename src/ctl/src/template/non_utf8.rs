@@ -8,9 +8,10 @@ pub fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            match u32::from(letter) < FIRST {
-                true => text.push(letter),
-                false => text.extend(letter.to_string().as_bytes().iter().filter_map(escaped)),
+            if u32::from(letter) < FIRST {
+                text.push(letter)
+            } else {
+                text.extend(letter.to_string().as_bytes().iter().filter_map(escaped))
             }
         }
         text.extend(chunk.invalid().iter().filter_map(escaped));

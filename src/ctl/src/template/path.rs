@@ -64,13 +64,17 @@ impl Pattern {
     }
 
     pub fn matches(&self, key: &str) -> bool {
-        let (mut terms, mut rest) = (&self.0[..], key.chars());
+        let mut terms = &self.0[..];
+        let mut rest = key.chars();
         // Where to resume if the last star has to take one more character.
         let mut star = None;
         loop {
             match terms {
                 [] if rest.as_str().is_empty() => return true,
-                [Term::Star, tail @ ..] => (terms, star) = (tail, Some((tail, rest.clone()))),
+                [Term::Star, tail @ ..] => {
+                    terms = tail;
+                    star = Some((tail, rest.clone()));
+                }
                 [Term::Class { negated, ranges }, tail @ ..]
                     if rest
                         .next()
@@ -83,7 +87,8 @@ impl Pattern {
                     if matches!(resume.next(), None | Some('/')) {
                         return false;
                     }
-                    (terms, rest) = (*tail, resume.clone());
+                    terms = *tail;
+                    rest = resume.clone();
                 }
             }
         }

@@ -109,9 +109,10 @@ fn path(kind: &str, name: &str) -> String {
 async fn send(client: &Client, method: Method, path: &str, body: Option<Value>) -> Result<Value, Failure> {
     let body = body.map_or(Body::None, Body::Json);
     let response = client.send(method, path, body).await.map_err(Failure::plain)?;
-    match response.body().is_empty() {
-        true => Ok(Value::Null),
-        false => read(&response).map_err(Failure::plain),
+    if response.body().is_empty() {
+        Ok(Value::Null)
+    } else {
+        read(&response).map_err(Failure::plain)
     }
 }
 
@@ -227,7 +228,8 @@ impl Role {
                     let paths = paths.unwrap_or_default();
                     paths.iter().map(|path| format!("\t{path}\n")).collect()
                 };
-                let (read, write) = (lines(kv.read), lines(kv.write));
+                let read = lines(kv.read);
+                let write = lines(kv.write);
                 Ok(write!(session.out, "Role: {name}\nKV Read:\n{read}KV Write:\n{write}")?)
             }
             Self::Remove { name } => {

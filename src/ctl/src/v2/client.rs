@@ -170,29 +170,27 @@ impl Client {
         let endpoints: Vec<_> = endpoints.collect::<Result<_, _>>()?;
         let trusted_ca_file = variable(&global.ca_file, "ETCDCTL_CA_FILE").map(Into::into);
         let discovery_domain = domain.filter(|_| !trusts_dns(global));
-        let tls = match identity.is_some() || trusted_ca_file.is_some() || discovery_domain.is_some() {
-            false => None,
-            true => {
-                let options = ClientTlsOptions {
-                    identity,
-                    trusted_ca_file,
-                    discovery_domain,
-                    ..ClientTlsOptions::default()
-                };
-                let tls = ClientTls::load(options).map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
-                Some(Arc::new(tls))
-            }
+        let tls = if identity.is_some() || trusted_ca_file.is_some() || discovery_domain.is_some() {
+            let options = ClientTlsOptions {
+                identity,
+                trusted_ca_file,
+                discovery_domain,
+                ..ClientTlsOptions::default()
+            };
+            let tls = ClientTls::load(options).map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
+            Some(Arc::new(tls))
+        } else {
+            None
         };
         let authorization = match variable(&global.username, "ETCDCTL_USERNAME") {
             None => None,
             Some(user) => {
-                let login = match user.contains(':') {
-                    true => user,
-                    false => {
-                        let typed =
-                            prompt_password("Password: ").map_err(|failure| Failure::new(BAD_ARGS, failure.text))?;
-                        format!("{user}:{typed}")
-                    }
+                let login = if user.contains(':') {
+                    user
+                } else {
+                    let typed =
+                        prompt_password("Password: ").map_err(|failure| Failure::new(BAD_ARGS, failure.text))?;
+                    format!("{user}:{typed}")
                 };
                 Some(self::login(&login).map_err(|text| Failure::new(BAD_ARGS, text))?)
             }
@@ -230,7 +228,8 @@ impl Client {
 
     /// Limits the request to each member.
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        (self.timeout, self.total_timeout) = (timeout, self.total_timeout.max(timeout));
+        self.timeout = timeout;
+        self.total_timeout = self.total_timeout.max(timeout);
         self
     }
 

@@ -246,9 +246,10 @@ impl Get {
         ];
         let path = path(&key_of(&self.key)?, &query);
         let response = send(&client, Method::GET, &path, Body::None).await?;
-        match response.node.dir {
-            true => Err(Failure::new(BAD_ARGS, format!("{}: is a directory", response.node.key))),
-            false => show(&mut session, &response),
+        if response.node.dir {
+            Err(Failure::new(BAD_ARGS, format!("{}: is a directory", response.node.key)))
+        } else {
+            show(&mut session, &response)
         }
     }
 }
@@ -292,9 +293,10 @@ impl Mk {
             .into_iter()
             .chain([value(value_or_input(&self.words)?)])
             .collect();
-        let response = match self.in_order {
-            true => send(&client, Method::POST, &path(&key, &[]), Body::Form(encoded(&form))).await?,
-            false => put(&client, &key, vec![("prevExist", "false".to_owned())], form).await?,
+        let response = if self.in_order {
+            send(&client, Method::POST, &path(&key, &[]), Body::Form(encoded(&form))).await?
+        } else {
+            put(&client, &key, vec![("prevExist", "false".to_owned())], form).await?
         };
         show(&mut session, &response)
     }
@@ -328,9 +330,10 @@ impl Directory {
 impl Ls {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
-        let key = match self.key.is_empty() {
-            true => "/".to_owned(),
-            false => key_of(&self.key)?,
+        let key = if self.key.is_empty() {
+            "/".to_owned()
+        } else {
+            key_of(&self.key)?
         };
         let query = [
             ("quorum", self.quorum.to_string()),
@@ -362,9 +365,10 @@ async fn delete(mut session: Session<'_>, key: &[OsString], query: Vec<(&str, St
     let client = session.client().await?;
     let path = path(&key_of(key)?, &query);
     let response = send(&client, Method::DELETE, &path, Body::None).await?;
-    match response.node.dir && session.global.output == "simple" {
-        true => Ok(()),
-        false => show(&mut session, &response),
+    if response.node.dir && session.global.output == "simple" {
+        Ok(())
+    } else {
+        show(&mut session, &response)
     }
 }
 

@@ -86,13 +86,16 @@ async fn list(mut session: Session<'_>) -> CommandResult {
         client_urls,
     } in members
     {
-        let (peers, clients, leads) = (peer_urls.join(","), client_urls.join(","), id == leader.id);
-        match name.is_empty() {
-            true => writeln!(session.out, "{id}[unstarted]: peerURLs={peers}")?,
-            false => writeln!(
+        let peers = peer_urls.join(",");
+        let clients = client_urls.join(",");
+        let leads = id == leader.id;
+        if name.is_empty() {
+            writeln!(session.out, "{id}[unstarted]: peerURLs={peers}")?
+        } else {
+            writeln!(
                 session.out,
                 "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={leads}"
-            )?,
+            )?
         }
     }
     Ok(())

@@ -105,7 +105,9 @@ fn put(content: &mut [u8], boot: u64) {
 fn parse(slot: &[u8]) -> Option<u64> {
     let line = slot.split(|byte| *byte == b'\n').next()?;
     let mut words = std::str::from_utf8(line).ok()?.split(' ');
-    let (word, one, other) = (words.next()?, words.next()?, words.next()?);
+    let word = words.next()?;
+    let one = words.next()?;
+    let other = words.next()?;
     let whole = word == "boot" && one == other && one.len() == 16;
     whole.then(|| u64::from_str_radix(one, 16).ok()).flatten()
 }

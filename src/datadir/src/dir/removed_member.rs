@@ -47,7 +47,8 @@ fn removed_by(paths: &Paths, record: Option<&Record>) -> Result<ClusterId, Error
 }
 
 pub(super) fn finish(paths: &Paths) -> Result<(), Error> {
-    let (kept, next) = (paths.root.join(REMOVED_DIR), paths.root.join(NEXT_DIR));
+    let kept = paths.root.join(REMOVED_DIR);
+    let next = paths.root.join(NEXT_DIR);
     let is_marked = || paths.member.join(MARK).exists();
     let is_half = || !paths.member.exists() && next.exists();
     if !is_marked() && !is_half() {

@@ -37,7 +37,8 @@ impl Superseded {
         if *self == Self::default() || !root.exists() {
             return Ok(());
         }
-        let (paths, staging) = (Paths::new(root, None), Staging::at(root));
+        let paths = Paths::new(root, None);
+        let staging = Staging::at(root);
         paths.check()?;
         let _lock = lock::take(&root.join("lock"), "data directory")?;
         let staged = staging.result().and_then(|_| staging.cluster().ok());
@@ -84,7 +85,8 @@ impl Superseded {
 
 fn keep(paths: &Paths, name: &str) -> Result<(), Error> {
     let previous = paths.root.join(PREVIOUS);
-    let (mut kept, mut copies) = (previous.join(name), 1);
+    let mut kept = previous.join(name);
+    let mut copies = 1;
     while kept.join("member").exists() {
         copies += 1;
         kept = previous.join(format!("{name}.{copies}"));

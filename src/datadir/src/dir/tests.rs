@@ -139,7 +139,8 @@ fn a_directory_that_is_not_only_a_members_keeps_its_mode() {
 #[test]
 fn a_fresh_file_system_is_an_empty_directory() {
     let temp = tempfile::tempdir().unwrap();
-    let (root, wal) = (temp.path().join("data"), temp.path().join("wal"));
+    let root = temp.path().join("data");
+    let wal = temp.path().join("wal");
     for dir in [&root, &wal] {
         fs::create_dir_all(dir.join("lost+found")).unwrap();
         set_mode(dir, 0o755);
@@ -175,7 +176,8 @@ fn identity_is_read_back_and_its_loss_is_noticed() {
 #[test]
 fn a_log_that_is_elsewhere_is_not_founded_again() {
     let temp = tempfile::tempdir().unwrap();
-    let (root, wal) = (temp.path().join("data"), temp.path().join("wal"));
+    let root = temp.path().join("data");
+    let wal = temp.path().join("wal");
     let dir = DataDir::open(&root, Some(&wal)).unwrap();
     fs::write(wal.join("0000000000000001.wal"), b"data").unwrap();
     dir.write_record(&new_record()).unwrap();

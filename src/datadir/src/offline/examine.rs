@@ -77,7 +77,8 @@ fn read_store(paths: &Paths) -> anyhow::Result<Checked<Option<(Store, Applier)>>
         Ok(opened) => return Ok(Ok(Some(opened))),
         Err(error) => error,
     };
-    let (what, has_bad_row) = (format!("{}: {error}", path.display()), error.is_corruption());
+    let what = format!("{}: {error}", path.display());
+    let has_bad_row = error.is_corruption();
     match OpenError::of_store(error, path) {
         error if error.is_corrupt() || has_bad_row => Ok(Err(what)),
         error => Err(error.into()),
@@ -246,10 +247,7 @@ impl Findings {
 
     fn describe_log(&mut self, log: &Report) {
         self.fact("last entry of the log", log.last.map_or(0, |last| last.index));
-        let stop = match log.clean_stop {
-            true => "graceful",
-            false => "crash or kill",
-        };
+        let stop = if log.clean_stop { "graceful" } else { "crash or kill" };
         self.fact("last stop", stop);
         if let Some(torn) = &log.torn {
             let at = format!("at segment {}, offset {}", torn.segment, torn.offset);
@@ -262,7 +260,8 @@ impl Findings {
     }
 
     fn fault(&mut self, what: impl ToString, remedy: impl ToString, fix: Option<Fix>) {
-        let (what, remedy) = (what.to_string(), remedy.to_string());
+        let what = what.to_string();
+        let remedy = remedy.to_string();
         self.faults.push(Fault { what, remedy, fix });
     }
 }

@@ -76,9 +76,10 @@ impl OpenError {
     }
 
     fn new(is_corrupt: bool, cause: Cause) -> Self {
-        match is_corrupt {
-            true => Self::Corrupt(cause),
-            false => Self::Unavailable(cause),
+        if is_corrupt {
+            Self::Corrupt(cause)
+        } else {
+            Self::Unavailable(cause)
         }
     }
 

@@ -78,7 +78,9 @@ impl Database {
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file = Reader::open(path)?;
         let mut visited = file.visited();
-        let (mut revision, mut compacted, mut applied) = (1, -1, 0);
+        let mut revision = 1;
+        let mut compacted = -1;
+        let mut applied = 0;
         let mut system_tables = SystemTables::default();
         let mut cluster = OldCluster::default();
         for bucket in file.buckets(&mut visited)? {
@@ -145,9 +147,12 @@ impl Database {
             &mut visited,
             &mut |key, value| {
                 let (main, _, tombstone) = schema::parse_revision(key)?;
-                let fits = |pair: KeyValue| match pair.key.is_empty() {
-                    true => value.is_empty(),
-                    false => tombstone || pair.mod_revision == main,
+                let fits = |pair: KeyValue| {
+                    if pair.key.is_empty() {
+                        value.is_empty()
+                    } else {
+                        tombstone || pair.mod_revision == main
+                    }
                 };
                 ensure!(
                     KeyValue::decode(value).is_ok_and(fits),
@@ -160,7 +165,8 @@ impl Database {
 
     /// Reads the v2 data that a snapshot of Quorate has into [`Database::system_tables`].
     pub fn read_v2(&mut self) -> anyhow::Result<()> {
-        let (mut keys, mut users) = (Table::default(), Table::default());
+        let mut keys = Table::default();
+        let mut users = Table::default();
         let mut visited = self.file.visited();
         for bucket in self.file.buckets(&mut visited)? {
             let table = match std::str::from_utf8(&bucket.name) {
@@ -185,7 +191,9 @@ impl Database {
 
     /// Leaves out keys, leases, users and roles of the v3 API.
     pub fn forget_v3(&mut self) {
-        (self.revision, self.compacted, self.is_v3_left_out) = (1, -1, true);
+        self.revision = 1;
+        self.compacted = -1;
+        self.is_v3_left_out = true;
         self.system_tables.leases.clear();
         self.system_tables.auth.clear();
     }

@@ -84,7 +84,8 @@ impl EtcdMember {
     }
 
     fn check_end(&mut self, database: &Database, is_backup: bool) -> Result<()> {
-        let (applied, (last, _)) = (self.applied, self.log.last());
+        let applied = self.applied;
+        let (last, _) = self.log.last();
         drop(self.log.entries(applied)?);
         if last < applied {
             let text = format!("the log ends at entry {last}, but the member had applied entry {applied}");

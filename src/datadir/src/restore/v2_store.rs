@@ -111,7 +111,8 @@ impl V2Store {
     pub fn membership(&mut self, data: &[u8]) -> anyhow::Result<()> {
         let change = ConfChange::decode(data).context("read a change of the members")?;
         let id = change.member;
-        let (path, removed) = (format!("/0/members/{id:x}"), format!("/0/removed_members/{id:x}"));
+        let path = format!("/0/members/{id:x}");
+        let removed = format!("/0/removed_members/{id:x}");
         if self.tree.value(removed.as_bytes()).is_some() {
             return Ok(());
         }
@@ -180,9 +181,10 @@ impl V2Store {
             })
         });
         let records: Vec<_> = records.collect();
-        match records.iter().any(|record| record.name != ENABLED) {
-            true => records,
-            false => Vec::new(),
+        if records.iter().any(|record| record.name != ENABLED) {
+            records
+        } else {
+            Vec::new()
         }
     }
 

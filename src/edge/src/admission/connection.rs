@@ -211,9 +211,10 @@ impl Connection {
     /// Refuses a connection that opens over a thousand calls at once while the process is full. Refusing each call is
     /// not enough, because the HTTP/2 library keeps memory for refused calls, too.
     pub(crate) fn check_burst(&self) -> Result<(), Refusal> {
-        match self.admission.overhead.process_has_room(0, Priority::Request) {
-            true => Ok(()),
-            false => Err(self.admission.refuse(Cause::Evicted)),
+        if self.admission.overhead.process_has_room(0, Priority::Request) {
+            Ok(())
+        } else {
+            Err(self.admission.refuse(Cause::Evicted))
         }
     }
 

@@ -19,7 +19,8 @@ pub(super) fn count_elements(method: Method, message: &[u8], limit: usize) -> Op
     let Some(input) = INPUTS[method.index()] else {
         return Some(0);
     };
-    let (mut open, mut count) = (vec![(input, message)], 0);
+    let mut open = vec![(input, message)];
+    let mut count = 0;
     while let Some((of, rest)) = open.last_mut() {
         // A malformed field ends its message. The decoder reports it.
         let Some((number, payload)) = next_field(rest) else {

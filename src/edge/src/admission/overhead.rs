@@ -64,7 +64,8 @@ impl Overhead {
     /// `long_lived` returns the part of the charges that belongs to long-lived requests.
     pub fn try_charge(&self, bytes: usize, priority: Priority, long_lived: impl FnOnce() -> usize) -> Option<Charge> {
         let charge = self.meter.force(bytes);
-        let (used, limit) = (self.used(), self.meter.limit);
+        let used = self.used();
+        let limit = self.meter.limit;
         // Keys or the allocator may fill the process, and watches may fill the share. Neither locks all clients out.
         let is_guaranteed =
             used <= limit / 8 || priority >= Priority::Connection && used.saturating_sub(long_lived()) <= limit / 32;

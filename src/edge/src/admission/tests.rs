@@ -109,7 +109,8 @@ async fn a_waiter_that_gives_up_returns_everything() {
 async fn a_long_body_needs_a_login() {
     let admission = small();
     let ticket = anonymous(&admission).await;
-    let (upload, limit) = (Upload::new(&ticket, MIB), ANONYMOUS_BYTES_MAX);
+    let upload = Upload::new(&ticket, MIB);
+    let limit = ANONYMOUS_BYTES_MAX;
     assert_eq!(upload.check_length(limit), Ok(()));
     assert_eq!(upload.check_length(limit + 1), Err(Refusal::TooLarge { limit }));
     ticket.authenticate(Err(Error::InvalidAuthToken.into()));
@@ -157,11 +158,9 @@ async fn a_full_process_still_admits_some_clients() {
 #[tokio::test(start_paused = true)]
 async fn the_oldest_idle_connections_make_room() {
     let admission = small();
-    let (peer, busy, oldest) = (
-        admission.connect_peer(),
-        user(&admission).await,
-        admission.connect().await,
-    );
+    let peer = admission.connect_peer();
+    let busy = user(&admission).await;
+    let oldest = admission.connect().await;
     sleep(Duration::from_secs(2)).await;
     let new: Vec<_> = std::iter::from_fn(|| admission.connect().now_or_never()).collect();
     assert!(is_evicted(&oldest).await);
@@ -175,7 +174,8 @@ async fn the_oldest_idle_connections_make_room() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_reads_nothing_is_evicted_when_others_wait() {
     let admission = small();
-    let (slow, other) = (user(&admission).await, user(&admission).await);
+    let slow = user(&admission).await;
+    let other = user(&admission).await;
     let unread = slow.connection().reserve_response(4 * MIB).await.attach(vec![0]);
     let waiting = tokio::spawn(async move { drop(other.connection().reserve_response(MIB).await) });
     for _ in 0..10 {

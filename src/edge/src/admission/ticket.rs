@@ -73,9 +73,10 @@ impl Connection {
 }
 
 fn charge(admission: &Admission, is_first: bool, bytes: usize) -> Result<Charge, Refusal> {
-    match is_first && bytes <= GUARANTEED_BYTES {
-        true => Ok(admission.overhead.force(bytes)),
-        false => admission.charge(bytes),
+    if is_first && bytes <= GUARANTEED_BYTES {
+        Ok(admission.overhead.force(bytes))
+    } else {
+        admission.charge(bytes)
     }
 }
 
@@ -169,9 +170,10 @@ impl Ticket {
             return Ok(());
         }
         self.0.watcher_bytes.store(0, Relaxed);
-        match self.admission().overhead.process_has_room(bytes, Priority::Connection) {
-            true => Ok(()),
-            false => Err(self.admission().refuse(Cause::Requests)),
+        if self.admission().overhead.process_has_room(bytes, Priority::Connection) {
+            Ok(())
+        } else {
+            Err(self.admission().refuse(Cause::Requests))
         }
     }
 
@@ -185,9 +187,10 @@ impl Ticket {
     }
 
     pub(super) fn budgets(&self) -> &Budgets {
-        match self.is_anonymous() {
-            true => &self.admission().anonymous,
-            false => &self.admission().authenticated,
+        if self.is_anonymous() {
+            &self.admission().anonymous
+        } else {
+            &self.admission().authenticated
         }
     }
 

@@ -90,9 +90,10 @@ impl Upload {
     /// Refuses a length before the bytes arrive.
     pub fn check_length(&self, bytes: usize) -> Result<(), Refusal> {
         self.ticket.check_length(bytes)?;
-        match bytes > self.limit {
-            true => Err(Refusal::TooLarge { limit: self.limit }),
-            false => Ok(()),
+        if bytes > self.limit {
+            Err(Refusal::TooLarge { limit: self.limit })
+        } else {
+            Ok(())
         }
     }
 
@@ -126,7 +127,8 @@ impl Upload {
         }
         let is_slow = self.buffer.len() - self.checked_bytes < INTERVAL_BYTES_MIN;
         self.slow_checks = if is_slow { self.slow_checks + 1 } else { 0 };
-        (self.checked_bytes, self.next_check) = (self.buffer.len(), now + CHECK_INTERVAL);
+        self.checked_bytes = self.buffer.len();
+        self.next_check = now + CHECK_INTERVAL;
         let queue = &self.ticket.budgets().queue;
         let is_in_the_way =
             self.memory.bytes > SMALL_BYTES && queue.has_waiters() || self.ticket.admission().is_short_of_memory();
@@ -161,9 +163,10 @@ impl Upload {
             return Ok(());
         }
         let more = bytes - self.memory.bytes;
-        let charge = match bytes <= SMALL_BYTES {
-            true => Some(self.ticket.charge(more)?),
-            false => self.ticket.budgets().arrived.try_charge(more),
+        let charge = if bytes <= SMALL_BYTES {
+            Some(self.ticket.charge(more)?)
+        } else {
+            self.ticket.budgets().arrived.try_charge(more)
         };
         match charge {
             Some(charge) => self.memory.charges.push(charge),
@@ -172,7 +175,8 @@ impl Upload {
                 self.memory.permit = Some(Box::pin(self.wait_for_memory()).await?);
                 self.memory.charges.clear();
                 // The wait was not the client's fault.
-                (self.slow_checks, self.next_check) = (0, Instant::now() + CHECK_INTERVAL);
+                self.slow_checks = 0;
+                self.next_check = Instant::now() + CHECK_INTERVAL;
             }
         }
         self.memory.bytes = bytes;
@@ -180,10 +184,12 @@ impl Upload {
     }
 
     async fn wait_for_memory(&self) -> Result<Permit, Refusal> {
-        let (ticket, queue) = (&self.ticket, &self.ticket.budgets().queue);
-        let mut acquire = pin!(queue.acquire(match ticket.is_anonymous() {
-            true => self.limit.min(2 * ANONYMOUS_BYTES_MAX),
-            false => self.limit,
+        let ticket = &self.ticket;
+        let queue = &self.ticket.budgets().queue;
+        let mut acquire = pin!(queue.acquire(if ticket.is_anonymous() {
+            self.limit.min(2 * ANONYMOUS_BYTES_MAX)
+        } else {
+            self.limit
         }));
         if let Poll::Ready(permit) = poll_fn(|cx| Poll::Ready(acquire.as_mut().poll(cx))).await {
             return Ok(permit);

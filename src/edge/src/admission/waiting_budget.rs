@@ -88,9 +88,10 @@ impl State {
     fn grant(&mut self, limit: usize) {
         let newest_first = self.stalled_at.is_some_and(|at| at.elapsed() < NEWEST_FIRST);
         loop {
-            let next = match newest_first {
-                true => self.waiters.last_entry(),
-                false => self.waiters.first_entry(),
+            let next = if newest_first {
+                self.waiters.last_entry()
+            } else {
+                self.waiters.first_entry()
             };
             let Some(next) = next.filter(|next| self.used == 0 || self.used.saturating_add(next.get().0) <= limit)
             else {

@@ -121,9 +121,10 @@ impl RequestBody {
                 return Ok(Some(upload.finish().await?));
             }
         }
-        match framing.is_complete_at_end() {
-            true => Ok(Some(upload.finish().await?)),
-            false => Err(Refusal::Truncated.into()),
+        if framing.is_complete_at_end() {
+            Ok(Some(upload.finish().await?))
+        } else {
+            Err(Refusal::Truncated.into())
         }
     }
 }

@@ -30,9 +30,10 @@ pub fn moved(method: &Method, status: StatusCode, path: &[u8], uri: &Uri) -> Opt
     if let Some(query) = uri.query().filter(|query| !query.is_empty()) {
         location.push('?');
         for byte in query.bytes() {
-            match byte.is_ascii() {
-                true => location.push(char::from(byte)),
-                false => drop(write!(location, "%{byte:x}")),
+            if byte.is_ascii() {
+                location.push(char::from(byte));
+            } else {
+                let _ = write!(location, "%{byte:x}");
             }
         }
     }
@@ -131,9 +132,10 @@ fn valid(path: &str) -> Cow<'_, str> {
 fn escape(path: &[u8]) -> String {
     let mut out = String::with_capacity(path.len());
     for byte in path {
-        match is_plain(*byte) {
-            true => out.push(char::from(*byte)),
-            false => drop(write!(out, "%{byte:02X}")),
+        if is_plain(*byte) {
+            out.push(char::from(*byte));
+        } else {
+            let _ = write!(out, "%{byte:02X}");
         }
     }
     out

@@ -242,14 +242,17 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// Reads the head of the next frame. Returns the frame if it is a ping or a close.
     async fn next_frame(&mut self) -> Result<Option<Received>, ReadError> {
         self.fill(2).await?;
-        let (first, second) = (self.buffer[0], self.buffer[1]);
+        let first = self.buffer[0];
+        let second = self.buffer[1];
         if first & 0x70 != 0 {
             return Err(ReadError::Protocol("the frame uses an extension"));
         }
         if second & 0x80 == 0 {
             return Err(ReadError::Protocol("the frame is not masked"));
         }
-        let (is_last, kind, short) = (first & 0x80 != 0, first & 0x0f, second & 0x7f);
+        let is_last = first & 0x80 != 0;
+        let kind = first & 0x0f;
+        let short = second & 0x7f;
         let more = match short {
             126 => 2,
             127 => 8,

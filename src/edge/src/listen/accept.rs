@@ -84,7 +84,8 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                     }
                     continue;
                 };
-                let (listener, stop) = (Arc::clone(&listener), cohort.stop.child());
+                let listener = Arc::clone(&listener);
+                let stop = cohort.stop.child();
                 cohort
                     .stop
                     .tasks

@@ -70,7 +70,8 @@ fn stop_after(epoch: Epoch, server: &Stop) -> Stop {
         drain: Signal::default(),
         ..server.clone()
     };
-    let (drain, shutdown) = (stop.drain.clone(), server.drain.clone());
+    let drain = stop.drain.clone();
+    let shutdown = server.drain.clone();
     server.tasks.spawn(async move {
         let stale = async {
             epoch.ended().await;

@@ -239,7 +239,8 @@ impl Head {
 /// Length of all frames of the header block whose first frame starts `bytes`; `None` while some of it is missing.
 fn block_len(first: &Head, bytes: &[u8]) -> Result<Option<usize>, Broken> {
     let mut total = HEAD_LEN + first.len;
-    let (mut len, mut flags) = (first.len, first.flags);
+    let mut len = first.len;
+    let mut flags = first.flags;
     for _ in 0..=CONTINUATIONS_MAX {
         if len > FRAME_BYTES_MAX {
             return Err(Broken);
@@ -257,14 +258,16 @@ fn block_len(first: &Head, bytes: &[u8]) -> Result<Option<usize>, Broken> {
             return Err(Broken);
         }
         total += HEAD_LEN + next.len;
-        (len, flags) = (next.len, next.flags);
+        len = next.len;
+        flags = next.flags;
     }
     Err(Broken)
 }
 
 /// The part of a HEADERS frame that belongs to the header block.
 fn without_padding(flags: u8, payload: &[u8]) -> Option<&[u8]> {
-    let (mut start, mut end) = (0, payload.len());
+    let mut start = 0;
+    let mut end = payload.len();
     if flags & PADDED != 0 {
         end = end.checked_sub(usize::from(*payload.first()?))?;
         start += 1;
@@ -278,7 +281,9 @@ fn without_padding(flags: u8, payload: &[u8]) -> Option<&[u8]> {
 /// Puts a header block into frames again. Padding and priority are dropped, because the library ignores them.
 fn frames_of(first: &Head, block: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEAD_LEN + block.len());
-    let (mut kind, mut flags, mut rest) = (HEADERS, first.flags & END_STREAM, block);
+    let mut kind = HEADERS;
+    let mut flags = first.flags & END_STREAM;
+    let mut rest = block;
     loop {
         let (part, after) = rest.split_at(rest.len().min(FRAME_BYTES_MAX));
         if after.is_empty() {
@@ -291,7 +296,9 @@ fn frames_of(first: &Head, block: &[u8]) -> Vec<u8> {
         if after.is_empty() {
             return out;
         }
-        (kind, flags, rest) = (CONTINUATION, 0, after);
+        kind = CONTINUATION;
+        flags = 0;
+        rest = after;
     }
 }
 

@@ -237,7 +237,8 @@ where
                                 refuse(respond, trailers::only(StatusCode::OK, &refusal.into()));
                             }
                             (Route::Grpc(method, call), Ok(ticket)) => {
-                                let (api, conn) = (Arc::clone(&rpc.api), Arc::clone(&conn));
+                                let api = Arc::clone(&rpc.api);
+                                let conn = Arc::clone(&conn);
                                 let body = MessageReader::new(request.into_body(), ticket, method, &call, &conn);
                                 match method.kind() {
                                     Kind::Unary => {

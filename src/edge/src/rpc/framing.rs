@@ -216,9 +216,10 @@ impl Frames {
             let part = self.chunk.split_to(self.chunk.len().min(len - upload.bytes().len()));
             upload.append(&part).await?;
         }
-        match is_compressed {
-            true => inflate(upload, self.message_bytes_max).await.map(Some),
-            false => Ok(Some(upload.finish().await?)),
+        if is_compressed {
+            inflate(upload, self.message_bytes_max).await.map(Some)
+        } else {
+            Ok(Some(upload.finish().await?))
         }
     }
 
@@ -231,10 +232,12 @@ impl Frames {
             (1, Encoding::Unknown(name)) => return Err(ReadError::UnknownCompression(name.clone())),
             (other, _) => return Err(ReadError::BadFlag(other)),
         };
-        let (got, limit) = (u32::from_be_bytes(len) as usize, self.message_bytes_max);
-        match got > limit {
-            true => Err(ReadError::TooLarge { got, limit }),
-            false => Ok((is_compressed, got)),
+        let got = u32::from_be_bytes(len) as usize;
+        let limit = self.message_bytes_max;
+        if got > limit {
+            Err(ReadError::TooLarge { got, limit })
+        } else {
+            Ok((is_compressed, got))
         }
     }
 

@@ -38,9 +38,10 @@ impl<A: Api> Rpc<A> {
     /// Refuses a request message that is longer than a gRPC client may send, and charges its decoding.
     pub fn check_message(&self, method: Method, ticket: &Ticket, message: &Bytes) -> Result<Option<Charge>, Status> {
         let limit = self.limits.message_bytes_max;
-        match message.len() > limit {
-            true => Err(transport::message_too_large(message.len(), limit)),
-            false => ticket.charge_decoding(method, message),
+        if message.len() > limit {
+            Err(transport::message_too_large(message.len(), limit))
+        } else {
+            ticket.charge_decoding(method, message)
         }
     }
 

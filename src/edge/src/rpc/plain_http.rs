@@ -32,9 +32,10 @@ pub(crate) async fn serve(
     mut respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
-    let turns = match service.has_handler(request.uri().path()) {
-        true => &conn.http_streams,
-        false => &conn.http,
+    let turns = if service.has_handler(request.uri().path()) {
+        &conn.http_streams
+    } else {
+        &conn.http
     };
     // The permit is held until the response has been sent.
     let mut turn = None;

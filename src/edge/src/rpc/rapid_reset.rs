@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn a_late_reset_is_allowed() {
         let resets = Resets::new();
-        let (moment, second) = (Duration::from_millis(1), Duration::from_secs(1));
+        let moment = Duration::from_millis(1);
+        let second = Duration::from_secs(1);
         for _ in 0..5000 {
             resets.count_reset(second, None);
             resets.count_reset(49 * moment, Some(50 * moment));

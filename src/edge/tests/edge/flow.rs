@@ -279,7 +279,8 @@ async fn partial_messages_are_bounded() {
     assert_eq!(call(&client, PUT, &large).await.message().len(), 999_999);
     assert_eq!(reserved(), 0);
 
-    let (mut first, mut second) = (begin(900_000).await, begin(900_000).await);
+    let mut first = begin(900_000).await;
+    let mut second = begin(900_000).await;
     until("both to be read", || reserved() > 1_800_000).await;
     assert_eq!(call(&client, PUT, &large).await.message().len(), 999_999);
     let (refused, _) = soon(futures_util::future::select(&mut first.0, &mut second.0))

@@ -43,7 +43,8 @@ async fn admitted(addr: SocketAddr, config: Arc<ClientConfig>) -> Option<String>
 /// Clients without a certificate, or with one that is foreign, expired or made for servers, are refused.
 #[tokio::test]
 async fn only_good_client_certificates_are_let_in() {
-    let (ca, other) = (Authority::new(), Authority::new());
+    let ca = Authority::new();
+    let other = Authority::new();
     let edge = https(ca.mutual_options());
     let try_with = async |leaf: Option<&Leaf>| admitted(edge.addr, ca.client_config(leaf, &["h2"])).await;
     assert_eq!(try_with(None).await, None);
@@ -102,7 +103,8 @@ async fn handshake_matrix() {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Arc::new(config)
     };
-    let (tls12, tls13) = (client(&[&rustls::version::TLS12]), client(&[&rustls::version::TLS13]));
+    let tls12 = client(&[&rustls::version::TLS12]);
+    let tls13 = client(&[&rustls::version::TLS13]);
     for (min, max, with12, with13) in [
         (TlsVersion::Tls12, None, true, true),
         (TlsVersion::Tls13, None, false, true),
@@ -147,7 +149,8 @@ impl Http2Port for NoMembers {
 #[tokio::test]
 async fn revoked_cert_is_refused_on_every_listener() {
     let ca = Authority::new();
-    let (alice, bob) = (ca.client("alice"), ca.client("bob"));
+    let alice = ca.client("alice");
+    let bob = ca.client("bob");
     ca.revoke(&[alice.serial]);
     let tls = Arc::new(
         ServerTls::load(ServerTlsOptions {
@@ -254,7 +257,8 @@ async fn certificates_keys_and_lists_are_read_in_any_encoding() {
     ];
     for (name, encode) in encodings {
         let ca = Authority::new();
-        let (alice, bob) = (ca.client("alice"), ca.client("bob"));
+        let alice = ca.client("alice");
+        let bob = ca.client("bob");
         ca.revoke(&[bob.serial]);
         for file in ["ca.pem", "cert.pem", "key.pem", "crl.pem"] {
             let text = std::fs::read_to_string(ca.path(file)).unwrap();
@@ -324,7 +328,8 @@ async fn both_schemes_share_a_port() {
     };
     let edge = setup.start();
     assert!(http1(edge.addr, "GET", "/livez", "").await.starts_with("HTTP/1.1 200"));
-    let (plain, secure) = (h2(edge.addr).await, ca.h2(edge.addr).await);
+    let plain = h2(edge.addr).await;
+    let secure = ca.h2(edge.addr).await;
     assert_eq!(&call(&plain, PUT, b"ex").await.message()[..], b"x");
     assert_eq!(&call(&secure, PUT, b"ey").await.message()[..], b"y");
 }
@@ -369,7 +374,8 @@ async fn a_broken_certificate_file_leaves_the_last_good_one() {
     std::fs::remove_file(ca.path("cert.pem")).unwrap();
     tokio::time::sleep(Duration::from_millis(250)).await;
     assert_eq!(shown().await, first);
-    let (second, third) = (ca.server(), ca.server());
+    let second = ca.server();
+    let third = ca.server();
     std::fs::write(ca.path("cert.pem"), &second.cert).unwrap();
     std::fs::write(ca.path("key.pem"), &third.key).unwrap();
     tokio::time::sleep(Duration::from_millis(250)).await;
@@ -399,8 +405,11 @@ async fn rotation_under_load_fails_nothing() {
     // One connection stays open all the time. The other clients open a new one for each call.
     let mut tasks = Vec::new();
     for fresh in [false, true, true] {
-        let (ca, alice) = (Arc::clone(&ca), alice.clone());
-        let (stop, calls, addr) = (Arc::clone(&stop), Arc::clone(&calls), edge.addr);
+        let ca = Arc::clone(&ca);
+        let alice = alice.clone();
+        let stop = Arc::clone(&stop);
+        let calls = Arc::clone(&calls);
+        let addr = edge.addr;
         tasks.push(tokio::spawn(async move {
             let config = ca.client_config(Some(&alice), &["h2"]);
             let open = async || h2_over(connect(addr, Arc::clone(&config)).await.unwrap()).await;

@@ -107,7 +107,9 @@ fn encoded_len(record: &[u8]) -> Option<usize> {
 
 /// etcd writes entries, then its state, and then syncs. So a record after both proves that all before it was synced.
 fn is_synced_after(segment: &[u8], mut offset: usize) -> bool {
-    let (mut checksum, mut has_entry, mut has_state) = (None, false, false);
+    let mut checksum = None;
+    let mut has_entry = false;
+    let mut has_state = false;
     while offset < segment.len() {
         let Some(Frame { record, end, .. }) = frame(segment, offset) else {
             offset += HEADER;
@@ -118,7 +120,8 @@ fn is_synced_after(segment: &[u8], mut offset: usize) -> bool {
         }
         has_entry |= record.kind == ENTRY;
         has_state |= has_entry && record.kind == STATE;
-        (checksum, offset) = (Some(record.checksum), end);
+        checksum = Some(record.checksum);
+        offset = end;
     }
     false
 }

@@ -22,7 +22,8 @@ pub(super) fn limit(root: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         // id : controllers : path
         let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (parts.next()?, Path::new(parts.next()?));
+        let controllers = parts.next()?;
+        let path = Path::new(parts.next()?);
         let is_memory = controllers.split(',').any(|name| name == "memory");
         let files = match controllers {
             "" => &VERSION_2[..],
@@ -50,7 +51,8 @@ impl Mount {
     fn parse(line: &str) -> Option<Self> {
         let (mount, system) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(3);
-        let (root, at) = (unescape(mount.next()?), unescape(mount.next()?));
+        let root = unescape(mount.next()?);
+        let at = unescape(mount.next()?);
         let mut system = system.split(' ');
         let is_unified = match system.next()? {
             "cgroup2" => true,

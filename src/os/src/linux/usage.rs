@@ -54,7 +54,8 @@ mod tests {
         let memory = memory(pid).unwrap();
         assert!(memory.anon >= block.len() as u64, "{memory:?}");
         assert!(memory.peak >= memory.anon, "{memory:?}");
-        let (once, twice) = (cpu_time(pid).unwrap(), crate::usage::cpu_time_of(&[pid, pid]).unwrap());
+        let once = cpu_time(pid).unwrap();
+        let twice = crate::usage::cpu_time_of(&[pid, pid]).unwrap();
         assert!(twice >= once * 2, "{}", block.len());
     }
 

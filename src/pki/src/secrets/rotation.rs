@@ -57,7 +57,8 @@ pub fn is_pending(ca: &Entries, request: Option<&str>) -> bool {
 
 /// Whether the Secret of a certificate has all that the present step gives it.
 pub fn is_followed(ca: &Entries, leaf: &Entries) -> bool {
-    let (trusted, own) = (read(leaf, CA), read(leaf, CERTIFICATE));
+    let trusted = read(leaf, CA);
+    let own = read(leaf, CERTIFICATE);
     let is_trusted = |ca: &Certificate| trusted.iter().any(|known| known.der == ca.der);
     let is_old = |own: &Certificate| replaced(ca).iter().any(|old| own.is_issued_by(old));
     read(ca, CERTIFICATE).iter().all(is_trusted) && own.first().is_some_and(|own| !is_old(own))

@@ -240,7 +240,8 @@ fn faults_say_what_to_do_and_contain_no_key() {
 
 #[test]
 fn a_renewal_keeps_what_the_user_has_put_into_the_secrets() {
-    let (mut secrets, mut other) = (of_chart(), made());
+    let mut secrets = of_chart();
+    let mut other = made();
     let server = secrets.get_mut("kv-server").unwrap();
     server
         .entries
@@ -268,7 +269,8 @@ fn each_step_of_a_rotation_trusts_the_steps_before_and_after_it() {
             (parsed(secrets, "kv-server"), trusted)
         };
         for request in ["first", "second"] {
-            let (old, key) = (parsed(&secrets, "kv-ca"), secrets["kv-server"].entries[KEY].clone());
+            let old = parsed(&secrets, "kv-ca");
+            let key = secrets["kv-server"].entries[KEY].clone();
             let mut views = vec![view(&secrets)];
             while rotation::is_pending(&secrets["kv-ca"].entries, Some(request)) {
                 let entries = rotation::step("kv-ca", &secrets["kv-ca"].entries, request).unwrap();

@@ -28,7 +28,8 @@ impl Shared {
         is_awaited: bool,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RaftError<TypeConfig>> {
         let is_heartbeat = is_awaited && request.entries.is_empty();
-        let (vote, known) = (request.vote, request.prev_log_id);
+        let vote = request.vote;
+        let known = request.prev_log_id;
         // The request must enter openraft's queue at this first poll. If the task had used up its budget, tokio would
         // put it off, and wake the waiting appends in reverse order. The leader would then get a conflict for an entry
         // that it has just seen acknowledged.

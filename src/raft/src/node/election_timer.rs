@@ -31,9 +31,10 @@ const START_JITTER: Duration = Duration::from_millis(20);
 pub(super) async fn run(shared: Arc<Shared>, founds: bool) {
     let mut metrics = shared.raft.server_metrics();
     let mut jitter = random_up_to(shared.election_timeout / 4);
-    let first = match founds {
-        true => retry_delay(shared.election_timeout, jitter),
-        false => START_JITTER + random_up_to(START_JITTER),
+    let first = if founds {
+        retry_delay(shared.election_timeout, jitter)
+    } else {
+        START_JITTER + random_up_to(START_JITTER)
     };
     let first = Instant::now() + first;
     loop {

@@ -244,7 +244,8 @@ impl Shared {
         if *self.applied.borrow() >= committed {
             return Ok(());
         }
-        let (mut applied, mut leadership) = (self.applied.clone(), self.view.leadership.subscribe());
+        let mut applied = self.applied.clone();
+        let mut leadership = self.view.leadership.subscribe();
         tokio::select! {
             biased;
             applied = applied.wait_for(|applied| *applied >= committed) => applied.map(drop).map_err(|_| LeaseError::Stopped),

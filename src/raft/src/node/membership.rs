@@ -117,7 +117,8 @@ impl Shared {
     pub(crate) fn nodes(&self) -> BTreeSet<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let (newest, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+        let newest = &metrics.membership_config;
+        let committed = &metrics.committed_membership_config;
         let both = newest.nodes().chain(committed.nodes());
         both.map(|(id, _)| *id).collect()
     }

@@ -74,12 +74,14 @@ impl Service {
             return Err(refusal(Reason::OtherProtocol, text));
         }
         if hello.cluster_id != own.cluster {
-            let (theirs, ours) = (ClusterId(hello.cluster_id), ClusterId(own.cluster));
+            let theirs = ClusterId(hello.cluster_id);
+            let ours = ClusterId(own.cluster);
             let text = format!("is of cluster {theirs}, this member is of cluster {ours}");
             return Err(refusal(Reason::OtherCluster, text));
         }
         if hello.to != own.member {
-            let (meant, found) = (MemberId(hello.to), MemberId(own.member));
+            let meant = MemberId(hello.to);
+            let found = MemberId(own.member);
             let text = format!("this is member {found} and not member {meant}: check the peer URL");
             return Err(refusal(Reason::WrongMember, text));
         }

@@ -68,7 +68,8 @@ impl Shared {
     /// Closes the log and the store on a thread of their own, and waits for that until `deadline` at most: the disk may
     /// hang, and the store may have hundreds of MiB to write.
     fn close_files(&self, deadline: Instant) {
-        let (wal, store) = (self.wal.clone(), self.store.clone());
+        let wal = self.wal.clone();
+        let store = self.store.clone();
         let (sender, receiver) = mpsc::channel();
         let close = move || {
             let _ = sender.send(wal.close().map_err(|error| error.to_string()));

@@ -96,9 +96,10 @@ impl Node {
 impl Shared {
     /// Decides on the request of a voter that wants to stop.
     pub(crate) fn handle_stop_request(&self, member: u64) -> LeaveResponse {
-        let state = match self.leads() {
-            true => self.decide_leave(member),
-            false => State::NotLeader,
+        let state = if self.leads() {
+            self.decide_leave(member)
+        } else {
+            State::NotLeader
         };
         LeaveResponse { state: state as i32 }
     }

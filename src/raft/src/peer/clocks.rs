@@ -142,7 +142,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_batch_is_as_old_as_its_first_command() {
-        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
+        let follower = Clocks::new(3, PROPOSAL_TTL);
+        let leader = Clocks::new(9, PROPOSAL_TTL);
         exchange_pings(&follower, &leader, secs(20.0)).await;
         let arrived_at = Instant::now();
         exchange_pings(&follower, &leader, secs(3.0)).await;
@@ -159,7 +160,8 @@ mod tests {
     /// The clock of a paused virtual machine stands still with it.
     #[tokio::test(start_paused = true)]
     async fn a_pause_that_the_member_does_not_notice_counts() {
-        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
+        let follower = Clocks::new(3, PROPOSAL_TTL);
+        let leader = Clocks::new(9, PROPOSAL_TTL);
         exchange_pings(&follower, &leader, secs(2.0)).await;
         let arrived_at = Instant::now();
         let after_an_hour = Moment {
@@ -177,7 +179,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_began_again_dates_nothing_of_before() {
-        let (follower, leader) = (Clocks::new(3, PROPOSAL_TTL), Clocks::new(9, PROPOSAL_TTL));
+        let follower = Clocks::new(3, PROPOSAL_TTL);
+        let leader = Clocks::new(9, PROPOSAL_TTL);
         assert_eq!(follower.date(LEADER, Instant::now()), None, "never heard of");
         follower.record(LEADER, None);
         assert_eq!(follower.date(LEADER, Instant::now()), None, "it sends no time");

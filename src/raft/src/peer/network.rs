@@ -212,11 +212,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let (target, is_log) = (self.target, self.lane == Lane::Log);
+        let target = self.target;
+        let is_log = self.lane == Lane::Log;
         let at = MatchIndex::unknown();
-        let (begun, purges) = (at.clone(), self.holds.purges());
+        let begun = at.clone();
+        let purges = self.holds.purges();
         let timed = (self.lane == Lane::Control).then(|| self.timings.clone());
-        let (network, mut is_first) = (self.network.clone(), true);
+        let network = self.network.clone();
+        let mut is_first = true;
         let responses = input
             .filter_map(move |request| {
                 // An append without entries only reports a commit, and its response would tell nothing new. The first
@@ -231,12 +234,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             })
             .map(move |request| {
                 // Send here, not when the future is first polled, to keep the order.
-                let (sent, reply) = match self.follower_has(&request) {
-                    true => (SentRange::of(&request), None),
-                    false => {
-                        let (sent, reply) = self.append(request);
-                        (sent, Some(reply))
-                    }
+                let (sent, reply) = if self.follower_has(&request) {
+                    (SentRange::of(&request), None)
+                } else {
+                    let (sent, reply) = self.append(request);
+                    (sent, Some(reply))
                 };
                 begun.begin(sent.prev.map(|prev| prev.index));
                 let timed = timed.clone().map(|timings| (timings, Instant::now()));
@@ -256,9 +258,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
             })
             .buffered(PIPELINE);
-        let responses: BoxStream<'s, _> = match is_log {
-            true => Box::pin(unless_lagging(Box::pin(responses), at, purges, target)),
-            false => Box::pin(responses),
+        let responses: BoxStream<'s, _> = if is_log {
+            Box::pin(unless_lagging(Box::pin(responses), at, purges, target))
+        } else {
+            Box::pin(responses)
         };
         Box::pin(ready(Ok(responses)))
     }

@@ -70,7 +70,8 @@ impl PurgeHolds {
 
 impl Drop for PurgeHold {
     fn drop(&mut self) {
-        let (holds, number) = (self.holds.clone(), self.number);
+        let holds = self.holds.clone();
+        let number = self.number;
         let release = async move {
             tokio::time::sleep(HOLD_AFTER_TRANSFER).await;
             holds.0.held.lock().positions.remove(&number);
@@ -91,7 +92,8 @@ mod tests {
     async fn entries_after_a_snapshot_are_held_beyond_its_transfer() {
         let holds = PurgeHolds::default();
         assert_eq!(holds.lowest(), None);
-        let (first, second) = (holds.hold(7), holds.hold(5));
+        let first = holds.hold(7);
+        let second = holds.hold(5);
         assert_eq!(holds.lowest(), Some(5));
         drop(second);
         tokio::time::sleep(HOLD_AFTER_TRANSFER / 2).await;

@@ -135,7 +135,8 @@ mod tests {
             term,
             leader: Some(leader),
         };
-        let (before, after) = (leadership(1, 1), leadership(2, 2));
+        let before = leadership(1, 1);
+        let after = leadership(2, 2);
         let now = Instant::now();
         let origin = Origin {
             member: 3,

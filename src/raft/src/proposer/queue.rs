@@ -128,9 +128,10 @@ impl Queue {
     pub fn fill(&self) -> Option<Fill> {
         let next = self.batches.front()?;
         let is_busy = self.large_batches >= LINGER_AFTER_BATCHES && self.usual_commands >= LINGER_MIN_COMMANDS;
-        Some(match is_busy && 2 * next.waiters.len() < self.usual_commands {
-            true => Fill::Low,
-            false => Fill::Enough,
+        Some(if is_busy && 2 * next.waiters.len() < self.usual_commands {
+            Fill::Low
+        } else {
+            Fill::Enough
         })
     }
 
@@ -143,9 +144,10 @@ impl Queue {
         self.in_flight_bytes += bytes;
         self.last = bytes;
         self.usual_commands = open.waiters.len().max(self.usual_commands / 2);
-        self.large_batches = match self.usual_commands >= LINGER_MIN_COMMANDS {
-            true => (self.large_batches + 1).min(16 * LINGER_AFTER_BATCHES),
-            false => self.large_batches / 2,
+        self.large_batches = if self.usual_commands >= LINGER_MIN_COMMANDS {
+            (self.large_batches + 1).min(16 * LINGER_AFTER_BATCHES)
+        } else {
+            self.large_batches / 2
         };
         Some(open)
     }

@@ -50,7 +50,8 @@ impl Endpoint {
     /// Delivers the calls of a lane in their order. Responses return as soon as they are ready.
     fn lane(&self, to: u64) -> mpsc::UnboundedSender<Call> {
         let (tx, mut calls) = mpsc::unbounded_channel::<Call>();
-        let (wires, from) = (self.wires.clone(), self.from);
+        let wires = self.wires.clone();
+        let from = self.from;
         let hello = Hello {
             protocol: PROTOCOL,
             cluster_id: 1,
@@ -129,7 +130,8 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn start(checkpoint_period: Duration) -> Self {
-        let (runtime, wires) = (runtime(), Arc::new(MemoryNetwork::default()));
+        let runtime = runtime();
+        let wires = Arc::new(MemoryNetwork::default());
         let all = BTreeSet::from([1, 2, 3]);
         let disks: BTreeMap<_, _> = all.iter().map(|member| (*member, Disks::default())).collect();
         let start = |member: u64| {

@@ -350,7 +350,8 @@ impl World {
                     self.note(format_args!("host {host} loses its disk"));
                     let mut hosts = self.hosts.lock();
                     let state = hosts.get_mut(&host).unwrap();
-                    (state.machine, state.disk) = (None, Disk::default());
+                    state.machine = None;
+                    state.disk = Disk::default();
                 }
                 _ => {}
             }
@@ -386,7 +387,8 @@ impl World {
     async fn live(self: Arc<Self>) -> Arc<Self> {
         let reaps = tokio::spawn(self.clone().reap());
         for host in self.all() {
-            let (world, later) = (self.clone(), self.random.millis(0..600));
+            let world = self.clone();
+            let later = self.random.millis(0..600);
             tokio::spawn(async move {
                 sleep(later).await;
                 world.publish(host);
@@ -534,9 +536,19 @@ fn every_planted_bug_of_founding_is_found() {
     if crate::skips_planted_bugs() {
         return;
     }
-    let quorum = |plan: &mut Plan| (plan.founders, plan.loses_most) = (3, true);
-    let partial = |plan: &mut Plan| (plan.founders, plan.in_dns) = (3, true);
-    let grown = |plan: &mut Plan| (plan.founders, plan.grows, plan.loses_most) = (1, 2, true);
+    let quorum = |plan: &mut Plan| {
+        plan.founders = 3;
+        plan.loses_most = true;
+    };
+    let partial = |plan: &mut Plan| {
+        plan.founders = 3;
+        plan.in_dns = true;
+    };
+    let grown = |plan: &mut Plan| {
+        plan.founders = 1;
+        plan.grows = 2;
+        plan.loses_most = true;
+    };
     type PlanTweak = fn(&mut Plan);
     let bugs: [(Bug, PlanTweak); 3] = [
         (Bug::FoundedByQuorum, quorum),

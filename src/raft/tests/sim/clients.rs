@@ -192,9 +192,10 @@ impl Client {
     pub fn value(&mut self) -> Bytes {
         self.written += 1;
         // Now and then a large value, so that the log fills several segments.
-        let padding = match self.world.clients.chance(10) {
-            true => self.world.clients.below(3000) as usize,
-            false => 0,
+        let padding = if self.world.clients.chance(10) {
+            self.world.clients.below(3000) as usize
+        } else {
+            0
         };
         format!("{}.{}{}", self.number, self.written, "x".repeat(padding)).into()
     }
@@ -232,9 +233,12 @@ impl Client {
             }),
             Request::Swap(expected, value) => Command::Txn(swap(key, *expected, value)),
         };
-        let previous = |found: Option<&KeyValue>| match prev_kv {
-            true => Previous::Was(found.map(kv)),
-            false => Previous::NotAsked,
+        let previous = |found: Option<&KeyValue>| {
+            if prev_kv {
+                Previous::Was(found.map(kv))
+            } else {
+                Previous::NotAsked
+            }
         };
         let (revision, reply) = match world.command(member, time_limit, command).await {
             CallResult::Done(Ok(done)) => done,

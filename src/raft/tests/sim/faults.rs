@@ -116,9 +116,10 @@ async fn inject(world: Arc<World>, fault: Fault) {
         Fault::OneWay => {
             let far: Vec<u64> = others.iter().copied().filter(|_| random.chance(60)).collect();
             note(&(one, &far));
-            match random.chance(50) {
-                true => cut(&world, &[one], &far, long, false).await,
-                false => cut(&world, &far, &[one], long, false).await,
+            if random.chance(50) {
+                cut(&world, &[one], &far, long, false).await
+            } else {
+                cut(&world, &far, &[one], long, false).await
             }
         }
         // Each member reaches only its two neighbours.
@@ -192,7 +193,9 @@ async fn down(world: &Arc<World>, members: &[u64], how: Crash, long: Duration) {
         sleep(world.faults.millis(0..3)).await;
     }
     for member in members {
-        let (world, member, late) = (world.clone(), *member, world.faults.millis(0..100));
+        let late = world.faults.millis(0..100);
+        let world = world.clone();
+        let member = *member;
         tokio::spawn(async move {
             sleep(long + late).await;
             world.start(member);

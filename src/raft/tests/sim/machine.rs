@@ -229,7 +229,8 @@ impl Machine {
     pub fn start(&mut self, env: &Arc<Environment>) {
         assert!(self.instance.is_none());
         self.boot += 1;
-        let (id, boot) = (self.id, self.boot);
+        let id = self.id;
+        let boot = self.boot;
         env.trace.note(format_args!("{id} starts, boot {boot}"));
         match self.open(env) {
             Ok(instance) => self.instance = Some(instance),
@@ -244,7 +245,8 @@ impl Machine {
         let process = Process::new(env.random.seed());
         let ending = Arc::<OnceLock<std::sync::Weak<Instance>>>::default();
         let ends = {
-            let (env, ending) = (env.clone(), ending.clone());
+            let env = env.clone();
+            let ending = ending.clone();
             move |how: ExitReason| {
                 let Some(instance) = ending.get().and_then(std::sync::Weak::upgrade) else {
                     return;
@@ -335,12 +337,13 @@ impl Machine {
         process.spawn(drive_hub(hub_stepper, hub_work));
         let (network, options) = self.options(env, &process, &store, ends);
         let known = founding(&self.known);
-        let incarnations = match self.founded_with.is_empty() {
-            true => Vec::new(),
-            false => known
+        let incarnations = if self.founded_with.is_empty() {
+            Vec::new()
+        } else {
+            known
                 .iter()
                 .map(|member| self.founded_with.get(&member.id).copied().unwrap_or(0))
-                .collect(),
+                .collect()
         };
         let init = ClusterInit {
             cluster_id: self.cluster,
@@ -391,7 +394,8 @@ impl Machine {
                 level: quorate_store::command::LEVEL_MAX,
             },
             is_known: {
-                let (store, seen) = (store.clone(), seen.clone());
+                let store = store.clone();
+                let seen = seen.clone();
                 Arc::new(move |member, incarnation| {
                     seen.accepts(store.incarnation(MemberId(member)), member, incarnation)
                 })
@@ -515,7 +519,8 @@ impl Instance {
 /// Does what the server does before it serves clients: creates or joins the cluster and publishes the member.
 async fn introduce(node: &Arc<Node>, init: ClusterInit, incarnation: u64) -> Result<(), quorate_types::Error> {
     const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
-    let (store, id) = (node.store(), node.member());
+    let store = node.store();
+    let id = node.member();
     while !matches!(timeout(REQUEST_TIMEOUT, node.barrier().pass()).await, Ok(Ok(()))) {
         sleep(Duration::from_millis(100)).await;
     }

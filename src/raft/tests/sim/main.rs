@@ -161,7 +161,8 @@ fn a_removed_voter_waits_for_the_only_other_one() {
 #[test]
 fn a_seed_gives_the_same_world_again() {
     for seed in 0..10 {
-        let (first, again) = (run(seed, false), run(seed, false));
+        let first = run(seed, false);
+        let again = run(seed, false);
         assert_eq!(
             first.hash, again.hash,
             "seed {seed}: {:#?}\n{:#?}",

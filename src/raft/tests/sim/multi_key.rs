@@ -327,20 +327,18 @@ impl States {
                     .range(range())
                     .map(|(key, kv)| (key.clone(), kv.clone()))
                     .collect();
-                match removed.is_empty() {
-                    true => there.range(range()).next().is_none(),
-                    false => {
-                        *removed == expected
-                            && changed.keys().eq(removed.keys())
-                            && changed.values().all(Option::is_none)
-                    }
+                if removed.is_empty() {
+                    there.range(range()).next().is_none()
+                } else {
+                    *removed == expected && changed.keys().eq(removed.keys()) && changed.values().all(Option::is_none)
                 }
             }
             _ => false,
         };
-        match explained {
-            true => Ok(()),
-            false => Err(format!("{done:?}, but the state was {before:?} and then {there:?}")),
+        if explained {
+            Ok(())
+        } else {
+            Err(format!("{done:?}, but the state was {before:?} and then {there:?}"))
         }
     }
 

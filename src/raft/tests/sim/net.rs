@@ -110,11 +110,10 @@ impl Net {
         {
             let mut state = self.state.lock();
             let route = state.ways.entry((from, to)).or_default();
-            match cut {
-                true => {
-                    route.cut.get_or_insert_with(Instant::now);
-                }
-                false => route.cut = None,
+            if cut {
+                route.cut.get_or_insert_with(Instant::now);
+            } else {
+                route.cut = None;
             }
         }
         self.changed.send_modify(|count| *count += 1);
@@ -196,7 +195,8 @@ impl Net {
         let Some(to) = self.random.pick(&others).copied() else {
             return;
         };
-        let (net, forward) = (self.clone(), forward.clone());
+        let net = self.clone();
+        let forward = forward.clone();
         let hello = Hello { to, ..*hello };
         tokio::spawn(async move {
             sleep(later).await;

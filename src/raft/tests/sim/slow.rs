@@ -106,7 +106,8 @@ fn a_long_log_does_not_hold_up_the_next_leader() {
         all.sort_unstable();
         all[all.len() / 2]
     };
-    let (short, long) = (median(0), median(1000));
+    let short = median(0);
+    let long = median(1000);
     println!("after no writes {short:?}, after many {long:?}");
     assert!(long < short + Duration::from_millis(2 * links), "{short:?}, {long:?}");
 }

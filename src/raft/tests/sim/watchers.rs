@@ -31,13 +31,15 @@ const IDLE: Duration = Duration::from_millis(200);
 
 pub async fn run(world: Arc<World>, number: usize) {
     let random = &world.clients;
-    let keys = match random.chance(60) {
-        true => Keys::prefix(KEYS),
-        false => Keys::one(format!("{KEYS}{}", random.below(world.plan.keys))),
+    let keys = if random.chance(60) {
+        Keys::prefix(KEYS)
+    } else {
+        Keys::one(format!("{KEYS}{}", random.below(world.plan.keys)))
     };
-    let mut from = match random.chance(50) {
-        true => None,
-        false => Some(1 + random.below(world.env.recorder.newest() as u64) as i64),
+    let mut from = if random.chance(50) {
+        None
+    } else {
+        Some(1 + random.below(world.env.recorder.newest() as u64) as i64)
     };
     loop {
         let followed = Arc::new(Mutex::new(Followed {
@@ -73,11 +75,13 @@ pub async fn run(world: Arc<World>, number: usize) {
 async fn follow(world: &Arc<World>, followed: &Arc<Mutex<Followed>>) -> bool {
     loop {
         let member = world.some_member();
-        let time_limit = match world.is_over() {
-            true => Duration::from_secs(1),
-            false => world.clients.millis(100..4000),
+        let time_limit = if world.is_over() {
+            Duration::from_secs(1)
+        } else {
+            world.clients.millis(100..4000)
         };
-        let (handler_world, into) = (world.clone(), followed.clone());
+        let handler_world = world.clone();
+        let into = followed.clone();
         let result = world
             .call(member, time_limit, |instance, _| handle(handler_world, instance, into))
             .await;
@@ -183,9 +187,10 @@ fn take(world: &World, instance: &Instance, followed: &mut Followed, requested: 
         Event {
             revision: pair.mod_revision,
             key: pair.key.clone(),
-            change: match event.r#type == EventType::Delete as i32 {
-                true => Change::Delete,
-                false => Change::Put(kv(&pair)),
+            change: if event.r#type == EventType::Delete as i32 {
+                Change::Delete
+            } else {
+                Change::Put(kv(&pair))
             },
             // Compaction may have removed the previous pair, which is then missing from the event.
             previous: match &event.prev_kv {

@@ -406,7 +406,8 @@ impl World {
                 machine.retired |= !again;
                 machine.crash(&self.env, how);
                 if again {
-                    let (world, id) = (self.clone(), machine.id);
+                    let world = self.clone();
+                    let id = machine.id;
                     tokio::spawn(async move {
                         sleep(Duration::from_millis(300)).await;
                         world.start(id);

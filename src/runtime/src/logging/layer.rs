@@ -150,10 +150,8 @@ where
         };
         let format = self.telemetry.shared.format;
         let mut line = Line::begin(&mut out, format, level, logger_of(metadata.target()));
-        let (file, at) = (
-            metadata.file().unwrap_or("unknown"),
-            metadata.line().unwrap_or_default(),
-        );
+        let file = metadata.file().unwrap_or("unknown");
+        let at = metadata.line().unwrap_or_default();
         let mut head = HeadVisitor {
             line: &mut line,
             file,

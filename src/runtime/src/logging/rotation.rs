@@ -53,7 +53,8 @@ impl RotatingFile {
         }
         // A capacity of 1 is enough, because each run of the thread checks all old files.
         let (clean_up, wanted) = sync_channel(1);
-        let (at, thread_config) = (path.to_owned(), config.clone());
+        let at = path.to_owned();
+        let thread_config = config.clone();
         drop(background_thread::spawn("log-cleanup", move || {
             for () in wanted {
                 // A file that can't be removed or compressed now is tried again after the next rotation.

@@ -162,7 +162,8 @@ fn records_into_a_blocked_pipe_do_not_block() {
     let mut lines = BufReader::new(reader)
         .lines()
         .map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
-    let (mut kept, mut reported) = (0, 0);
+    let mut kept = 0;
+    let mut reported = 0;
     while kept + reported < 100_000 {
         let line = lines.next().unwrap();
         match line["msg"].as_str() {

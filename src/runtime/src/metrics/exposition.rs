@@ -81,7 +81,8 @@ impl Page {
                     let histogram = metric.get_histogram();
                     let buckets = histogram.get_bucket().iter();
                     let buckets = buckets.map(|bucket| (bucket.upper_bound(), bucket.cumulative_count()));
-                    let (sum, count) = (histogram.get_sample_sum(), histogram.get_sample_count());
+                    let sum = histogram.get_sample_sum();
+                    let count = histogram.get_sample_count();
                     written.histogram(&label_text, buckets, sum, count);
                 }
                 // The `prometheus` crate cannot create these two kinds.

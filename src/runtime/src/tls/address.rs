@@ -96,9 +96,10 @@ pub(super) async fn check(
         ..
     } = certificate.names;
     if names.is_empty() {
-        return match addresses.is_empty() {
-            true => Ok(()),
-            false => Err(AddressError::Address { addresses, from }),
+        return if addresses.is_empty() {
+            Ok(())
+        } else {
+            Err(AddressError::Address { addresses, from })
         };
     }
     let mut why = None;

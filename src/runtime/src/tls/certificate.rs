@@ -168,9 +168,12 @@ impl Certificate {
 
     /// Stores the extension's content. Returns whether all of it was understood.
     fn take(&mut self, extension: &X509Extension<'_>) -> Result<bool, Refusal> {
-        let never_critical = |what| match extension.critical {
-            true => Err(Refusal::Malformed(what)),
-            false => Ok(true),
+        let never_critical = |what| {
+            if extension.critical {
+                Err(Refusal::Malformed(what))
+            } else {
+                Ok(true)
+            }
         };
         match extension.parsed_extension() {
             ParsedExtension::KeyUsage(usage) => self.may_sign = usage.flags == 0 || usage.key_cert_sign(),

@@ -107,9 +107,10 @@ fn check<T>(
     if !permitted.is_empty() && !permitted.iter().any(permits) {
         return refuse("is not permitted by any constraint");
     }
-    match excluded.iter().any(excludes) {
-        true => refuse("is excluded by a constraint"),
-        false => Ok(()),
+    if excluded.iter().any(excludes) {
+        refuse("is excluded by a constraint")
+    } else {
+        Ok(())
     }
 }
 
@@ -134,9 +135,10 @@ impl Subtrees {
 const MALFORMED: Refusal = Refusal::Malformed("one of its name constraints is malformed");
 
 fn text(name: &str) -> Result<String, Refusal> {
-    match name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.ends_with('.') {
-        true => Ok(name.to_owned()),
-        false => Err(MALFORMED),
+    if name.bytes().all(|byte| byte.is_ascii_graphic()) && !name.ends_with('.') {
+        Ok(name.to_owned())
+    } else {
+        Err(MALFORMED)
     }
 }
 

@@ -19,7 +19,8 @@ pub(super) struct Credentials {
 
 /// Reads both files and checks that they match.
 pub(super) fn load(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Credentials, Error> {
-    let (chain, private) = (files::certificates(cert)?, files::private_key(key)?);
+    let chain = files::certificates(cert)?;
+    let private = files::private_key(key)?;
     join(cert, key, chain, private, provider)
 }
 

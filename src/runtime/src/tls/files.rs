@@ -136,9 +136,10 @@ pub(super) fn private_key_in(path: &Path, text: &[u8]) -> Result<PrivateKeyDer<'
     PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
         pem::Error::NoItemsFound => FileError::Missing {
             path: path.to_owned(),
-            what: match text.windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
-                true => "private key that can be read without a password",
-                false => "private key",
+            what: if text.windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
+                "private key that can be read without a password"
+            } else {
+                "private key"
             },
         },
         other => invalid_pem(path)(other),

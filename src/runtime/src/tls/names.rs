@@ -23,9 +23,12 @@ impl Names {
         const HOST: u32 = 2;
         const URI: u32 = 6;
         let mut found = Self::default();
-        let text = |text: &str| match text.is_ascii() {
-            true => Ok(text.to_owned()),
-            false => Err(Refusal::Malformed("one of its names is malformed")),
+        let text = |text: &str| {
+            if text.is_ascii() {
+                Ok(text.to_owned())
+            } else {
+                Err(Refusal::Malformed("one of its names is malformed"))
+            }
         };
         for name in names {
             match name {
@@ -59,12 +62,13 @@ impl Names {
             return Ok(());
         }
         let host = host.to_owned();
-        match self.hosts.is_empty() && self.addresses.is_empty() {
-            true => Err(Refusal::NoHost { host }),
-            false => Err(Refusal::OtherHost {
+        if self.hosts.is_empty() && self.addresses.is_empty() {
+            Err(Refusal::NoHost { host })
+        } else {
+            Err(Refusal::OtherHost {
                 names: self.to_string(),
                 host,
-            }),
+            })
         }
     }
 

@@ -86,7 +86,9 @@ impl Countdown {
 /// trusted certificate's own policies do not count.
 pub(super) fn allow(chain: &[&Certificate]) -> bool {
     let never = u32::try_from(chain.len()).unwrap_or(u32::MAX).saturating_add(1);
-    let (mut explicit, mut no_mapping, mut no_any) = (Countdown(never), Countdown(never), Countdown(never));
+    let mut explicit = Countdown(never);
+    let mut no_mapping = Countdown(never);
+    let mut no_any = Countdown(never);
     let mut top = Level::new();
     insert(&mut top, &ANY.to_vec());
     // `None` below a certificate without policies.

@@ -129,7 +129,8 @@ struct Pki {
 
 impl Pki {
     fn new() -> Result<Self, rcgen::Error> {
-        let (root_key, intermediate_key) = (key(1)?, key(2)?);
+        let root_key = key(1)?;
+        let intermediate_key = key(2)?;
         let root = authority("root").self_signed(&root_key)?;
         let intermediate = authority("intermediate");
         let issuer = Issuer::from_params(&intermediate, &intermediate_key);

@@ -102,18 +102,20 @@ impl<'a> Key<'a> {
         ];
         if key.is(alg_id::RSA_ENCRYPTION) {
             let bits = rsa_bits(key.bits).ok_or("it is malformed")?;
-            return match RSA_BITS.contains(&bits) {
-                true => Ok(key),
-                false => Err(format!(
+            return if RSA_BITS.contains(&bits) {
+                Ok(key)
+            } else {
+                Err(format!(
                     "it is an RSA key of {bits} bits, and only {} to {} are supported",
                     RSA_BITS.start(),
                     RSA_BITS.end()
-                )),
+                ))
             };
         }
-        match served.into_iter().any(|kind| key.is(kind)) {
-            true => Ok(key),
-            false => Err("only RSA, Ed25519, and ECDSA with P-256, P-384 or P-521 are supported".to_owned()),
+        if served.into_iter().any(|kind| key.is(kind)) {
+            Ok(key)
+        } else {
+            Err("only RSA, Ed25519, and ECDSA with P-256, P-384 or P-521 are supported".to_owned())
         }
     }
 

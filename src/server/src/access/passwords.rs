@@ -137,7 +137,8 @@ impl Passwords {
         if is_paced {
             tokio::time::sleep_until(self.guesses.reserve_check().ok_or(Error::TooManyRequests)?).await;
         }
-        let (passwords, account) = (self.clone(), hash.is_some().then(|| user.to_owned()));
+        let passwords = self.clone();
+        let account = hash.is_some().then(|| user.to_owned());
         // The thread records the result, because the client may have left by then.
         let compare = move || {
             // Hundreds of guesses may have been queued before the first ones failed.
@@ -168,7 +169,8 @@ impl Passwords {
         if password.0.len() > hashes::PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
-        let (cost, given) = (self.cost, password.clone());
+        let cost = self.cost;
+        let given = password.clone();
         let hash = move || hashes::hash(given.0.as_bytes(), cost);
         let hash = Bytes::from(self.run_queued(from, user, hash).await?);
         let fingerprint = self.fingerprint(user, Some(&hash), &password);
@@ -189,9 +191,10 @@ impl Passwords {
             drop(permit);
             done
         };
-        let done = match self.queue.is_throttled() {
-            true => background_thread::spawn("password", work).await.ok(),
-            false => tokio::task::spawn_blocking(work).await.ok(),
+        let done = if self.queue.is_throttled() {
+            background_thread::spawn("password", work).await.ok()
+        } else {
+            tokio::task::spawn_blocking(work).await.ok()
         };
         done.ok_or(Error::Stopped)
     }
@@ -206,9 +209,10 @@ impl Passwords {
                 false
             })
         };
-        match self.queue.is_throttled() {
-            true => self.idle.compute(IDLE_TIMEOUT_PER_ROUND * (1 << cost), compare),
-            false => compare(),
+        if self.queue.is_throttled() {
+            self.idle.compute(IDLE_TIMEOUT_PER_ROUND * (1 << cost), compare)
+        } else {
+            compare()
         }
     }
 

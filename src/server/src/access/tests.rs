@@ -160,7 +160,8 @@ fn the_principal_names_user_and_revision() {
 #[test]
 fn a_lease_needs_permission_for_all_its_keys() {
     use quorate_types::proto::etcdserverpb as pb;
-    let (denied, old) = (Some(Error::PermissionDenied), Some(Error::AuthOldRevision));
+    let denied = Some(Error::PermissionDenied);
+    let old = Some(Error::AuthOldRevision);
     let listed = pb::LeaseLeasesResponse {
         header: None,
         leases: vec![pb::LeaseStatus { id: 7 }],

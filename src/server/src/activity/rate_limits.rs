@@ -93,10 +93,8 @@ mod tests {
         let limits = RateLimits::new(&[("alice".into(), 10), ("root".into(), 0), ("*".into(), 2)]);
         let start = Instant::now();
         let admitted = |user: &str, host: u8, millis: u64| {
-            let (address, now) = (
-                Some(([10, 0, 0, host], 1).into()),
-                start + Duration::from_millis(millis),
-            );
+            let address = Some(([10, 0, 0, host], 1).into());
+            let now = start + Duration::from_millis(millis);
             (0..100)
                 .filter(|_| limits.check(user.as_bytes(), address, now).is_ok())
                 .count()

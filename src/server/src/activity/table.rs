@@ -91,13 +91,16 @@ impl Table {
         if self.sets.is_empty() {
             self.sets = vec![Set::default(); SETS];
         }
-        let (set, hash) = (&mut self.sets[(hash >> 32) as usize % SETS], hash | 1);
+        let set = &mut self.sets[(hash >> 32) as usize % SETS];
+        let hash = hash | 1;
         let way = set.hashes.iter().position(|known| *known == hash).unwrap_or_else(|| {
             let way = (0..WAYS).min_by_key(|way| set.weights[*way]).unwrap_or_default();
             let row = &mut set.rows[way];
             row.name.clear();
             row.name.extend_from_slice(&name[..name.len().min(NAME_BYTES_MAX)]);
-            (set.hashes[way], row.is_v2, row.counts) = (hash, is_v2, Counts::default());
+            set.hashes[way] = hash;
+            row.is_v2 = is_v2;
+            row.counts = Counts::default();
             way
         });
         set.rows[way].counts.add(counts);
@@ -122,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_busy_name_that_comes_late_stays_among_any_number_of_others() {
-        let (mut table, hasher) = (Table::default(), foldhash::quality::FixedState::default());
+        let mut table = Table::default();
+        let hasher = foldhash::quality::FixedState::default();
         let one = Counts {
             requests: 1,
             ..Counts::default()

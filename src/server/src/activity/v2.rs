@@ -52,8 +52,10 @@ impl<'a> Tracked<'a> {
         let Some(key) = self.key().filter(|_| is_long_listing) else {
             return response;
         };
-        let (activity, prefix) = (activity.clone(), prefix_of(key).to_vec());
-        let (user, address) = (self.caller.name().to_vec(), self.caller.socket_address());
+        let activity = activity.clone();
+        let prefix = prefix_of(key).to_vec();
+        let user = self.caller.name().to_vec();
+        let address = self.caller.socket_address();
         let count = move |part: &bytes::Bytes| {
             let sample = Sample {
                 operation: "GET",
@@ -77,8 +79,10 @@ impl<'a> Tracked<'a> {
     }
 
     fn record(&self, activity: &Activity, response: Option<&Response>) {
-        let (status, key) = (response.map(Response::status), self.key());
-        let (user, address) = (self.caller.name(), self.caller.socket_address());
+        let status = response.map(Response::status);
+        let key = self.key();
+        let user = self.caller.name();
+        let address = self.caller.socket_address();
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
         let operation = match self.head.method {
             Method::GET | Method::HEAD => "GET",

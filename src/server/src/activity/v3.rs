@@ -39,16 +39,18 @@ impl<'a> Tracked<'a> {
     /// Refuses the request if its caller is above its rate limit.
     pub fn admit(&self) -> Result<(), Status> {
         let limits = &self.member.activity.rate_limits;
-        match is_limited(self.method) {
-            true => limits.check(self.caller.name(), self.caller.address(), self.began),
-            false => Ok(()),
+        if is_limited(self.method) {
+            limits.check(self.caller.name(), self.caller.address(), self.began)
+        } else {
+            Ok(())
         }
     }
 
     /// `Ok(None)`: the response was a stream.
     pub fn end(&mut self, result: Result<Option<&Reply>, &Status>) {
         let Some(request) = self.request.take() else { return };
-        let (activity, method) = (&self.member.activity, self.method);
+        let activity = &self.member.activity;
+        let method = self.method;
         let is_read = match method {
             Method::KvTxn => !txn_writes(&request),
             Method::KvRangeStream | Method::ElectionObserve => true,

@@ -57,9 +57,10 @@ impl Console {
         };
         let is_read_only = self.is_read_only || mode == READ_ONLY;
         *request.uri_mut() = inner;
-        let mut response = match request.uri().path().starts_with("/v2/keys/") {
-            true => self.call_v2(request, peer, is_read_only).await,
-            false => self.call_v3(request, peer, is_read_only).await,
+        let mut response = if request.uri().path().starts_with("/v2/keys/") {
+            self.call_v2(request, peer, is_read_only).await
+        } else {
+            self.call_v3(request, peer, is_read_only).await
         };
         let mode = HeaderValue::from_static(if is_read_only { READ_ONLY } else { "on" });
         response.headers_mut().insert(HEADER, mode);

@@ -207,12 +207,13 @@ impl Service {
     fn admit(&self, request: &Request) -> Result<(), Response> {
         let peer = request.extensions().get::<Arc<PeerInfo>>();
         let address = peer.and_then(|peer| Some(network(peer.addr?.ip())));
-        match self.writes.lock().admits(address) {
-            true => Ok(()),
-            false => Err(plain_error(
+        if self.writes.lock().admits(address) {
+            Ok(())
+        } else {
+            Err(plain_error(
                 StatusCode::TOO_MANY_REQUESTS,
                 "too many writes from this address; try again in a minute",
-            )),
+            ))
         }
     }
 

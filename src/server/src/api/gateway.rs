@@ -228,7 +228,8 @@ impl Gateway {
         let len = reply.len();
         let mut pieces = Pieces::of(reply);
         if len <= PART_BYTES {
-            let (mut writer, mut text) = (Writer::new(of, len), Vec::with_capacity(2 * len + 64));
+            let mut writer = Writer::new(of, len);
+            let mut text = Vec::with_capacity(2 * len + 64);
             writer.write(&[], &mut text)?;
             while let Some(piece) = pieces.next().await {
                 writer.write(&piece?, &mut text)?;

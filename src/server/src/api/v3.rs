@@ -56,9 +56,10 @@ impl Services {
             return Ok(());
         }
         let serving = tokio::time::timeout(member.limits.request_timeout, self.state.serving_member());
-        match !call.caller().requires_leader() && serving.await.is_ok() {
-            true => Ok(()),
-            false => Err(Error::NoLeader.into()),
+        if !call.caller().requires_leader() && serving.await.is_ok() {
+            Ok(())
+        } else {
+            Err(Error::NoLeader.into())
         }
     }
 
@@ -128,7 +129,8 @@ impl rpc::Api for Services {
         if matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow) {
             tracked.announce();
         }
-        let (caller, admitted) = (call.caller(), tracked.admit());
+        let caller = call.caller();
+        let admitted = tracked.admit();
         let result = match method {
             _ if admitted.is_err() => admitted,
             Method::Watch => watch::serve(member, caller, incoming, outgoing).await,
@@ -277,7 +279,8 @@ fn serves_data(method: Method) -> bool {
 
 /// The error for a stream that was called as a unary method, or the reverse. Only a bug can cause it.
 fn misrouted(method: Method) -> Status {
-    let (service, name) = (method.service(), method.name());
+    let service = method.service();
+    let name = method.name();
     Status::new(Code::Internal, format!("{service}/{name} was called the wrong way"))
 }
 

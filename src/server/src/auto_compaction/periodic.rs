@@ -21,7 +21,8 @@ pub(super) async fn run(history: &impl History, period: Duration) {
     let samples_max = usize::try_from(period.as_nanos() / pause.as_nanos()).map_or(usize::MAX, |count| count + 1);
     // Grows as revisions are recorded, so a period of years needs no memory at the start.
     let mut samples = VecDeque::new();
-    let (mut last_revision, mut last_success) = (0, Instant::now());
+    let mut last_revision = 0;
+    let mut last_success = Instant::now();
     let mut wait = period;
     let shown = GoDuration(period);
     loop {
@@ -43,7 +44,8 @@ pub(super) async fn run(history: &impl History, period: Duration) {
             Ok(()) => {
                 let took = begun.elapsed();
                 info!(revision, "compact-period" = %shown, ?took, "completed auto periodic compaction");
-                (last_revision, last_success) = (revision, Instant::now());
+                last_revision = revision;
+                last_success = Instant::now();
             }
             Err(error) => warn!(
                 revision, "compact-period" = %shown, "retry-interval" = %GoDuration(pause), error = %error.message,

@@ -58,9 +58,10 @@ impl History for Arc<MockHistory> {
     async fn compact(&self, revision: i64) -> Result<(), Status> {
         let at = self.begun.elapsed();
         self.state.lock().requested.push((at.as_secs() / 60, revision));
-        match at >= self.works_after {
-            true => Ok(()),
-            false => Err(Error::Timeout.into()),
+        if at >= self.works_after {
+            Ok(())
+        } else {
+            Err(Error::Timeout.into())
         }
     }
 }

@@ -86,7 +86,8 @@ pub(super) fn check(founding: &InitialCluster, peers: &dyn Peers) -> Result<(), 
 }
 
 fn check_membership(founding: &InitialCluster, url: &Url, membership: &Membership) -> Result<(), Error> {
-    let (member, ours) = (founding.member_id(), ClusterId(founding.cluster_id));
+    let member = founding.member_id();
+    let ours = ClusterId(founding.cluster_id);
     match membership.members.iter().find(|known| known.id == member.0) {
         // A member has client URLs only after it has served.
         Some(known) if !known.client_ur_ls.is_empty() => Err(Error::AlreadyBootstrapped(member)),

@@ -138,7 +138,8 @@ fn read(reply: Reply) -> Result<(Reply, Membership), Failure> {
 
 /// Pairs the members in `--initial-cluster` with those of the cluster, one to one, and returns this member's id there.
 fn recognise(listed: &InitialCluster, membership: &Membership, addresses: Addresses<'_>) -> Result<MemberId, String> {
-    let (existing, local) = (&membership.members, &listed.members);
+    let existing = &membership.members;
+    let local = &listed.members;
     if existing.len() != local.len() {
         return Err(format!(
             "member count is unequal (the cluster has {}, --initial-cluster names {})",
@@ -241,7 +242,8 @@ fn check_versions(others: &[Url], peers: &dyn Peers) -> Result<(), Error> {
             continue;
         };
         if !(VERSION_MIN..=max).contains(&version) {
-            let ((major, minor), (low_major, low_minor)) = (version, VERSION_MIN);
+            let (major, minor) = version;
+            let (low_major, low_minor) = VERSION_MIN;
             return Err(Error::Incompatible(format!(
                 "{url} is of cluster version {major}.{minor}, and Quorate {QUORATE_VERSION} joins {low_major}.{low_minor} \
                  to {CLUSTER_VERSION}"

@@ -138,7 +138,8 @@ pub fn query(config: &Config, srv: &Srv, lookup: Lookup<'_>, resolve: Resolve<'_
     }
     let mut names = MemberNames::default();
     for record in &records {
-        let (name, url) = (&record.name, record.url());
+        let name = &record.name;
+        let url = record.url();
         response.warnings.extend(unverified(config, srv, record));
         match address(resolve, &record.target.host, record.target.port).map(|address| ours.get(&address)) {
             Err(reason) => response.unresolved.push(format!("{name} names {url}: {reason}")),
@@ -208,7 +209,8 @@ fn unverified(config: &Config, srv: &Srv, record: &Record) -> Option<String> {
     let uses_system_roots =
         record.scheme.is_tls() && config.peer_tls.trusted_ca_file.is_none() && !config.peer_tls.is_self_signed();
     (uses_system_roots && !is_in_domain(&record.target.host, &srv.domain)).then(|| {
-        let (url, domain) = (record.url(), &srv.domain);
+        let url = record.url();
+        let domain = &srv.domain;
         format!("{url} is outside {domain}, and any public certificate for it is accepted: set --peer-trusted-ca-file")
     })
 }

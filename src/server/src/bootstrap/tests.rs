@@ -82,7 +82,8 @@ fn founders_remember_each_other() {
     assert_eq!(names, ["a", "b"].into());
     assert!(founders.is_sorted_by_key(|member| member.id));
     assert!(founders.iter().any(|member| member.id == first.identity.member.0));
-    let (identity, origin) = (first.identity, first.record.origin.clone());
+    let identity = first.identity;
+    let origin = first.record.origin.clone();
     drop(first);
 
     // The member stopped before its first log entry. Flags and other members' responses have changed, but it founds the

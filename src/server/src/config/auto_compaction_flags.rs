@@ -34,15 +34,16 @@ impl AutoCompaction {
         let refused = |reason: &str| Error::Retention(format!("error parsing CompactionRetention: {reason}"));
         let retention = if retention.is_empty() { "0" } else { retention };
         if let Some(number) = plain_number(retention) {
-            return match by_revision {
-                true => Ok(Self::Revision(number)),
-                false => u64::try_from(number)
+            return if by_revision {
+                Ok(Self::Revision(number))
+            } else {
+                u64::try_from(number)
                     .ok()
                     .and_then(|hours| hours.checked_mul(HOUR_SECS))
                     // Longer periods exceed the range of etcd's durations.
                     .filter(|secs| *secs <= i64::MAX as u64 / 1_000_000_000)
                     .map(|secs| Self::Periodic(Duration::from_secs(secs)))
-                    .ok_or_else(|| refused(&format!("{retention} hours are more than 292 years"))),
+                    .ok_or_else(|| refused(&format!("{retention} hours are more than 292 years")))
             };
         }
         let nanos = go::parse_duration(retention).map_err(|reason| refused(&reason))?;

@@ -114,9 +114,10 @@ pub(super) fn apply(settings: &mut Settings, notices: &mut Vec<Record>) {
                 (format!("--feature-gates={gate}={on}"), is_unset)
             }
         };
-        let text = match is_used {
-            true => "flag is deprecated; its value is used for its replacement",
-            false => "flag is deprecated, and ignored because the setting is given twice",
+        let text = if is_used {
+            "flag is deprecated; its value is used for its replacement"
+        } else {
+            "flag is deprecated, and ignored because the setting is given twice"
         };
         notices.push(
             Record::new(Level::Warn, text)

@@ -69,7 +69,8 @@ impl Gates {
             let (name, state) = item
                 .split_once('=')
                 .ok_or_else(|| format!("missing bool value for {item}"))?;
-            let (name, state) = (name.trim(), state.trim());
+            let name = name.trim();
+            let state = state.trim();
             let on = go::parse_bool(state).ok_or_else(|| {
                 format!("invalid value of {name}={state}, err: strconv.ParseBool: parsing {state:?}: invalid syntax")
             })?;

@@ -139,7 +139,8 @@ fn find_unknown(document: &Document, map: usize, block: &str, unknown: &mut Vec<
 fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>, Problem> {
     let node = document.node(at);
     let wrong = |expected: &str| {
-        let (key, line) = (key_path(flag), document.line(at));
+        let key = key_path(flag);
+        let line = document.line(at);
         Problem::Other(format!(
             "line {line}: {key}: expected {expected}, found {}",
             node.kind()

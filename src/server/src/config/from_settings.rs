@@ -112,9 +112,10 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         audit: audit_options(settings)?,
         user_rate_limits: limits::user_rate_limits(settings)?,
         prefix_quotas: limits::prefix_quotas(settings)?,
-        serve_discovery: match settings.bool("serve-discovery") {
-            true => ServeDiscovery::Yes,
-            false => ServeDiscovery::No,
+        serve_discovery: if settings.bool("serve-discovery") {
+            ServeDiscovery::Yes
+        } else {
+            ServeDiscovery::No
         },
         stop_wait: duration(settings, "stop-wait").unwrap_or_default(),
         strict_reconfig_check: settings.bool("strict-reconfig-check"),
@@ -235,9 +236,11 @@ fn tls_versions(settings: &Settings) -> Result<(TlsVersion, Option<TlsVersion>),
         "" => Ok(None),
         text => text.parse::<TlsVersion>().map(Some).map_err(|error| error.to_string()),
     };
-    let (min, max) = (parse("tls-min-version")?.unwrap_or_default(), parse("tls-max-version")?);
+    let min = parse("tls-min-version")?.unwrap_or_default();
+    let max = parse("tls-max-version")?;
     if max.is_some_and(|max| min > max) {
-        let (min, max) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
+        let min = settings.text("tls-min-version");
+        let max = settings.text("tls-max-version");
         return Err(format!("min version ({min}) is greater than max version ({max})"));
     }
     if min == TlsVersion::Tls13 && !given_list(settings, "cipher-suites").is_empty() {
@@ -249,9 +252,10 @@ fn tls_versions(settings: &Settings) -> Result<(TlsVersion, Option<TlsVersion>),
 /// The list, or nothing if the setting is not given. A setting that is given as an empty text has one empty item, which
 /// some settings refuse.
 fn given_list(settings: &Settings, name: &str) -> Vec<String> {
-    match settings.is_given(name) {
-        true => settings.list(name),
-        false => Vec::new(),
+    if settings.is_given(name) {
+        settings.list(name)
+    } else {
+        Vec::new()
     }
 }
 

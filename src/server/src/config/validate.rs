@@ -66,7 +66,8 @@ fn join(urls: &[Url]) -> String {
 }
 
 fn check_ticks(heartbeat: Duration, election: Duration) -> Result<(), Exit> {
-    let (beat, vote) = (heartbeat.as_millis(), election.as_millis());
+    let beat = heartbeat.as_millis();
+    let vote = election.as_millis();
     if beat == 0 {
         return Err(Exit::refused("--heartbeat-interval must be >0 (set to 0ms)"));
     }
@@ -156,7 +157,8 @@ fn check_peer_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<()
     }
     check_pairs(tls)?;
     if !tls.allowed_cns.is_empty() && !tls.allowed_hostnames.is_empty() {
-        let (cns, hostnames) = (quoted(&tls.allowed_cns), quoted(&tls.allowed_hostnames));
+        let cns = quoted(&tls.allowed_cns);
+        let hostnames = quoted(&tls.allowed_hostnames);
         return Err(Exit::discovery_failed(format_args!(
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns={cns}, hostnames={hostnames})"
         )));
@@ -217,13 +219,15 @@ fn check_client_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<
 fn check_pairs(tls: &TlsFiles) -> Result<(), Exit> {
     let shown = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
     if tls.cert_file.is_some() != tls.key_file.is_some() {
-        let (key, cert) = (shown(&tls.key_file), shown(&tls.cert_file));
+        let key = shown(&tls.key_file);
+        let cert = shown(&tls.cert_file);
         return Err(Exit::discovery_failed(format_args!(
             "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
         )));
     }
     if tls.client_cert_file.is_some() != tls.client_key_file.is_some() {
-        let (key, cert) = (shown(&tls.client_key_file), shown(&tls.client_cert_file));
+        let key = shown(&tls.client_key_file);
+        let cert = shown(&tls.client_cert_file);
         return Err(Exit::discovery_failed(format_args!(
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: {cert}]"
         )));

@@ -179,7 +179,8 @@ impl Builder {
 }
 
 fn describe(error: &ScanError) -> String {
-    let (info, at) = (error.info(), error.marker());
+    let info = error.info();
+    let at = error.marker();
     format!(
         "{info} at byte {} line {} column {}",
         at.index(),

@@ -164,7 +164,8 @@ mod tests {
     fn operations_inside_transactions_are_counted() {
         let registry = Registry::new();
         let counter = |name| registry.counter(name, name).unwrap();
-        let (ranges, txns) = (counter("ranges"), counter("txns"));
+        let ranges = counter("ranges");
+        let txns = counter("txns");
         let slow = Slow::new(&registry, Duration::from_millis(100)).unwrap();
         let applied = Applied::new(&registry, slow, Arc::default(), ranges.clone(), txns.clone()).unwrap();
         let range = || Response::ResponseRange(Default::default());

@@ -116,7 +116,9 @@ impl Counts {
 
     /// Counts the events of applied entries. The applying thread calls this.
     pub fn applied(&self, batches: &[Arc<EventBatch>]) {
-        let (mut puts, mut deletes, mut bytes) = (0, 0, 0);
+        let mut puts = 0;
+        let mut deletes = 0;
+        let mut bytes = 0;
         for event in batches.iter().flat_map(|batch| &batch.events) {
             match &event.kind {
                 EventKind::Put { value, .. } => {

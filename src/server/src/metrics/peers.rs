@@ -465,8 +465,10 @@ mod tests {
     #[test]
     fn a_transfer_comes_through_or_has_failed() {
         let (registry, peers) = peers();
-        let (to, from) = (peers.peer(0xab), peers.peer(0xcd));
-        let (sent, received) = (to.sends_snapshot(), from.receives_snapshot());
+        let to = peers.peer(0xab);
+        let from = peers.peer(0xcd);
+        let sent = to.sends_snapshot();
+        let received = from.receives_snapshot();
         for line in [
             "etcd_network_snapshot_send_inflights_total{To=\"ab\"} 1",
             "etcd_network_snapshot_receive_inflights_total{From=\"cd\"} 1",
@@ -495,7 +497,8 @@ mod tests {
     #[test]
     fn a_heartbeat_after_more_than_two_intervals_is_late() {
         let (registry, peers) = peers();
-        let (one, other) = (peers.peer(1), peers.peer(2));
+        let one = peers.peer(1);
+        let other = peers.peer(2);
         let start = Instant::now();
         let late = |count: u64| has(&registry, &format!("etcd_server_heartbeat_send_failures_total {count}"));
         one.heartbeat(7, start);

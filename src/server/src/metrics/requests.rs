@@ -213,11 +213,9 @@ mod tests {
         let registry = Registry::new();
         let slow = Slow::new(&registry, Duration::from_secs(100)).unwrap();
         let requests = Requests::new(&registry, slow).unwrap();
-        let (left, applied, refused) = (
-            requests.proposal(Op::Put),
-            requests.proposal(Op::Put),
-            requests.proposal(Op::Membership),
-        );
+        let left = requests.proposal(Op::Put);
+        let applied = requests.proposal(Op::Put);
+        let refused = requests.proposal(Op::Membership);
         lines(&registry, &["etcd_server_proposals_pending 3"]);
         drop(left);
         applied.end(End::Applied);

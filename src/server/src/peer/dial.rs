@@ -188,13 +188,12 @@ async fn load_default() -> io::Result<Arc<ClientTls>> {
 /// The name that the certificate must be valid for. For a unix socket that is the host part of its URL, or `localhost`
 /// if that part is empty.
 fn server_name(url: &Url) -> io::Result<ServerName<'static>> {
-    let name = match url.scheme.is_unix() {
-        false => url.host.as_str(),
-        true => {
-            let authority = url.host.split('/').next().unwrap_or_default();
-            let host = authority.split(':').next().unwrap_or_default();
-            if host.is_empty() { "localhost" } else { host }
-        }
+    let name = if url.scheme.is_unix() {
+        let authority = url.host.split('/').next().unwrap_or_default();
+        let host = authority.split(':').next().unwrap_or_default();
+        if host.is_empty() { "localhost" } else { host }
+    } else {
+        url.host.as_str()
     };
     ServerName::try_from(name.to_owned()).map_err(|_| {
         let text = format!("the host {name:?} is neither a DNS name nor an IP address");
@@ -222,9 +221,12 @@ struct TlsErrorContext<S> {
 
 impl<S> TlsErrorContext<S> {
     fn describe<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        result.map_err(|error| match is_tls(&error) {
-            true => io::Error::new(error.kind(), format!("{}: {}", self.url, explain(&error))),
-            false => error,
+        result.map_err(|error| {
+            if is_tls(&error) {
+                io::Error::new(error.kind(), format!("{}: {}", self.url, explain(&error)))
+            } else {
+                error
+            }
         })
     }
 }

@@ -256,7 +256,8 @@ impl Handshake {
 
     /// Records a peer's response. Returns for how long it has been the same.
     pub fn record(&self, peer: u64, state: Option<MemberState>, refusal: Option<Refused>) -> Duration {
-        let (state, at) = (state.unwrap_or_default(), Instant::now());
+        let state = state.unwrap_or_default();
+        let at = Instant::now();
         let mut contacts = self.contacts.lock();
         let unchanged = contacts.get(&peer).filter(|before| before.refusal == refusal);
         let since = unchanged.map_or(at, |before| before.since);
@@ -297,11 +298,9 @@ impl Handshake {
         let Identity {
             member, incarnation, ..
         } = self.identity;
-        let (history, standing, contacts) = (
-            self.lineage.history(),
-            self.store.member_status(member),
-            self.contacts(),
-        );
+        let history = self.lineage.history();
+        let standing = self.store.member_status(member);
+        let contacts = self.contacts();
         let refuses = |id| {
             let reason = contacts
                 .get(&id)

@@ -98,11 +98,13 @@ impl SessionEnd {
             Self::Http(error) | Self::Frames(frames::Error::Http(error))
                 if error.reason() == Some(h2::Reason::FRAME_SIZE_ERROR) =>
             {
-                let (url, reason) = (url.to_string(), NO_HTTP2.to_owned());
+                let url = url.to_string();
+                let reason = NO_HTTP2.to_owned();
                 Self::NoWelcome { url, reason }
             }
             Self::Http(_) | Self::Frames(_) | Self::Status(_) | Self::Protocol | Self::Closed | Self::TimedOut => {
-                let (url, reason) = (url.to_string(), self.to_string());
+                let url = url.to_string();
+                let reason = self.to_string();
                 Self::NoWelcome { url, reason }
             }
             other => other,
@@ -405,7 +407,8 @@ impl Session {
         };
         let reason = refused.reason();
         if let Some(reply) = reply {
-            let (to, text) = (self.to, refused.text.clone());
+            let to = self.to;
+            let text = refused.text.clone();
             let _ = reply.send(Err(PeerError::Refused { to, reason, text }));
         }
         // These two reasons concern a single request. Any other refusal ends the link.

@@ -213,7 +213,8 @@ impl Lane {
 
     async fn connect(&mut self, attempt: &mut usize) -> Result<Session, SessionEnd> {
         let offers = self.local.port.offers.clone();
-        let (to, kind) = (self.to, self.kind);
+        let to = self.to;
+        let kind = self.kind;
         let offered = tokio::select! {
             dialled = self.dial(attempt) => match dialled {
                 Ok(session) => return Ok(session),

@@ -203,7 +203,8 @@ impl Responder {
         let (peer, response) = match (&self.hello, request.body) {
             (None, Some(Request::Hello(hello))) => (hello.from, self.greet(hello, request.state.map(|state| *state))),
             (Some(hello), Some(request)) => {
-                let (hello, port) = (hello.clone(), self.port.clone());
+                let hello = hello.clone();
+                let port = self.port.clone();
                 if let Request::Append(append) = &request {
                     port.metrics.received.record(append);
                 }

@@ -78,7 +78,8 @@ impl MemoryQuota {
     fn take(&self, store: &Store, command: &Command, demand: MemoryDemand) -> Result<Reservation, Full> {
         // In this order, a command that is applied meanwhile may count twice, but is never missed.
         let (reservation, reserved) = self.reserved.reserve(demand);
-        let (growing, deleting) = (reserved.growth, reserved.deletion);
+        let growing = reserved.growth;
+        let deleting = reserved.deletion;
         let used = store.footprint();
         let total = used.total() + growing;
         let is_v2 = matches!(command, Command::V2Write(_));

@@ -41,7 +41,8 @@ impl Observers {
         let slow = Slow::new(&registry, config.warning_apply_duration)?;
         let counts = Arc::new(Counts::new(&registry, slow.clone())?);
         let v2_keys = Arc::<KeyCounts>::default();
-        let (ranges, txns) = (counts.ranges.clone(), counts.txns.clone());
+        let ranges = counts.ranges.clone();
+        let txns = counts.txns.clone();
         let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
         registry.add_source(Arc::new(metrics::dropped_log_lines::Log(telemetry.clone())));
         let activity = Arc::new(Activity::open(config)?);

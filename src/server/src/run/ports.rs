@@ -95,12 +95,14 @@ impl Ports {
             self.server
                 .serve(binding, Service::metrics(http, self.metrics_tls.clone()));
         }
-        let (only_http, clients): (Vec<_>, Vec<_>) = match self.only_http {
-            true => (clients.into_iter().chain(client_http).collect(), Vec::new()),
-            false => (client_http, clients),
+        let (only_http, clients): (Vec<_>, Vec<_>) = if self.only_http {
+            (clients.into_iter().chain(client_http).collect(), Vec::new())
+        } else {
+            (client_http, clients)
         };
         for binding in clients {
-            let (rpc, http) = (self.rpc.clone(), (!self.split).then(|| guarded(self.http.clone())));
+            let rpc = self.rpc.clone();
+            let http = (!self.split).then(|| guarded(self.http.clone()));
             let service = Service::client(rpc, http, self.tls.clone(), self.gate.clone());
             self.server.serve(binding, service);
         }

@@ -164,7 +164,8 @@ impl Starting {
         let on_fatal = self.reporter.on_fatal();
         // `{:#}` adds the causes, which the text of the error itself leaves out.
         log.on_fatal = Arc::new(move |error| on_fatal(format!("log: {:#}", anyhow::Error::new(error.clone()))));
-        let (counts, keys) = (observers.counts.clone(), self.keys.clone());
+        let counts = observers.counts.clone();
+        let keys = self.keys.clone();
         open::Options {
             store,
             log,
@@ -181,7 +182,9 @@ impl Starting {
 
     /// Also starts the links to the peers.
     fn raft_options(&self, prepared: &Prepared, store: &Store, handshake: &Arc<Handshake>) -> quorate_raft::Options {
-        let (config, identity, origin) = (&self.config, prepared.identity, &prepared.record.origin);
+        let config = &self.config;
+        let identity = prepared.identity;
+        let origin = &prepared.record.origin;
         let reporter = self.reporter.clone();
         let on_removed = Arc::new(move || reporter.report(StopReason::Removed));
         let ids = |members: &[pb::Member]| members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
@@ -268,9 +271,10 @@ fn first_command(cluster: ClusterId, members: &[pb::Member], founded_with: &BTre
     ClusterInit {
         cluster_id: cluster.0,
         members: members.to_vec(),
-        incarnations: match are_known {
-            true => members.iter().map(incarnation).collect(),
-            false => Vec::new(),
+        incarnations: if are_known {
+            members.iter().map(incarnation).collect()
+        } else {
+            Vec::new()
         },
     }
 }
@@ -299,10 +303,8 @@ fn is_known(store: Store, seen: SeenIncarnations) -> IsKnown {
 
 /// Terminates the process on a verdict of the handshake.
 fn on_verdict(config: &Config, reporter: Reporter) -> impl Fn(Verdict) + use<> {
-    let (is_auto, data_dir) = (
-        config.initial_cluster_state == ClusterState::Auto,
-        config.data_dir.clone(),
-    );
+    let is_auto = config.initial_cluster_state == ClusterState::Auto;
+    let data_dir = config.data_dir.clone();
     let rolled_back = Once::new();
     move |verdict| match verdict {
         Verdict::Removed(reason) => {

@@ -59,7 +59,8 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     let threads = RaftRuntime::start()?;
 
     let observers = Observers::new(config, telemetry, &reporter)?;
-    let (registry, state) = (&observers.registry, observers.state.clone());
+    let registry = &observers.registry;
+    let state = observers.state.clone();
     let listeners = [("client", &tls), ("peer", &peer_tls)];
     let certificates: Vec<_> = listeners
         .into_iter()

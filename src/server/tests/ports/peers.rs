@@ -194,7 +194,8 @@ async fn a_disconnect_during_the_handshake_logs_no_warning() {
 /// Certificates of members that connect to us. The errors on both sides name the reason of a refusal.
 #[tokio::test]
 async fn certificate_rule_matrix() {
-    let (ca, other) = (Authority::new(), Authority::new());
+    let ca = Authority::new();
+    let other = Authority::new();
     ca.write("server", &ca.peer("m1"));
     ca.write("good", &ca.peer("m2"));
     ca.write("expired", &ca.issue(&["127.0.0.1"], "m2", &[ClientAuth], true));
@@ -315,7 +316,8 @@ async fn certificate_rule_matrix() {
 /// of 2020 found.
 #[tokio::test]
 async fn dialled_members_are_verified() {
-    let (ca, other) = (Authority::new(), Authority::new());
+    let ca = Authority::new();
+    let other = Authority::new();
     ca.write("own", &ca.peer("m1"));
     ca.write("good", &ca.peer("m2"));
     ca.write("expired", &ca.issue(&["127.0.0.1"], "m2", &[ServerAuth], true));
@@ -474,7 +476,8 @@ async fn unix_sockets_speak_tls_if_their_scheme_says_so() {
 /// Both ends of a connection use changed files without a restart, and open connections stay open.
 #[tokio::test]
 async fn new_files_are_taken_by_both_ends_of_a_connection() {
-    let (ca, next) = (Authority::new(), Authority::new());
+    let ca = Authority::new();
+    let next = Authority::new();
     ca.write("server", &ca.peer("m1"));
     ca.write("client", &ca.peer("m2"));
     let peer = serve(&member(&ca, "server", &[]));
@@ -501,7 +504,8 @@ async fn new_files_are_taken_by_both_ends_of_a_connection() {
     }
 
     // Change to another authority. A member that keeps the old one is refused.
-    let (old_ca, old) = (std::fs::read(ca.path("ca.pem")).unwrap(), ca.peer("m2"));
+    let old_ca = std::fs::read(ca.path("ca.pem")).unwrap();
+    let old = ca.peer("m2");
     std::fs::write(ca.path("old-ca.pem"), old_ca).unwrap();
     ca.write("old", &old);
     let behind = member(&ca, "old", &["--peer-trusted-ca-file=file:old-ca.pem"]);
@@ -521,7 +525,8 @@ async fn new_files_are_taken_by_both_ends_of_a_connection() {
 #[tokio::test]
 async fn a_peer_that_is_revoked_later_is_out() {
     let ca = Authority::new();
-    let (m1, m2) = (ca.peer("m1"), ca.peer("m2"));
+    let m1 = ca.peer("m1");
+    let m2 = ca.peer("m2");
     ca.write("m1", &m1);
     ca.write("m2", &m2);
     ca.revoke(&[]);
@@ -586,7 +591,8 @@ async fn members_with_certificates_of_their_own_making_find_each_other() {
             "--peer-client-cert-auth".to_owned(),
         ])
     };
-    let (one, two) = (of("one"), of("two"));
+    let one = of("one");
+    let two = of("two");
     let peer = serve(&one);
     peer_listeners(&two).unwrap();
     let url = peer.url("https", "127.0.0.1");

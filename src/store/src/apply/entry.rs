@@ -221,7 +221,8 @@ impl<'s> Step<'s> {
             Command::Txn(request) => Ok(Reply::Txn(self.txn(&request)?)),
             Command::Compact(request) => self.compact(request.revision),
             Command::LeaseGrant(grant) => {
-                let (id, ttl_secs) = (grant.id, grant.ttl_secs);
+                let id = grant.id;
+                let ttl_secs = grant.ttl_secs;
                 self.tables.leases.grant(id, ttl_secs, &mut self.system)?;
                 Ok(Reply::LeaseGrant { id, ttl_secs })
             }
@@ -327,9 +328,10 @@ impl<'s> Step<'s> {
     /// another term does nothing, because that leader may have missed a renewal.
     fn revoke(&mut self, id: i64, expired_in_term: u64) -> Result<Reply, Error> {
         #[cfg(feature = "planted")]
-        let expired_in_term = match crate::planted_bugs::is(crate::planted_bugs::Bug::StaleLeaseRevoke) {
-            true => 0,
-            false => expired_in_term,
+        let expired_in_term = if crate::planted_bugs::is(crate::planted_bugs::Bug::StaleLeaseRevoke) {
+            0
+        } else {
+            expired_in_term
         };
         if expired_in_term != 0 && expired_in_term != self.term {
             return Ok(Reply::Done);

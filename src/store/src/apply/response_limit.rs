@@ -119,16 +119,18 @@ impl Step<'_> {
     pub(super) fn charge_put<'r>(&self, put: &'r pb::PutRequest, ahead: &mut EarlierOps<'r>) -> Result<(), ApiError> {
         let key: &[u8] = &put.key;
         let own = ahead.puts.get(key).copied().unwrap_or(0);
-        let old = match put.prev_kv || put.ignore_value {
-            true => self.mvcc.index.newest(key).map_or(0, |old| cost_of(key, old)),
-            false => 0,
+        let old = if put.prev_kv || put.ignore_value {
+            self.mvcc.index.newest(key).map_or(0, |old| cost_of(key, old))
+        } else {
+            0
         };
         if put.prev_kv {
             ahead.charge(old.max(own))?;
         }
-        let new = match put.ignore_value {
-            true => old,
-            false => cost(key.len(), put.value.len()),
+        let new = if put.ignore_value {
+            old
+        } else {
+            cost(key.len(), put.value.len())
         };
         ahead.puts.insert(key, own.max(new));
         Ok(())
@@ -176,14 +178,17 @@ impl Step<'_> {
         let mut wide = request.clone();
         if request.sort_target == SortTarget::Value as i32 {
             // Sorting by value needs the values of all pairs in memory, even if the response shows few of them.
-            (wide.limit, wide.keys_only) = (0, false);
-            (wide.sort_target, wide.sort_order) = (SortTarget::Key as i32, SortOrder::None as i32);
+            wide.limit = 0;
+            wide.keys_only = false;
+            wide.sort_target = SortTarget::Key as i32;
+            wide.sort_order = SortOrder::None as i32;
         } else if request.limit > 0 && newest {
             // Each key that an earlier operation deletes or moves may let another key come within the limit.
             let filtered = RangeOptions::is_filtered(request);
-            let moved = match filtered || request.sort_target != SortTarget::Key as i32 {
-                true => ahead.puts.len(),
-                false => 0,
+            let moved = if filtered || request.sort_target != SortTarget::Key as i32 {
+                ahead.puts.len()
+            } else {
+                0
             };
             // One more, because a range that is cut before it is sorted examines one pair more than it returns.
             let more = match moved.saturating_add(self.deleted(ahead)) {

@@ -170,7 +170,8 @@ fn compaction_keeps_up_without_stalls() {
         revision: node.store.revision().0,
         physical: false,
     })]);
-    let (all, kept) = (versions(), 1001);
+    let all = versions();
+    let kept = 1001;
     let mut slices = 0;
     loop {
         let before = versions();

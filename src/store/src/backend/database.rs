@@ -343,9 +343,10 @@ fn remove_run(
             left = &left[1..];
         }
         let goes = left.first() == Some(&id);
-        match goes {
-            true => size.subtract_row(stored.len()),
-            false => kept(id, stored),
+        if goes {
+            size.subtract_row(stored.len());
+        } else {
+            kept(id, stored);
         }
         !goes
     };
@@ -505,7 +506,8 @@ mod tests {
             };
             let written = change(Some(Pending::default().push(rows.collect())), Vec::new());
             let full = commit(&db, metadata, &[written]).unwrap();
-            let (before, removed) = (memory.bytes_read(), (0..3_000).step_by(every).map(id).collect());
+            let before = memory.bytes_read();
+            let removed = (0..3_000).step_by(every).map(id).collect();
             let rest = commit(&db, full, &[change(None, removed)]).unwrap();
             assert!(rest.in_use < full.in_use);
             let read = memory.bytes_read() - before;

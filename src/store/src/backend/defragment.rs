@@ -149,9 +149,10 @@ impl DefragmentCopy {
                     meta: Bytes::copy_from_slice(meta),
                     value: value.map(Bytes::copy_from_slice),
                 });
-                match bytes < self.commit_bytes {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                if bytes < self.commit_bytes {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
             })?;
             all += bytes;
@@ -181,9 +182,10 @@ impl DefragmentCopy {
             image.each_record(from.as_ref().map(Vec::as_slice), |key, record| {
                 bytes += key.len() + record.len();
                 records.push((key.to_vec(), record.to_vec()));
-                match bytes < self.commit_bytes {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                if bytes < self.commit_bytes {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
             })?;
             let Some((last, _)) = records.last() else { break };

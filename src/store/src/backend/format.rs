@@ -262,7 +262,8 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_noticed() {
         let row = row(300, 7, false);
-        let (mut meta, mut value) = (Vec::new(), Vec::new());
+        let mut meta = Vec::new();
+        let mut value = Vec::new();
         encode_meta(&row, &mut meta);
         encode_value(row.id, &row.value, &mut value);
         let record = encode_record(b"\x01name", b"content");

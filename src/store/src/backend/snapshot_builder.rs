@@ -46,9 +46,10 @@ impl SnapshotBuilder {
         let value = (!row.tombstone).then_some(&self.value[..]);
         snapshot_format::put_row(&mut self.body, row.id, &self.meta, value);
         self.counts.rows += 1;
-        match self.body.len() >= PIECE_BYTES {
-            true => self.end_rows().map(Some),
-            false => Ok(None),
+        if self.body.len() >= PIECE_BYTES {
+            self.end_rows().map(Some)
+        } else {
+            Ok(None)
         }
     }
 

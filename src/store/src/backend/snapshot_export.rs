@@ -68,18 +68,18 @@ impl Image {
         let mut values = self.file(self.tables.values.range(range))?;
         for row in self.file(self.tables.meta.range(range))? {
             let (id, meta) = self.file(row)?;
-            let (id, meta) = (id.value(), meta.value());
-            let value = match format::decode_meta(id, meta)?.tombstone {
-                true => None,
-                false => {
-                    let next = values.next().ok_or_else(|| Error::missing(id))?;
-                    let (of, value) = self.file(next)?;
-                    if of.value() != id {
-                        return Err(Error::missing(id));
-                    }
-                    format::decode_value(id, value.value())?;
-                    Some(value)
+            let id = id.value();
+            let meta = meta.value();
+            let value = if format::decode_meta(id, meta)?.tombstone {
+                None
+            } else {
+                let next = values.next().ok_or_else(|| Error::missing(id))?;
+                let (of, value) = self.file(next)?;
+                if of.value() != id {
+                    return Err(Error::missing(id));
                 }
+                format::decode_value(id, value.value())?;
+                Some(value)
             };
             if each(id, meta, value.as_ref().map(|value| value.value())).is_break() {
                 break;

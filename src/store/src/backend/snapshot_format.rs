@@ -226,9 +226,10 @@ impl Decoder {
         if self.ahead(whole).len() < whole {
             return Ok(None);
         }
-        let mut crc = match self.buffer.is_empty() {
-            true => self.data.split_to(whole),
-            false => self.buffer.split_to(whole).freeze(),
+        let mut crc = if self.buffer.is_empty() {
+            self.data.split_to(whole)
+        } else {
+            self.buffer.split_to(whole).freeze()
         };
         let sealed = crc.split_to(len);
         let crc = crc.get_u32_le();

@@ -78,12 +78,13 @@ impl Principal {
             auth_revision,
             is_member,
         } = wire::Principal::decode(encoded).map_err(corrupt)?;
-        Ok(match is_member {
-            true => Self::Member,
-            false => Self::User {
+        Ok(if is_member {
+            Self::Member
+        } else {
+            Self::User {
                 name: user,
                 auth_revision,
-            },
+            }
         })
     }
 }

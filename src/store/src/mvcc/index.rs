@@ -336,7 +336,8 @@ impl Index {
         loop {
             let leaf = self.leaves.get_mut(&here)?;
             left = left.saturating_sub(leaf.len());
-            let (mut removed_keys, mut unfinished) = (0, false);
+            let mut removed_keys = 0;
+            let mut unfinished = false;
             self.bytes -= leaf.heap_bytes();
             leaf.retain(|record| {
                 let end = record.compact(floor, full - removed.len(), removed);
@@ -344,7 +345,8 @@ impl Index {
                 unfinished |= end == Compacted::Unfinished;
                 end != Compacted::Removed
             });
-            let (length, leaf_bytes) = (leaf.len(), leaf.heap_bytes());
+            let length = leaf.len();
+            let leaf_bytes = leaf.heap_bytes();
             self.bytes += leaf_bytes;
             self.keys -= removed_keys;
             if unfinished {
@@ -418,7 +420,8 @@ struct Inserted {
 
 impl Inserted {
     fn new(leaf: &mut Leaf, at: usize, key: &[u8], version: Version) -> Self {
-        let (before, record) = (leaf.own_bytes(), Record::new(version));
+        let before = leaf.own_bytes();
+        let record = Record::new(version);
         let record_bytes = record.heap_bytes();
         leaf.insert(at, key, record);
         let right = leaf.split(at);

@@ -50,7 +50,8 @@ impl Leaf {
     }
 
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = (low + high) / 2;
             match self.key(middle).cmp(key) {

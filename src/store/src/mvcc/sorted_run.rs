@@ -27,7 +27,9 @@ pub(super) struct Run {
 impl Run {
     /// `rows` must ascend by key, and the versions of a key by row.
     pub fn of<'a>(rows: impl Iterator<Item = (&'a [u8], Version)>) -> Self {
-        let (mut run, mut block, mut before) = (Self::default(), Vec::new(), &[][..]);
+        let mut run = Self::default();
+        let mut block = Vec::new();
+        let mut before = &[][..];
         for (key, version) in rows {
             let shared = shared_bytes(key, before);
             let rest = &key[shared..];
@@ -110,7 +112,10 @@ pub(super) fn merge(mut runs: Vec<Run>, mut each: impl FnMut(&[u8], Version)) {
         let (key, row, at) = &mut head.0;
         each(key, versions[*at]);
         match runs[*at].pop(key) {
-            Some(version) => (versions[*at], *row) = (version, version.row()),
+            Some(version) => {
+                versions[*at] = version;
+                *row = version.row();
+            }
             None => drop(PeekMut::pop(head)),
         }
     }

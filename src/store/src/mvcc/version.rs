@@ -178,11 +178,15 @@ impl Record {
     }
 
     pub fn size(&self, key_len: usize) -> Size {
-        let (newest, mut size) = (self.newest(), Size::default());
+        let newest = self.newest();
+        let mut size = Size::default();
         let bytes = newest.pair_bytes(key_len);
-        match newest.is_tombstone() {
-            true => (size.history_versions, size.history_bytes) = (1, bytes),
-            false => (size.keys, size.bytes) = (1, bytes),
+        if newest.is_tombstone() {
+            size.history_versions = 1;
+            size.history_bytes = bytes;
+        } else {
+            size.keys = 1;
+            size.bytes = bytes;
         }
         for version in self.more.iter().flat_map(|more| &more.older) {
             size.history_versions += 1;
@@ -203,7 +207,8 @@ impl Record {
             (self.main, self.sub) < (newest.main, newest.sub),
             "versions of a key ascend"
         );
-        let (last, before) = (self.newest(), self.heap_bytes());
+        let last = self.newest();
+        let before = self.heap_bytes();
         let more = self.more.get_or_insert_default();
         if more.older.len() == more.older.capacity() {
             // Doubling from four, as Vec would, costs 160 bytes for the first old version of each key.
@@ -219,8 +224,11 @@ impl Record {
             version,
             lease: _,
         } = newest;
-        (self.main, self.sub, self.value_len) = (main, sub, value_len);
-        (self.create, self.version) = (create, version);
+        self.main = main;
+        self.sub = sub;
+        self.value_len = value_len;
+        self.create = create;
+        self.version = version;
         self.heap_bytes() - before
     }
 

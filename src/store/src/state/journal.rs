@@ -58,7 +58,9 @@ impl Journal {
     }
 
     pub fn clear(&mut self) {
-        (self.records, self.changed_ms, self.bytes) = (BTreeMap::new(), None, 0);
+        self.records = BTreeMap::new();
+        self.changed_ms = None;
+        self.bytes = 0;
     }
 
     fn append(&mut self, position: Position, records: &[SystemWrite]) {

@@ -52,9 +52,12 @@ impl Restored {
         compaction: Arc<Compaction>,
     ) -> Result<Self, Error> {
         let view = backend.view()?;
-        let mut tables = Tables::restore(|table, each| match index.is_none() && LARGE_TABLES.contains(&table) {
-            true => Ok(()),
-            false => view.scan_system(table, each),
+        let mut tables = Tables::restore(|table, each| {
+            if index.is_none() && LARGE_TABLES.contains(&table) {
+                Ok(())
+            } else {
+                view.scan_system(table, each)
+            }
         })?;
         let (index, v2) = match index {
             Some(index) => (index, Tree::restore(&view, options.v2_history_bytes)?),
@@ -70,9 +73,10 @@ impl Restored {
         let fresh = recovered.revision == 0;
         let revision = recovered.revision.max(1);
         #[cfg(feature = "planted")]
-        let revision = match crate::planted_bugs::is(crate::planted_bugs::Bug::LowerRevisionAfterCrash) {
-            true => (revision - 1).max(1),
-            false => revision,
+        let revision = if crate::planted_bugs::is(crate::planted_bugs::Bug::LowerRevisionAfterCrash) {
+            (revision - 1).max(1)
+        } else {
+            revision
         };
         let compacted = if fresh { -1 } else { recovered.compacted };
         let applied = (!fresh).then_some(recovered.applied);

@@ -39,7 +39,8 @@ pub struct Incoming {
 impl Incoming {
     /// See [`crate::Store::receive`].
     pub(crate) fn begin(root: &Arc<Root>) -> Result<Self, Error> {
-        let (limit, used) = (root.options.state_bytes, root.current.load().footprint.get().total());
+        let limit = root.options.state_bytes;
+        let used = root.current.load().footprint.get().total();
         // A restart would gain nothing if the current state is small.
         let room = if used < limit / 16 {
             usize::MAX
@@ -52,7 +53,8 @@ impl Incoming {
     /// `room`: the memory that the new state may take. A larger one is not loaded.
     pub(crate) fn begin_with_room(root: &Arc<Root>, room: usize) -> Result<Self, Error> {
         let slot = Slot::for_snapshot(root)?;
-        let (backend, limit) = (&root.options.backend, root.options.state_bytes);
+        let backend = &root.options.backend;
+        let limit = root.options.state_bytes;
         let disk = root.location.incoming()?;
         let indexing = IndexThread::default();
         let on_rows = indexing.clone().takes(limit, room);

@@ -18,7 +18,9 @@ impl Store {
     /// One page of a folder or a search. `ranges` are the ascending parts of the prefix that the caller may see.
     pub fn list(&self, request: &pb::ListRequest, ranges: &[KeyRange], limit: usize) -> pb::ListResponse {
         let shared = self.shared();
-        let (mut page, mut bytes, mut from) = (pb::ListResponse::default(), 0, request.from.clone());
+        let mut page = pb::ListResponse::default();
+        let mut bytes = 0;
+        let mut from = request.from.clone();
         for range in ranges {
             let mut resume = Some(Resume::Start);
             while let Some(at) = resume {
@@ -41,7 +43,8 @@ impl Store {
                     return page;
                 }
                 if entry.is_folder {
-                    (from, resume) = (prefix_end(&entry.key).into(), Some(Resume::Start));
+                    from = prefix_end(&entry.key).into();
+                    resume = Some(Resume::Start);
                 }
                 bytes += entry.key.len();
                 page.entries.push(entry);

@@ -35,9 +35,10 @@ impl<'a> StoredVersion<'a> {
             tombstone: row.tombstone,
             key: row.key,
             // etcd stores nothing but the key for a deletion.
-            version: match row.tombstone {
-                true => Version::tombstone(RowId::ZERO),
-                false => Version::of(row),
+            version: if row.tombstone {
+                Version::tombstone(RowId::ZERO)
+            } else {
+                Version::of(row)
             },
         }
     }

@@ -14,27 +14,34 @@ impl Store {
         let slot = Slot::for_copy(&self.root)?;
         let disk = slot.root.location.incoming()?;
         let location = slot.root.location.clone();
-        let check_cancelled = || match slot.root.new_file.must_abort_copy() {
-            true => Err(backend::Error::Replaced),
-            false => Ok(()),
+        let check_cancelled = || {
+            if slot.root.new_file.must_abort_copy() {
+                Err(backend::Error::Replaced)
+            } else {
+                Ok(())
+            }
         };
         let shared = self.shared();
         // Operators often compact and then defragment at once. So wait for the compaction: a copy from the middle of it
         // would contain mostly rows that must be removed again, while writes wait for the same disk.
         let has_thread = slot.root.options.background_compaction && slot.root.on_work.is_none();
         // On a full disk the compaction may never end, and the copy would have no room either.
-        let goes_on = || match shared.backend.is_full() {
-            true => Err(backend::Error::NoSpaceForCopy),
-            false => check_cancelled(),
+        let goes_on = || {
+            if shared.backend.is_full() {
+                Err(backend::Error::NoSpaceForCopy)
+            } else {
+                check_cancelled()
+            }
         };
-        let settled = match has_thread {
-            true => shared
+        let settled = if has_thread {
+            shared
                 .compaction
                 .wait_until_idle(goes_on)
                 // Commit the removals before the copy starts. An error here can be ignored, because the copy fails too
                 // and reports it.
-                .map(|()| drop(shared.backend.flush())),
-            false => Ok(()),
+                .map(|()| drop(shared.backend.flush()))
+        } else {
+            Ok(())
         };
         let done = settled.and_then(|()| {
             shared

@@ -163,7 +163,9 @@ impl Feed {
         while let Some(from) = next.take().filter(|from| from.main <= last && !parts.is_refused) {
             // Each slice has its own View, because the sink may block.
             let view = self.shared.backend.view()?;
-            let (mut rows, mut ids, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut rows = Vec::new();
+            let mut ids = Vec::new();
+            let mut bytes = 0;
             view.scan_rows(from, |row| {
                 if row.id.main > last || bytes >= FEED_PART_BYTES {
                     next = Some(row.id);
@@ -272,7 +274,8 @@ impl<'a> Parts<'a> {
 
     fn send(&mut self, more: bool) {
         let changes = Some(std::mem::take(&mut self.changes));
-        (self.bytes, self.is_split) = (0, more);
+        self.bytes = 0;
+        self.is_split = more;
         self.is_refused = self.is_refused || (self.sink)(FollowResponse { changes, more }).is_break();
     }
 
@@ -288,9 +291,10 @@ impl<'a> Parts<'a> {
         }
         self.bytes += OVERHEAD_BYTES + row.key.len() + row.value.len();
         self.changes.rows.push(row);
-        match self.is_refused {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if self.is_refused {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
     }
 
@@ -333,7 +337,8 @@ mod tests {
 
     #[test]
     fn a_reader_never_joins_more_than_a_part_and_a_revision() {
-        let (mut joined, mut most) = (0, 0);
+        let mut joined = 0;
+        let mut most = 0;
         let mut sink = |response: FollowResponse| {
             joined += response.changes.unwrap().rows.len();
             most = joined.max(most);

@@ -49,9 +49,12 @@ impl Store {
         let all_keys = || self.footprint().index * DELETION_BYTES.div_ceil(RECORD_BYTES);
         match command {
             Command::V2Write(write) => growth(v2::footprint::growth_max(write)),
-            _ => self.demand_with(command, &|delete| match delete.range_end.is_empty() {
-                true => DELETION_BYTES + delete.key.len(),
-                false => all_keys(),
+            _ => self.demand_with(command, &|delete| {
+                if delete.range_end.is_empty() {
+                    DELETION_BYTES + delete.key.len()
+                } else {
+                    all_keys()
+                }
             }),
         }
     }
@@ -96,7 +99,8 @@ impl Store {
     fn deletion(&self, delete: &DeleteRangeRequest, enough: usize) -> usize {
         let range = KeyRange::new(delete.key.clone(), delete.range_end.clone());
         let shared = self.shared();
-        let (mut bytes, mut next) = (0, Some(Resume::Start));
+        let mut bytes = 0;
+        let mut next = Some(Resume::Start);
         while let Some(from) = next.filter(|_| bytes <= enough) {
             next = shared
                 .mvcc
@@ -126,7 +130,8 @@ fn of_put(put: &PutRequest) -> MemoryDemand {
 }
 
 fn of_txn(txn: &TxnRequest, deletion: Deletion<'_>) -> MemoryDemand {
-    let (success, failure) = (of_branch(&txn.success, deletion), of_branch(&txn.failure, deletion));
+    let success = of_branch(&txn.success, deletion);
+    let failure = of_branch(&txn.failure, deletion);
     MemoryDemand {
         growth: success.growth.max(failure.growth),
         deletion: success.deletion.max(failure.deletion),

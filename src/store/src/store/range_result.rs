@@ -83,9 +83,10 @@ impl Piece {
 impl RangeResult {
     /// `scan` must be finished.
     pub(crate) fn new(shared: Arc<Shared>, revision: Revision, scan: RangeScan, hold: Hold) -> Self {
-        let source = match scan.spilled {
-            true => Source::Index { from: Resume::Start },
-            false => Source::Held { next: 0 },
+        let source = if scan.spilled {
+            Source::Index { from: Resume::Start }
+        } else {
+            Source::Held { next: 0 }
         };
         Self {
             revision,
@@ -141,7 +142,8 @@ impl RangeResult {
         let mut out = Vec::with_capacity(piece.bytes);
         let mut blanks = Vec::with_capacity(piece.missing.len());
         for (at, item) in list.iter().enumerate() {
-            let (key, version) = (items.key(item), shape.shown(item.version));
+            let key = items.key(item);
+            let version = shape.shown(item.version);
             match piece.known.get(at) {
                 None => pair::put_kvs(&mut out, key, &version, b""),
                 Some(Some(value)) => pair::put_kvs(&mut out, key, &version, value),
@@ -192,7 +194,8 @@ impl RangeResult {
     fn take_piece(&mut self, max_pairs: usize, max_bytes: usize) -> Piece {
         let shape = &self.scan.shape;
         let max_pairs = max_pairs.min(self.left);
-        let (mut pairs, mut bytes) = (0, 0usize);
+        let mut pairs = 0;
+        let mut bytes = 0usize;
         let mut fits = |key_len: usize, version: Version| {
             let len = pair::kvs_len(key_len, &shape.shown(version));
             let fits = pairs == 0 || (pairs < max_pairs && bytes.saturating_add(len) <= max_bytes);
@@ -215,7 +218,8 @@ impl RangeResult {
                 let mut items = Items::default();
                 let mut full = false;
                 let mvcc = self.shared.mvcc.read();
-                let (range, at) = (&self.scan.range, self.scan.at);
+                let range = &self.scan.range;
+                let at = self.scan.at;
                 let next = mvcc.index.scan(range, from, at, SLICE_KEYS, |key, version| {
                     if !shape.admits(&version) {
                         return true;

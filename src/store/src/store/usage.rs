@@ -118,7 +118,8 @@ struct Largest {
 
 impl Largest {
     fn offer(&mut self, name: &[u8], is_folder: bool, level: usize, size: Size) {
-        let (bytes, is_full) = (size.bytes + size.history_bytes, self.entries.len() >= self.limit);
+        let bytes = size.bytes + size.history_bytes;
+        let is_full = self.entries.len() >= self.limit;
         self.has_more |= is_full || name.len() > NAME_BYTES_MAX;
         let smallest = self.entries.first_key_value().filter(|_| is_full);
         if name.len() > NAME_BYTES_MAX || smallest.is_some_and(|(rank, _)| (bytes, Reverse(level)) <= (rank.0, rank.1))

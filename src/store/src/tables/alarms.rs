@@ -41,9 +41,10 @@ impl Alarms {
             Ok(AlarmType::None) | Err(_) => return None,
         }
         let alarm = (member_id, kind);
-        let changed = match active {
-            true => self.raised.insert(alarm),
-            false => self.raised.remove(&alarm),
+        let changed = if active {
+            self.raised.insert(alarm)
+        } else {
+            self.raised.remove(&alarm)
         };
         if changed {
             let name = [&member_id.to_be_bytes()[..], &kind.to_be_bytes()].concat();

@@ -140,9 +140,10 @@ impl Auth {
     /// `None` if there is no such user.
     pub fn password(&self, user: &str) -> Option<Password> {
         let found = self.user(user)?;
-        Some(match has_no_password(found) {
-            true => Password::None,
-            false => Password::Hash(found.password.clone(), self.password_revision(user.as_bytes())),
+        Some(if has_no_password(found) {
+            Password::None
+        } else {
+            Password::Hash(found.password.clone(), self.password_revision(user.as_bytes()))
         })
     }
 

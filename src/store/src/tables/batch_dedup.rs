@@ -62,7 +62,9 @@ impl Newest {
 
     fn mark_applied(&mut self, boot: u64, sequence: u64) {
         if boot != self.boot {
-            (self.boot, self.sequence, self.recent) = (boot, sequence, 1);
+            self.boot = boot;
+            self.sequence = sequence;
+            self.recent = 1;
         } else if let Some(back) = self.sequence.checked_sub(sequence) {
             self.recent |= 1_u64.checked_shl(u32::try_from(back).unwrap_or(u32::MAX)).unwrap_or(0);
         } else {

@@ -177,7 +177,8 @@ impl Leases {
             checked: Checked::default(),
         });
         if (lease.ttl_secs, lease.remaining_secs) != (ttl_secs, remaining_secs) {
-            (lease.ttl_secs, lease.remaining_secs) = (ttl_secs, remaining_secs);
+            lease.ttl_secs = ttl_secs;
+            lease.remaining_secs = remaining_secs;
             system.push(stored(new.id, lease));
         }
     }

@@ -283,9 +283,10 @@ impl Members {
 
     fn check_urls(&self, id: u64, peer_urls: &[String]) -> Result<(), ApiError> {
         let mut others = self.by_id.values().filter(|other| other.id != id);
-        match others.any(|other| other.peer_ur_ls.iter().any(|url| peer_urls.contains(url))) {
-            true => Err(ApiError::PeerUrlExists),
-            false => Ok(()),
+        if others.any(|other| other.peer_ur_ls.iter().any(|url| peer_urls.contains(url))) {
+            Err(ApiError::PeerUrlExists)
+        } else {
+            Ok(())
         }
     }
 

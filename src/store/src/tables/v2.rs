@@ -166,7 +166,8 @@ impl Tree {
     pub fn set(&mut self, path: &[u8], write: Write) -> Result<Arc<Event>, Error> {
         let path = self.writable(path)?;
         let (parent, name) = path::split(&path);
-        let (index, clock) = (self.index + 1, self.clock);
+        let index = self.index + 1;
+        let clock = self.clock;
         let end = write.ttl.map(|ttl| self.expiry_of(ttl));
         let copied = &mut self.readers.retired;
         let Some(children) = directory(&mut self.root, parent, copied) else {
@@ -376,7 +377,8 @@ impl Tree {
         refresh: bool,
     ) -> Result<Arc<Event>, Error> {
         let before = NodeView::of(path, self.find(path)?, self.clock);
-        let (index, clock) = (self.index + 1, self.clock);
+        let index = self.index + 1;
+        let clock = self.clock;
         let end = ttl.map(|ttl| self.expiry_of(ttl));
         let Some(node) = self.find_mut(path) else {
             return Err(self.refuse(ErrorCode::KeyNotFound, path));

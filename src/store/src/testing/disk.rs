@@ -111,9 +111,10 @@ impl MemDisk {
 
     fn powered(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state();
-        match state.off {
-            true => Err(io::Error::from_raw_os_error(5)),
-            false => Ok(state),
+        if state.off {
+            Err(io::Error::from_raw_os_error(5))
+        } else {
+            Ok(state)
         }
     }
 

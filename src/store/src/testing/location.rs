@@ -96,9 +96,12 @@ impl Location for MemLocation {
     fn incoming(&self) -> Result<Arc<dyn Disk>, Error> {
         let mut state = self.state();
         assert!(state.incoming.is_none(), "one at a time");
-        let disk = state.next.take().unwrap_or_else(|| match state.crashable {
-            true => MemDisk::crashable(),
-            false => MemDisk::default(),
+        let disk = state.next.take().unwrap_or_else(|| {
+            if state.crashable {
+                MemDisk::crashable()
+            } else {
+                MemDisk::default()
+            }
         });
         state.incoming = Some(disk.clone());
         Ok(Arc::new(disk))

@@ -82,10 +82,8 @@ fn the_rule_reaches_into_nested_transactions() {
     assert_eq!(check(vec![nested(vec![put_of("b")], vec![]), delete_of("a", "c")]), dup);
     assert_eq!(check(vec![nested(vec![delete_of("a", "c")], vec![]), put_of("b")]), dup);
     assert_eq!(check(vec![nested(vec![put_of("a"), put_of("a")], vec![])]), dup);
-    let (put, delete) = (
-        nested(vec![put_of("b")], vec![]),
-        nested(vec![delete_of("a", "c")], vec![]),
-    );
+    let put = nested(vec![put_of("b")], vec![]);
+    let delete = nested(vec![delete_of("a", "c")], vec![]);
     assert_eq!(check(vec![delete.clone(), put.clone()]), dup);
     assert_eq!(
         check(vec![put, delete]),

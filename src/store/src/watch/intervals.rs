@@ -160,7 +160,8 @@ impl Intervals {
                 let joined = self.join(left, right);
                 let node = self.node_mut(at);
                 node.range = KeyRange::all(); // frees the keys
-                (node.left, node.right) = (NIL, NIL);
+                node.left = NIL;
+                node.right = NIL;
                 self.free.push(at);
                 return joined;
             }
@@ -211,7 +212,8 @@ impl Intervals {
         for child in [left, right] {
             if child != NIL {
                 let candidate = self.node(child).furthest;
-                let (theirs, ours) = (&self.node(candidate).range.end, &self.node(furthest).range.end);
+                let theirs = &self.node(candidate).range.end;
+                let ours = &self.node(furthest).range.end;
                 if compare_ends(theirs, ours) == Ordering::Greater {
                     furthest = candidate;
                 }

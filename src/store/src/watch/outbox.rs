@@ -246,16 +246,19 @@ impl Outbox {
         if state.closed {
             return Ok(QueuePosition::default());
         }
-        let bytes = match state.has_charged(chunk, with_prev) {
-            true => SHARED_BYTES,
-            false => chunk.bytes(with_prev),
+        let bytes = if state.has_charged(chunk, with_prev) {
+            SHARED_BYTES
+        } else {
+            chunk.bytes(with_prev)
         };
-        let (max, cost) = (self.bytes_max(), bytes + RESPONSE_OVERHEAD);
+        let max = self.bytes_max();
+        let cost = bytes + RESPONSE_OVERHEAD;
         if state.bytes > 0 && state.bytes + cost > max {
             state.stall((max / 2).min(max.saturating_sub(cost)));
             return Err(Full);
         }
-        let (wire_bytes, events) = (chunk.wire_bytes(with_prev), chunk.changes.len());
+        let wire_bytes = chunk.wire_bytes(with_prev);
+        let events = chunk.changes.len();
         if join.0 >= state.front.max(state.barrier) {
             let at = usize::try_from(join.0 - state.front).unwrap_or(usize::MAX);
             if let Some(queued) = state.queue.get_mut(at)
@@ -437,7 +440,8 @@ impl Outbox {
         state.closed = true;
         let queue = std::mem::take(&mut state.queue);
         state.front += queue.len() as u64;
-        let (bytes, events) = (state.bytes, state.events);
+        let bytes = state.bytes;
+        let events = state.events;
         self.subtract(&mut state, bytes, events);
         drop(state);
         drop(queue); // may free much memory, so after the lock is released

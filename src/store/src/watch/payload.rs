@@ -127,9 +127,10 @@ pub(super) fn load_prevs(changes: &[Arc<Change>], history: &dyn History) -> Resu
         .iter()
         .filter_map(|change| Some((change.key(), change.event.prev?)))
         .collect();
-    let pairs = match wanted.is_empty() {
-        true => Vec::new(),
-        false => history.pairs_at(&wanted)?,
+    let pairs = if wanted.is_empty() {
+        Vec::new()
+    } else {
+        history.pairs_at(&wanted)?
     };
     debug_assert_eq!(pairs.len(), wanted.len());
     let mut pairs = pairs.into_iter();
@@ -200,9 +201,10 @@ impl Chunk {
 
     /// Bytes of keys and values, and the number of pairs.
     fn parts(&self, with_prev: bool) -> (usize, usize) {
-        match with_prev {
-            true => (self.len + self.prev_len, self.changes.len() + self.prevs),
-            false => (self.len, self.changes.len()),
+        if with_prev {
+            (self.len + self.prev_len, self.changes.len() + self.prevs)
+        } else {
+            (self.len, self.changes.len())
         }
     }
 }

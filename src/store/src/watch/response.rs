@@ -217,7 +217,8 @@ impl Response {
         let head = self.head_max();
         let with_prev = self.events.with_prev;
         let mut pieces = Vec::new();
-        let (mut changes, mut size) = (Vec::new(), head);
+        let mut changes = Vec::new();
+        let mut size = head;
         for change in self.events.changes() {
             let len = change.encoded(with_prev).len();
             if !changes.is_empty() && size + len >= limit {

@@ -23,13 +23,15 @@ fn bit_flip_is_never_served() {
         .chain((8192 * 8..8192 * 8 + 512 * 8).step_by(5))
         .map(|bit| bit as u64);
     let anywhere = (0..1500).map(|_| rng.below(image.len() as u64 * 8));
-    let (mut noticed, mut unread) = (0, 0);
+    let mut noticed = 0;
+    let mut unread = 0;
     for bit in heads.chain(anywhere).collect::<Vec<_>>() {
         let mut image = image.clone();
         image[(bit / 8) as usize] ^= 1 << (bit % 8);
-        match read_whole(&MemDisk::with_image(image), *last, state, &format!("bit {bit}")) {
-            true => unread += 1,
-            false => noticed += 1,
+        if read_whole(&MemDisk::with_image(image), *last, state, &format!("bit {bit}")) {
+            unread += 1;
+        } else {
+            noticed += 1;
         }
     }
     assert!(noticed > 300, "{noticed} noticed, {unread} in space that is not in use");
@@ -62,7 +64,8 @@ fn misdirected_read_is_detected() {
     let image = replay.power_loss(Survives::All, &mut Rng(5));
     let (last, state) = run.states.last_key_value().unwrap();
     let pages = image.len() as u64 / PAGE;
-    let (mut noticed, mut tried) = (0, 0);
+    let mut noticed = 0;
+    let mut tried = 0;
     for page in 0..pages {
         for by in [-1, 1, 7, 1024] {
             let disk = MemDisk::with_image(image.clone());
@@ -75,7 +78,8 @@ fn misdirected_read_is_detected() {
     assert!(noticed > 30, "{noticed} of {tried} misdirected reads noticed");
     // Old versions of each page, as of every commit. The header page is left out, because an old header gives a
     // complete older state, as from a backup. The log detects that case, because it reaches back only one commit.
-    let (mut noticed, mut tried) = (0, 0);
+    let mut noticed = 0;
+    let mut tried = 0;
     let mut replay = Replay::new(run.start.clone());
     let syncs = run.trace.iter().filter(|op| matches!(op, Op::Sync)).count();
     let mut done = 0;
@@ -116,7 +120,8 @@ fn backend_open_survives_any_bytes() {
     }
     // Enough for several groups of pages, each with its own page of checksums.
     let Writer { mut state, index, .. } = writer;
-    let (last, from) = (index + 1, state.revision + 1);
+    let last = index + 1;
+    let from = state.revision + 1;
     let large = Change {
         applied: at(last),
         revision: from + 1999,
@@ -131,7 +136,8 @@ fn backend_open_survives_any_bytes() {
     backend.close().unwrap();
     let images = [crashed, disk.image()];
     assert!(images.iter().all(|image| image.len() > 9 << 20));
-    let (mut refused, mut whole) = (0, 0);
+    let mut refused = 0;
+    let mut whole = 0;
     for seed in 0..300 {
         let mut rng = Rng(seed);
         let image = &images[seed as usize % images.len()];
@@ -159,9 +165,10 @@ fn backend_open_survives_any_bytes() {
         if corrupt.is_empty() {
             continue; // An empty file counts as new.
         }
-        match read_whole(&MemDisk::with_image(corrupt), last, &state, &what) {
-            true => whole += 1,
-            false => refused += 1,
+        if read_whole(&MemDisk::with_image(corrupt), last, &state, &what) {
+            whole += 1;
+        } else {
+            refused += 1;
         }
     }
     assert!(refused > 150 && whole > 0, "{refused} refused, {whole} intact");
@@ -202,7 +209,8 @@ fn a_torn_commit_slot_is_no_empty_store() {
     let pages = torn.len() / PAGE as usize;
     assert!(pages < 1025, "one group of pages");
     for page in HEADER_PAGE as usize + 1..pages {
-        let (at, sum) = (page * PAGE as usize, PAGE as usize + (page - 2) * 4);
+        let at = page * PAGE as usize;
+        let sum = PAGE as usize + (page - 2) * 4;
         if torn[sum..sum + 4] != [0; 4] {
             torn[at + 8] ^= 1;
             let number = (page as u64 - 2).to_le_bytes();
@@ -210,7 +218,9 @@ fn a_torn_commit_slot_is_no_empty_store() {
             torn[sum..sum + 4].copy_from_slice(&crc.max(1).to_le_bytes());
         }
     }
-    let (current, recover, two_phase) = (1, 2, 4);
+    let current = 1;
+    let recover = 2;
+    let two_phase = 4;
     torn[FLAGS] = torn[FLAGS] & !two_phase | recover;
     let other = SLOTS[usize::from(torn[FLAGS] & current == 0)];
     tear(&mut torn, other);

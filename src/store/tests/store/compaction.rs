@@ -68,7 +68,8 @@ fn crash_in_compaction_never_lowers_revision() {
         node.apply(puts.collect());
         node.one(delete("0250", "\0")).unwrap();
     }
-    let (revision, state) = (node.store.revision(), node.all(0).unwrap());
+    let revision = node.store.revision();
+    let state = node.all(0).unwrap();
     node.one(compact(revision.0)).unwrap();
     let mut crashes = 0;
     loop {

@@ -52,7 +52,9 @@ fn what_is_free_goes_back_to_the_disk_and_nothing_else_changes() {
     compact(&store, &mut workload, &mut applier);
     workload.steps(30, &store, &mut applier);
     store.flush().unwrap();
-    let (before, sizes, durable) = (dump(&store), store.sizes(), store.durable());
+    let before = dump(&store);
+    let sizes = store.sizes();
+    let durable = store.durable();
     // An image is read from the old file at the same time.
     let image = store.image().unwrap();
     let pieces = || image.read().map(|piece| piece.unwrap()).collect::<Vec<Bytes>>();
@@ -131,7 +133,8 @@ fn entries_that_come_meanwhile_are_in_it() {
         let location = MemLocation::default();
         let (store, mut applier) = open_in(&location);
         let (twin, mut other) = open_in(&MemLocation::default());
-        let (mut workload, mut twin_feed) = (Workload::new(seed), Workload::new(seed));
+        let mut workload = Workload::new(seed);
+        let mut twin_feed = Workload::new(seed);
         workload.found(&mut applier, 7);
         twin_feed.found(&mut other, 7);
         let copies = AtomicUsize::new(0);
@@ -346,7 +349,8 @@ fn snapshot_install_and_defrag_exclude_each_other() {
     store.defragment().unwrap();
 
     let ended = AtomicBool::new(false);
-    let (mut waited, mut gave_way) = (0, 0);
+    let mut waited = 0;
+    let mut gave_way = 0;
     std::thread::scope(|scope| {
         let copying = scope.spawn(|| {
             let mut gave_way = 0;

@@ -14,7 +14,8 @@ fn equal_stores_have_equal_hashes() {
         node.apply(vec![put("a", "1"), put("b", "2"), delete("a", ""), put("b", value)]);
         node
     };
-    let (one, other) = (run("3"), run("3"));
+    let one = run("3");
+    let other = run("3");
     let hash = one.store.hash_kv(0).unwrap();
     assert_eq!(other.restart().store.hash_kv(0).unwrap(), hash);
     assert_ne!(run("4").store.hash_kv(0).unwrap().hash, hash.hash);

@@ -235,7 +235,8 @@ impl Run {
                     .ranges
                     .into_iter()
                     .map(|range| {
-                        let (count, more) = (range.count, range.more);
+                        let count = range.count;
+                        let more = range.more;
                         pb::RangeResponse {
                             header: None,
                             kvs: range.into_kvs().unwrap(),
@@ -280,7 +281,8 @@ impl Run {
     }
 
     fn compare(&self) {
-        let (store, naive) = (self.store(), &self.naive);
+        let store = self.store();
+        let naive = &self.naive;
         assert_eq!(
             (store.revision().0, store.compacted()),
             (naive.revision, naive.compacted)

@@ -52,7 +52,8 @@ fn large_ranges_stand_still_while_the_store_moves() {
     let store = node.store.clone();
     std::thread::scope(|scope| {
         let reader = |chunk: usize| {
-            let (store, stop) = (&store, &stop);
+            let store = &store;
+            let stop = &stop;
             move || {
                 let mut rounds = 0;
                 while !stop.load(Ordering::Relaxed) || rounds < 3 {

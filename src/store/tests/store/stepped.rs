@@ -275,9 +275,11 @@ fn run(seed: u64) -> Vec<String> {
 #[test]
 fn a_seed_gives_the_same_run_again() {
     let mut ends = Vec::new();
-    let (mut events, mut behind) = (0, 0);
+    let mut events = 0;
+    let mut behind = 0;
     for seed in 0..12 {
-        let (first, again) = (run(seed), run(seed));
+        let first = run(seed);
+        let again = run(seed);
         events += first.iter().filter(|line| line.starts_with("stream")).count();
         behind += first
             .iter()
@@ -339,7 +341,8 @@ fn crowd(seed: u64) -> Vec<String> {
 #[test]
 fn a_crowd_of_watchers_is_served_in_the_same_order_again() {
     for seed in 0..6 {
-        let (first, again) = (crowd(seed), crowd(seed));
+        let first = crowd(seed);
+        let again = crowd(seed);
         let differs = first.iter().zip(&again).position(|(a, b)| a != b);
         assert_eq!(differs, None, "seed {seed}");
         let responses = first.iter().filter(|line| line.starts_with("stream")).count();
@@ -359,7 +362,8 @@ fn outcome(seed: u64, stepped: bool) -> (Vec<String>, Vec<Vec<u8>>, StoreDump) {
     } else {
         Store::open_in(boxed, options, Box::new(())).unwrap()
     };
-    let (mut seen, mut images) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut images = Vec::new();
     let mut rng = Rng(seed);
     let mut workload = Workload::new(seed);
     workload.found(&mut applier, 7);
@@ -398,7 +402,8 @@ fn outcome(seed: u64, stepped: bool) -> (Vec<String>, Vec<Vec<u8>>, StoreDump) {
 #[test]
 fn threads_and_steps_come_to_the_same() {
     for seed in 0..6 {
-        let (stepped, threaded) = (outcome(seed, true), outcome(seed, false));
+        let stepped = outcome(seed, true);
+        let threaded = outcome(seed, false);
         assert_eq!(stepped.0, threaded.0, "seed {seed}");
         assert!(
             stepped.2 == threaded.2,
@@ -499,9 +504,10 @@ fn a_commit_that_fails_is_final_and_blocks_no_caller() {
         let (store, mut applier, stepper) = Store::open_stepped(location, options, Box::new(()), || {}).unwrap();
         apply(&mut applier, 1, put(b"one".to_vec()));
         store.flush().unwrap();
-        match full {
-            true => disk.set_capacity(disk.used()),
-            false => disk.fail_write_after(0),
+        if full {
+            disk.set_capacity(disk.used());
+        } else {
+            disk.fail_write_after(0);
         }
         apply(&mut applier, 2, put(vec![2; 100_000]));
         assert!(matches!(stepper.commit(), Err(Error::Backend(_))));

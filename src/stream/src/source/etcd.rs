@@ -127,9 +127,10 @@ impl Forwarder<'_> {
             let checkpoint = self.poller.checkpoint().await?;
             while self.revision < checkpoint.revision {
                 let Ok(rows) = timeout(EVENT_TIMEOUT, self.spool.pop()).await else {
-                    return Err(match checkpoint.compacted > self.revision {
-                        true => Error::Gap,
-                        false => Error::Source(Status::unavailable("the watch has stopped sending events")),
+                    return Err(if checkpoint.compacted > self.revision {
+                        Error::Gap
+                    } else {
+                        Error::Source(Status::unavailable("the watch has stopped sending events"))
                     });
                 };
                 self.send_rows(rows?).await?;
@@ -153,15 +154,17 @@ impl Forwarder<'_> {
             self.revision = row.revision;
             self.poller.saw_lease(row.lease);
         }
-        match rows.is_empty() {
-            true => Ok(()),
-            false => send(self.out, Changes { rows, checkpoint: None }).await,
+        if rows.is_empty() {
+            Ok(())
+        } else {
+            send(self.out, Changes { rows, checkpoint: None }).await
         }
     }
 
     async fn send_checkpoint(&mut self, mut checkpoint: Checkpoint) -> Result<(), Error> {
         checkpoint.revision = self.revision;
-        let (rows, checkpoint) = (Vec::new(), Some(checkpoint));
+        let rows = Vec::new();
+        let checkpoint = Some(checkpoint);
         send(self.out, Changes { rows, checkpoint }).await
     }
 }

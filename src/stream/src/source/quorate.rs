@@ -27,8 +27,10 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
         cluster_id: source.cluster_id,
     };
     let mut responses = client.stream(follow).await.map_err(Error::of_source)?;
-    let (mut users, mut v2_users) = (Records::default(), Records::default());
-    let (mut changes, mut needs_remaining_times) = (Changes::default(), request.with_remaining_times);
+    let mut users = Records::default();
+    let mut v2_users = Records::default();
+    let mut changes = Changes::default();
+    let mut needs_remaining_times = request.with_remaining_times;
     loop {
         let unavailable = |text| Error::Source(Status::unavailable(text));
         let response = timeout(SILENCE_TIMEOUT, responses.message()).await;

@@ -35,7 +35,8 @@ pub trait V2Api {
 pub(super) async fn read(api: &dyn V2Api, out: &mpsc::Sender<Changes>) -> Result<Infallible, Error> {
     let mut known: Option<(Nodes, u64)> = None;
     loop {
-        let (time_ms, begun) = (now_ms(), Instant::now());
+        let time_ms = now_ms();
+        let begun = Instant::now();
         let index = api.index().await.map_err(Error::Source)?;
         let mut v2_keys = None;
         if known.as_ref().is_none_or(|(_, known)| *known != index) {

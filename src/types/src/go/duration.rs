@@ -17,7 +17,8 @@ impl fmt::Display for GoDuration {
             1_000_000..1_000_000_000 => write_fraction(f, nanos, 1_000_000, "ms"),
             _ => {
                 let secs = self.0.as_secs();
-                let (hours, minutes) = (secs / 3600, secs / 60 % 60);
+                let hours = secs / 3600;
+                let minutes = secs / 60 % 60;
                 if hours > 0 {
                     write!(f, "{hours}h")?;
                 }

@@ -97,7 +97,8 @@ fn a_file_grows_with_zeros_and_shrinks_for_good(disk: &dyn Disk, dir: &Path) {
 }
 
 fn names_are_exclusive_and_missing_ones_reported(disk: &dyn Disk, dir: &Path) {
-    let (path, missing) = (dir.join("f"), dir.join("missing"));
+    let path = dir.join("f");
+    let missing = dir.join("missing");
     drop(disk.create(&path).expect("create"));
     assert_eq!(disk.create(&path).expect_err("exists").kind(), ErrorKind::AlreadyExists);
     assert_eq!(disk.list(dir).expect("list"), ["f"]);
@@ -111,7 +112,8 @@ fn names_are_exclusive_and_missing_ones_reported(disk: &dyn Disk, dir: &Path) {
 }
 
 fn renaming_replaces_and_keeps_handles(disk: &dyn Disk, dir: &Path) {
-    let (from, to) = (dir.join("from"), dir.join("to"));
+    let from = dir.join("from");
+    let to = dir.join("to");
     let file = disk.create(&from).expect("create");
     file.write_at(b"new", 0).expect("write");
     let old = disk.create(&to).expect("create");

@@ -277,7 +277,8 @@ impl World {
     fn done(&mut self) -> Done {
         let (sender, receiver) = mpsc::channel();
         self.waiting.push(receiver);
-        let (state, acked) = (self.states.len() - 1, self.acked.clone());
+        let state = self.states.len() - 1;
+        let acked = self.acked.clone();
         let results = self.results.clone();
         Box::new(move |outcome| {
             results.lock().unwrap().push(format!("state {state}: {outcome:?}"));

@@ -36,9 +36,10 @@ impl Release {
     fn status_with(&self, object: &str, reason: &str) -> Result<Value, String> {
         let status = self.get(&[object])?["status"].take();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        match conditions.any(|condition| condition["reason"] == reason) {
-            true => Ok(status),
-            false => Err(status.to_string()),
+        if conditions.any(|condition| condition["reason"] == reason) {
+            Ok(status)
+        } else {
+            Err(status.to_string())
         }
     }
 
@@ -66,9 +67,10 @@ impl Release {
     /// Runs `kubectl quorate`.
     pub fn plugin(&self, args: &[&str]) -> Result<String, String> {
         let output = self.plugin_command(args).output().unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(format!("{args:?}: {}", String::from_utf8_lossy(&output.stderr))),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(format!("{args:?}: {}", String::from_utf8_lossy(&output.stderr)))
         }
     }
 

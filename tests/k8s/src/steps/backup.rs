@@ -54,11 +54,13 @@ pub fn disaster(settings: &Settings) -> String {
     let load = finish(load);
 
     // Each write is the time since `began`, so the restored value tells what was lost.
-    let (client, began) = (old.client().unwrap(), Instant::now());
+    let client = old.client().unwrap();
+    let began = Instant::now();
     let writer = std::thread::spawn(move || {
         let mut last = None;
         loop {
-            let (client, now) = (client.clone(), began.elapsed().as_millis());
+            let client = client.clone();
+            let now = began.elapsed().as_millis();
             match background::wait_for(async move { client.put("clock", now.to_string()).await }) {
                 Ok(_) => last = Some(now),
                 Err(_) => return last.unwrap(),

@@ -28,9 +28,10 @@ pub fn cert_manager(settings: &Settings) -> String {
     for ((release, (starts, old)), load) in releases.iter().zip(before).zip(loads) {
         wait_for("all members to load the new certificates", 2 * TIMEOUT, || {
             let now = loaded(release);
-            match now.iter().any(|hash| old.contains(hash)) {
-                true => Err(format!("{now:?}")),
-                false => Ok(()),
+            if now.iter().any(|hash| old.contains(hash)) {
+                Err(format!("{now:?}"))
+            } else {
+                Ok(())
             }
         });
         release.exec("endpoint health --cluster --dial-timeout=10s").unwrap();

@@ -23,7 +23,8 @@ pub fn console(settings: &Settings) -> String {
         .unwrap();
     let (address, key) = link["http://".len()..].split_once("/console/#key=").unwrap();
     let call = |path: &str, key: &str| {
-        let (path, headers) = (format!("/console/api/v3/{path}"), [("X-Quorate-Key", key)]);
+        let path = format!("/console/api/v3/{path}");
+        let headers = [("X-Quorate-Key", key)];
         let response = http::request(address.parse().unwrap(), "POST", &path, &headers, b"{}").unwrap();
         (response.status, response.text())
     };

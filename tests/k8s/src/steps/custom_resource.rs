@@ -17,9 +17,10 @@ pub fn object(settings: &Settings) -> String {
         times.push(format!("→{members} {:.1} s", release.scale(members).as_secs_f32()));
         wait_for("the status to be right", TIMEOUT, || {
             let status = release.get(&["quoratecluster", NAME])?["status"].take();
-            match status["readyReplicas"] == members && status["leader"].is_string() {
-                true => Ok(()),
-                false => Err(status.to_string()),
+            if status["readyReplicas"] == members && status["leader"].is_string() {
+                Ok(())
+            } else {
+                Err(status.to_string())
             }
         });
     }

@@ -16,7 +16,8 @@ pub fn rollback(settings: &Settings) -> String {
         release.wait_status("AsWanted");
         release.scale(3);
         release.wait_status("AsWanted: 3");
-        let (members, load) = (release.ids(), release.load());
+        let members = release.ids();
+        let load = release.load();
         let failed = helm("upgrade --rollback-on-failure --timeout=25s --set=replicaCount=1,extraArgs={--mistyped}")
             .unwrap_err();
         assert!(

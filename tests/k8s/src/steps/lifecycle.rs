@@ -81,7 +81,8 @@ fn upgrade_with(settings: &Settings, namespace: &str, strategy: &str) -> (u64, S
     let release = Release::install(settings, namespace, &[&value]);
     release.wait_members(3, TIMEOUT);
     release.scale(5);
-    let (members, before) = (release.ids(), release.wait_leader());
+    let members = release.ids();
+    let before = release.wait_leader();
     let load = release.load();
     load.wait_acknowledged(100);
     let began = Instant::now();
@@ -124,7 +125,8 @@ pub fn previous(settings: &Settings) -> String {
     for cluster in [&object, &release] {
         cluster.put("kept", "yes");
     }
-    let (members, object_pods) = (release.ids(), pods(&object));
+    let members = release.ids();
+    let object_pods = pods(&object);
     let load = release.load();
     load.wait_acknowledged(100);
 

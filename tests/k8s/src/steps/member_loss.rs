@@ -59,7 +59,8 @@ pub fn corruption(settings: &Settings) -> String {
         .write_all(&vec![0xa5; length as usize])
         .unwrap();
     // A graceful stop could repair some of it.
-    let (name, domain) = (format!("--name={corrupted}"), format!(".{}.svc", release.namespace));
+    let name = format!("--name={corrupted}");
+    let domain = format!(".{}.svc", release.namespace);
     let killed = process::kill(|args| args.contains(&name.as_str()) && args.iter().any(|arg| arg.contains(&domain)));
     assert_eq!(killed, 1, "the processes of {corrupted}");
     let replaced = release.wait_replaced(&corrupted, before[&corrupted], REPLACEMENT_TIMEOUT);

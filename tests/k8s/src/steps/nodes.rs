@@ -85,9 +85,10 @@ pub fn lost(settings: &Settings) -> String {
     // For the steps that follow.
     settings.power("on", &node);
     wait_for("the node to be back", TIMEOUT, || {
-        match is_ready(&get(&["node", &node])?) {
-            true => Ok(()),
-            false => Err(format!("{node} is not ready")),
+        if is_ready(&get(&["node", &node])?) {
+            Ok(())
+        } else {
+            Err(format!("{node} is not ready"))
         }
     });
     format!(

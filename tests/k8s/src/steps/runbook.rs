@@ -128,13 +128,16 @@ pub fn tasks(settings: &Settings) -> String {
     release.wait_reason("quoraterestore/kv", "ClusterHasData");
     release.declare("QuorateRestore", "kv", json!({ "from": from, "replaceData": true }));
     // Deleting the restore now must not leave the cluster halfway.
-    let is_bound = || match release.get(&["configmap", "kv-cluster"])?["data"]["ETCD_RESTORED_CLUSTER_ID"].is_string() {
-        true => attempt(
-            "kubectl",
-            &["--namespace", &release.namespace, "delete", "quoraterestore", "kv"],
-            "",
-        ),
-        false => Err("the restore is not switching yet".to_owned()),
+    let is_bound = || {
+        if release.get(&["configmap", "kv-cluster"])?["data"]["ETCD_RESTORED_CLUSTER_ID"].is_string() {
+            attempt(
+                "kubectl",
+                &["--namespace", &release.namespace, "delete", "quoraterestore", "kv"],
+                "",
+            )
+        } else {
+            Err("the restore is not switching yet".to_owned())
+        }
     };
     wait_for("the switch", TIMEOUT, is_bound);
     release.wait_healthy(1);

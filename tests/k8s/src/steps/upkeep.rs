@@ -24,8 +24,11 @@ pub fn rotate(settings: &Settings) -> String {
         release.wait_members(3, TIMEOUT);
         release.kubectl(&["annotate", "statefulset", "kv", "quorate.io/rotate-ca-pause=30s"]);
     }
-    let (before, load) = (releases.each_ref().map(identity), releases[0].load());
-    let (began, mut actions, mut requests) = (Instant::now(), Actions::from_now(settings), 0);
+    let before = releases.each_ref().map(identity);
+    let load = releases[0].load();
+    let began = Instant::now();
+    let mut actions = Actions::from_now(settings);
+    let mut requests = 0;
     releases
         .iter()
         .for_each(|release| drop(release.plugin(&["rotate-ca", "kv"]).unwrap()));
@@ -144,7 +147,8 @@ pub fn partition(settings: &Settings) -> String {
 pub fn many(settings: &Settings) -> String {
     let release = Release::empty_namespace(settings, "many", "quoratecluster");
     let cluster = |number: usize| {
-        let (metadata, spec) = (json!({ "name": format!("kv{number}") }), json!({ "replicas": 0 }));
+        let metadata = json!({ "name": format!("kv{number}") });
+        let spec = json!({ "replicas": 0 });
         json!({ "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster", "metadata": metadata, "spec": spec })
     };
     release.apply_object(

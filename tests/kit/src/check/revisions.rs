@@ -295,7 +295,8 @@ mod tests {
 
     #[test]
     fn a_serializable_read_may_be_old_but_not_wrong() {
-        let (first, second) = (put("k", 0, "a", 2), put("k", 10, "b", 3));
+        let first = put("k", 0, "a", 2);
+        let second = put("k", 10, "b", 3);
         let events = vec![told("k", kv("a", 2, 2, 1)), told("k", kv("b", 3, 2, 2))];
         let read = |revision, found| {
             let read = get("k", 20, true, revision, Some(found));
@@ -310,7 +311,8 @@ mod tests {
 
     #[test]
     fn events_and_acknowledged_writes_are_the_same() {
-        let (first, second) = (put("k", 0, "a", 2), put("k", 10, "b", 3));
+        let first = put("k", 0, "a", 2);
+        let second = put("k", 10, "b", 3);
         let events = vec![told("k", kv("a", 2, 2, 1)), told("k", kv("b", 3, 2, 2))];
         verify(&[&first, &second], Some(events.clone())).unwrap();
         verify(&[&first, &second], Some(events[..1].to_vec())).unwrap_err();

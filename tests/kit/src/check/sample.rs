@@ -127,7 +127,8 @@ pub(super) fn carry_out(plans: &[Plan], bug: Bug) -> (History, Vec<Event>) {
         events: Vec::new(),
     };
     for number in effects.into_values() {
-        let (op, plan) = (&mut ops[number], &plans[number]);
+        let op = &mut ops[number];
+        let plan = &plans[number];
         if let (Kind::SwapCurrent, Request::Swap(expected, _)) = (plan.kind, &mut op.request) {
             *expected = store.held.get(&op.key).map(|kv| kv.mod_revision);
         }

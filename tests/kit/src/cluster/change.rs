@@ -54,9 +54,10 @@ impl Cluster {
         // Build `--initial-cluster` as `etcdctl member add` prints it. The response has no name for the new member yet.
         let mut all = Vec::new();
         for member in &response.members {
-            let name = match member.peer_ur_ls.contains(&url) {
-                true => &config.name,
-                false => &member.name,
+            let name = if member.peer_ur_ls.contains(&url) {
+                &config.name
+            } else {
+                &member.name
             };
             all.extend(member.peer_ur_ls.iter().map(|url| format!("{name}={url}")));
         }

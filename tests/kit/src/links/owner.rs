@@ -41,7 +41,8 @@ pub(super) fn of(dialler: SocketAddr, port: u16, members: &[(usize, i32)]) -> Op
 /// The inode of the connected socket from `local` to `remote`, both on 127.0.0.1.
 fn inode(local: u16, remote: u16) -> Option<u64> {
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let (local, remote) = (in_table(local), in_table(remote));
+    let local = in_table(local);
+    let remote = in_table(remote);
     table.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
         let matches = columns.next()? == local && columns.next()? == remote;

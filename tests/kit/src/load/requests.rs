@@ -28,9 +28,10 @@ pub(super) async fn perform(client: &Client, key: &Bytes, request: &Request) -> 
                 ..put(key, value)
             };
             let response: PutResponse = client.call(PUT, &request, Retry::IfNotProcessed).await?;
-            let previous = match asks {
-                true => Previous::Was(response.prev_kv.map(kv)),
-                false => Previous::NotAsked,
+            let previous = if asks {
+                Previous::Was(response.prev_kv.map(kv))
+            } else {
+                Previous::NotAsked
             };
             Ok((revision(response.header)?, Response::Put(previous)))
         }

@@ -167,9 +167,10 @@ fn event(event: mvccpb::Event) -> Option<Event> {
     Some(Event {
         revision: new.mod_revision,
         key: new.key.clone(),
-        change: match deletes {
-            true => Change::Delete,
-            false => Change::Put(requests::kv(new)),
+        change: if deletes {
+            Change::Delete
+        } else {
+            Change::Put(requests::kv(new))
         },
         previous,
     })

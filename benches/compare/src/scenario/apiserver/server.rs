@@ -31,7 +31,8 @@ impl ApiServer {
     /// Returns when the server is ready.
     pub async fn start(program: &Path, parent: &Path, cluster: &Cluster) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("apiserver-").tempdir_in(parent)?;
-        let (own, addr) = (tls::generate(dir.path())?, ports::free()?);
+        let own = tls::generate(dir.path())?;
+        let addr = ports::free()?;
         let scheme = if cluster.client_tls().is_some() {
             "https"
         } else {

@@ -60,7 +60,8 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let (stays, leaves) = followers.next().zip(followers.next()).context("too few members")?;
     let endpoints = [before.leader, stays].map(|at| bench.cluster.nodes()[at].endpoint());
     let mut watches = Watches::open(bench, &endpoints, (0..RESOURCES).map(prefix)).await?;
-    let (pool, tally) = (Pool::connect(&endpoints, 2).await?, Arc::new(Tally::default()));
+    let pool = Pool::connect(&endpoints, 2).await?;
+    let tally = Arc::new(Tally::default());
     let clients = (rate as usize / 10).max(2);
     let updaters = (0..clients).map(|client| {
         Ok(Updater {
@@ -75,12 +76,15 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     load.spawn(paced::run(updaters, Limit::Ops(u64::MAX), Some(rate as f64)));
 
     let began = Instant::now();
-    let (mut ends, mut updates_before) = (vec![Duration::ZERO], 0);
+    let mut ends = vec![Duration::ZERO];
+    let mut updates_before = 0;
     // Reports progress, because the phases of a large store take many minutes.
     let mut end_phase = || {
-        let (phase, now) = (ends.len() - 1, began.elapsed());
+        let phase = ends.len() - 1;
+        let now = began.elapsed();
         let [updates, failed] = [&tally.updates, &tally.failed].map(|count| count.load(Ordering::Relaxed));
-        let (name, seconds) = (PHASES[phase][0], (now - ends[phase]).as_secs_f64());
+        let name = PHASES[phase][0];
+        let seconds = (now - ends[phase]).as_secs_f64();
         eprintln!(
             "  {name}: {seconds:.0}; {} updates, {failed} failed so far",
             updates - updates_before
@@ -135,7 +139,8 @@ fn phases(samples: &Samples, ends: &[Duration]) -> Metrics {
         let mut all = samples.all.clone();
         all.retain(|sample| (span[0]..span[1]).contains(&(sample.at + sample.latency)));
         let elapsed = span[1] - span[0];
-        let (seconds, phase) = (elapsed.as_secs_f64(), Samples { all, elapsed });
+        let seconds = elapsed.as_secs_f64();
+        let phase = Samples { all, elapsed };
         let p99 = millis(phase.quantiles([0.99])[0]);
         metrics.extend(names.into_iter().zip([seconds, phase.all.len() as f64 / seconds, p99]));
     }

@@ -21,7 +21,8 @@ const CLIENTS: usize = 16;
 
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let keys = bench.options.sizes.large_keys;
-    let (cpu, began) = (bench.cluster.cpu_time()?, Instant::now());
+    let cpu = bench.cluster.cpu_time()?;
+    let began = Instant::now();
     let sampler = Sampler::start(bench.cluster.pids());
     let value_bytes = super::load(bench).await?;
     let loading = began.elapsed();
@@ -62,7 +63,8 @@ async fn compact(bench: &Bench<'_>) -> anyhow::Result<Duration> {
         revision: bench.revision().await?,
         physical: true,
     };
-    let (mut caller, began) = (Caller::connect(&bench.cluster.any()).await?, Instant::now());
+    let mut caller = Caller::connect(&bench.cluster.any()).await?;
+    let began = Instant::now();
     caller.unary::<CompactionResponse>(Rpc::Compact, &request).await?;
     Ok(began.elapsed())
 }

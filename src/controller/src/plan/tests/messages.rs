@@ -39,7 +39,8 @@ fn a_healthy_cluster_is_available_and_as_desired() {
 fn a_lost_quorum_names_the_pods_and_what_to_do() {
     let world = healthy(3).pod_deleted(1).without_quorum().with(|world| {
         let pod = world.pod(2);
-        (pod.phase, pod.problem) = (Phase::Pending, Some("ImagePullBackOff: no such image".into()));
+        pod.phase = Phase::Pending;
+        pod.problem = Some("ImagePullBackOff: no such image".into());
     });
     assert_eq!(
         reports(&world, ConditionType::Available),
@@ -55,7 +56,8 @@ fn a_lost_quorum_names_the_pods_and_what_to_do() {
 #[test]
 fn states_without_a_quorum_are_told_apart() {
     let new = healthy(3).waits(0).waits(1).pod_deleted(2).with(|world| {
-        (world.table, world.records.cluster) = (Membership::Unknown, None);
+        world.table = Membership::Unknown;
+        world.records.cluster = None;
     });
     assert!(reports(&new, ConditionType::Available).starts_with("False Founds: the first 3 pods found the cluster"));
     let known = new.with(|world| world.records.cluster = Some(CLUSTER));
@@ -173,7 +175,8 @@ fn old_volumes_without_a_binding_are_no_new_cluster() {
         .waits(1)
         .reports(2, MemberState::Starting)
         .with(|world| {
-            (world.table, world.records.cluster) = (Membership::Unknown, None);
+            world.table = Membership::Unknown;
+            world.records.cluster = None;
             world.slot(2).claim.as_mut().unwrap().is_inherited = true;
         });
     assert!(reports(&world, ConditionType::Available).contains("Data may be left on kv-2"));

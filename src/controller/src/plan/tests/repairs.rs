@@ -122,7 +122,8 @@ fn a_lost_volume_is_replaced_after_the_removal() {
         .recorded(&[id(1)]);
     assert_eq!(decide(&lost), Some(Action::Remove(id(1))));
     let removed = lost.unlisted(1);
-    let (ordinal, uid) = (Ordinal(1), uid("claim", 1));
+    let ordinal = Ordinal(1);
+    let uid = uid("claim", 1);
     assert_eq!(decide(&removed), Some(Action::DeleteClaim { ordinal, uid }));
     let deleting = removed.with(|world| world.slot(1).claim.as_mut().unwrap().is_deleting = true);
     assert_eq!(decide(&deleting), delete_pod(1), "the pod keeps the claim");

@@ -106,15 +106,19 @@ fn replicas_stay_as_they_are_if_more_pods_would_not_help() {
     let leaving = healthy(3).scaled(1).pod_deleted(2).without_quorum();
     assert_eq!(decide(&leaving), None, "an election; the pod that stops still votes");
     let deleted = healthy(3).scaled(1).pod_deleted(1).pod_deleted(2).without_quorum();
-    let deleted = deleted.with(|world| (world.slot(1).claim, world.slot(2).claim) = (None, None));
+    let deleted = deleted.with(|world| {
+        world.slot(1).claim = None;
+        world.slot(2).claim = None;
+    });
     assert_eq!(decide(&deleted), None, "the volumes were deleted");
 }
 
 #[test]
 fn founders_get_their_pods_even_if_the_user_wants_fewer() {
-    let new = healthy(1)
-        .waits(0)
-        .with(|world| (world.table, world.records.cluster) = (Membership::Unknown, None));
+    let new = healthy(1).waits(0).with(|world| {
+        world.table = Membership::Unknown;
+        world.records.cluster = None;
+    });
     assert_eq!(decide(&new), scale(1, 3, Some(1)));
     assert_eq!(decide(&new.clone().with(|world| world.founders = 1)), None);
     let lost = new.with(|world| world.records.cluster = Some(CLUSTER));

@@ -29,9 +29,12 @@ struct Spooled {
 /// Returns the revision of the old cluster that was copied.
 pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
     const SPACE: &str = "use a temporary file (TMPDIR names another directory)";
-    let (file, console) = (tempfile::tempfile().context(SPACE)?, Console::default());
-    let (mut pages, mut writer) = (Pages::new(&copy.from, &copy.prefix, 0), BufWriter::new(&file));
-    let (mut pairs, mut offset) = (Vec::new(), 0);
+    let file = tempfile::tempfile().context(SPACE)?;
+    let console = Console::default();
+    let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
+    let mut writer = BufWriter::new(&file);
+    let mut pairs = Vec::new();
+    let mut offset = 0;
     while let Some(page) = pages.next().await.map_err(text)? {
         for kv in page.iter().filter(|kv| !is_marker(&kv.key)) {
             let encoded = kv.encode_to_vec();
@@ -48,7 +51,9 @@ pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
     writer.flush().context(SPACE)?;
     pairs.sort_unstable_by_key(|pair| (pair.create_revision, pair.offset));
     let shares_revisions = pairs.len() > SEPARATE_KEYS_MAX;
-    let (mut batch, mut bytes, mut last) = (Vec::new(), 0, (0, false));
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    let mut last = (0, false);
     for (done, pair) in pairs.iter().enumerate() {
         let mut encoded = vec![0; pair.length as usize];
         file.read_exact_at(&mut encoded, pair.offset).context(SPACE)?;
@@ -59,7 +64,8 @@ pub async fn copy(copy: &Copier, output: &mut Output) -> Result<i64> {
             console.progress("keys written", done as u64, pairs.len() as u64);
             bytes = 0;
         }
-        (bytes, last) = (bytes + pair.length as usize, (kv.create_revision, is_separate));
+        bytes += pair.length as usize;
+        last = (kv.create_revision, is_separate);
         batch.push(copy.put(kv));
     }
     copy.write(batch).await.map_err(text)?;

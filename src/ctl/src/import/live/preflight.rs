@@ -134,7 +134,8 @@ impl Preflight {
 
 /// The number of keys with this prefix, and the header of the first response.
 async fn count(client: &Client, prefix: &[u8]) -> Result<(i64, ResponseHeader)> {
-    let (mut count, mut header) = (0, None);
+    let mut count = 0;
+    let mut header = None;
     for (key, end) in ranges_without_markers(prefix) {
         let request = RangeRequest {
             key: key.into(),

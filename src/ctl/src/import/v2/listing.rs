@@ -77,7 +77,8 @@ async fn list(client: &Client) -> Result<(Nodes, u64), Status> {
         Error::Unavailable(_) | Error::TimedOut => Status::unavailable(error.to_string()),
         _ => Status::failed_precondition(error.to_string()),
     })?;
-    let (mut nodes, mut open) = (Nodes::new(), response.node.nodes.unwrap_or_default());
+    let mut nodes = Nodes::new();
+    let mut open = response.node.nodes.unwrap_or_default();
     while let Some(Node {
         key,
         nodes: children,

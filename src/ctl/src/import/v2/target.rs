@@ -278,8 +278,9 @@ pub async fn delete(client: &Client, key: &str, option: (&str, String)) -> Resul
 }
 
 fn refused(key: &str, error: Error) -> anyhow::Error {
-    match error.is_conflict() {
-        true => anyhow!(conflict(key)),
-        false => v2_error(error),
+    if error.is_conflict() {
+        anyhow!(conflict(key))
+    } else {
+        v2_error(error)
     }
 }

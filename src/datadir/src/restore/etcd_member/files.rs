@@ -82,7 +82,8 @@ impl Files {
 
     /// The newest readable raft snapshot. `None`: the log has all entries from the first one.
     pub fn snapshot(&self, log: &Log) -> Result<Option<RaftSnapshot>> {
-        let (mut found, mut first_error) = (None, None);
+        let mut found = None;
+        let mut first_error = None;
         for record in log.snapshots.iter().rev() {
             match RaftSnapshot::read(&self.snapshots, record) {
                 Ok(saved) => {

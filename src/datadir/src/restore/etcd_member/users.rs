@@ -91,9 +91,10 @@ impl Users {
             AuthChange::UserAdd(add) if self.auth.user(&add.name).is_some() => return None,
             AuthChange::UserAdd(add) => {
                 let no_password = add.options.is_some_and(|options| options.no_password);
-                let password = match no_password {
-                    true => Bytes::new(),
-                    false => hash(&add.password, &add.hashed_password)?,
+                let password = if no_password {
+                    Bytes::new()
+                } else {
+                    hash(&add.password, &add.hashed_password)?
                 };
                 Change::UserAdd(AuthUserAdd {
                     name: add.name,

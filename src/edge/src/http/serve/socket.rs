@@ -95,7 +95,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             let mut space = [std::mem::MaybeUninit::uninit(); READ_BYTES];
             let mut read = ReadBuf::uninit(&mut space[..buf.remaining().min(READ_BYTES)]);
             ready!(Pin::new(&mut this.io).poll_read(cx, &mut read))?;
-            let (bytes, mut state) = (read.filled(), this.state.lock());
+            let bytes = read.filled();
+            let mut state = this.state.lock();
             if bytes.is_empty() {
                 // The connection's task wakes itself when `hides_end` changes.
                 state.has_hidden_end = state.hides_end(&this.connection);

@@ -32,7 +32,9 @@ pub(super) enum Position {
 impl Position {
     /// Follows received bytes. Returns their replacement if they must change.
     pub fn advance(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let (mut changed, mut copied, mut at) = (Vec::new(), 0, 0);
+        let mut changed = Vec::new();
+        let mut copied = 0;
+        let mut at = 0;
         while let rest @ [byte, ..] = &bytes[at..] {
             let (next, len) = match (*self, byte) {
                 (Self::Method, b' ') => (Self::Path, 1),
@@ -57,7 +59,8 @@ impl Position {
                 (Self::Body(missing), _) => (Self::Body(missing - rest.len() as u64), rest.len()),
                 (Self::Unknown, _) => break,
             };
-            (*self, at) = (next, at + len);
+            *self = next;
+            at += len;
         }
         (copied > 0).then(|| [&changed, &bytes[copied..]].concat())
     }

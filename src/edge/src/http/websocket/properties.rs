@@ -49,7 +49,8 @@ fn read(input: &[u8], part_bytes: usize) -> (Vec<u8>, Vec<(usize, Received)>, St
     let mut reader = Reader::new(StreamReader::new(stream::iter(
         input.chunks(part_bytes).map(std::io::Result::Ok),
     )));
-    let (mut payload, mut events) = (Vec::new(), Vec::new());
+    let mut payload = Vec::new();
+    let mut events = Vec::new();
     loop {
         match reader.next().now_or_never().expect("all bytes have arrived") {
             Ok(Received::Part(part)) => payload.extend(part),

@@ -48,7 +48,8 @@ pub fn check(input: &[u8]) {
 }
 
 fn rewrite(sent: &[u8], part_bytes: usize) -> Vec<u8> {
-    let (mut filter, mut output) = (AuthorityFilter::new(), Vec::new());
+    let mut filter = AuthorityFilter::new();
+    let mut output = Vec::new();
     for part in sent.chunks(part_bytes) {
         if filter.is_waiting() {
             filter.waiting.extend_from_slice(part);

@@ -152,7 +152,8 @@ impl Client {
             } else {
                 self.random.random_range(0..=rest.len())
             };
-            let (mut payload, after) = (rest[..len].to_vec(), &rest[len..]);
+            let mut payload = rest[..len].to_vec();
+            let after = &rest[len..];
             rest = after;
             let mut flags = if is_last { END_HEADERS } else { 0 };
             if part == 0 {
@@ -188,7 +189,9 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// Huffman-codes `text`; `None` if it has a letter whose code is not listed here.
 fn coded(text: &[u8]) -> Option<Vec<u8>> {
-    let (mut out, mut bits, mut have) = (Vec::new(), 0u64, 0);
+    let mut out = Vec::new();
+    let mut bits = 0u64;
+    let mut have = 0;
     for letter in text {
         let (len, code) = match letter {
             0xd0 => (19, 0x7fff2),
@@ -260,7 +263,8 @@ fn corked(pieces: VecDeque<Vec<u8>>, ends: bool) -> CorkIo<Torn> {
 fn requests(pieces: VecDeque<Vec<u8>>) -> Vec<Request<()>> {
     let handshake = h2::server::handshake(corked(pieces, false));
     let mut connection = handshake.now_or_never().unwrap().unwrap();
-    let (mut found, mut open) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut open = Vec::new();
     while let Some(Some(Ok((request, respond)))) = connection.accept().now_or_never() {
         found.push(request.map(drop));
         open.push(respond);
@@ -282,14 +286,16 @@ fn any_authority_means_the_same_however_it_comes() {
     };
     for seed in seed..seed + 400 {
         let mut client = Client::new(seed);
-        let (mut bytes, mut sent) = (preface(), Vec::new());
+        let mut bytes = preface();
+        let mut sent = Vec::new();
         let authorities: Vec<&str> = ODD.into_iter().chain(USUAL).collect();
         for stream in 0..12 {
             let authority = *authorities.choose(&mut client.random).unwrap();
             let path = *["/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/"]
                 .choose(&mut client.random)
                 .unwrap();
-            let (timeout, agent) = (format!("{stream}m"), "x".repeat(client.random.random_range(0..400)));
+            let timeout = format!("{stream}m");
+            let agent = "x".repeat(client.random.random_range(0..400));
             let mut pseudo = of(&[(":method", "POST"), (":scheme", "http"), (":path", path)]);
             if client.random.random_bool(0.9) {
                 let at = client.random.random_range(0..=pseudo.len());
@@ -306,7 +312,8 @@ fn any_authority_means_the_same_however_it_comes() {
             sent.push((path, fields));
         }
         let longest = *[1, 3, 20, 200, 5000].choose(&mut client.random).unwrap();
-        let (mut pieces, mut rest) = (VecDeque::new(), &bytes[..]);
+        let mut pieces = VecDeque::new();
+        let mut rest = &bytes[..];
         while !rest.is_empty() {
             let (piece, after) = rest.split_at(client.random.random_range(1..=longest).min(rest.len()));
             pieces.push_back(piece.to_vec());

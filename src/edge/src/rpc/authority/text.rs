@@ -27,17 +27,19 @@ pub(super) struct Text<'a> {
 
 impl Text<'_> {
     pub(super) fn is_authority_name(&self) -> bool {
-        match self.is_coded {
-            true => self.bytes.len() == NAME_CODED_LEN && decode(self.bytes).is_some_and(|name| name == NAME),
-            false => self.bytes == NAME,
+        if self.is_coded {
+            self.bytes.len() == NAME_CODED_LEN && decode(self.bytes).is_some_and(|name| name == NAME)
+        } else {
+            self.bytes == NAME
         }
     }
 
     /// Whether the library accepts this as the value of `:authority`. The library uses the same parser.
     pub(super) fn is_authority(&self) -> bool {
-        match self.is_coded {
-            true => decode(self.bytes).is_some_and(|value| Authority::try_from(value).is_ok()),
-            false => Authority::try_from(self.bytes).is_ok(),
+        if self.is_coded {
+            decode(self.bytes).is_some_and(|value| Authority::try_from(value).is_ok())
+        } else {
+            Authority::try_from(self.bytes).is_ok()
         }
     }
 }
@@ -45,7 +47,8 @@ impl Text<'_> {
 /// `None` for letters that occur in no host name, and for invalid codes.
 fn decode(coded: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(coded.len() * 8 / 5);
-    let (mut bits, mut have) = (0u32, 0);
+    let mut bits = 0u32;
+    let mut have = 0;
     for byte in coded {
         bits = bits << 8 | u32::from(*byte);
         have += 8;

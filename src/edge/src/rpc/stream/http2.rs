@@ -317,10 +317,8 @@ pub(in crate::rpc) async fn serve<A: Api>(
         conn: Arc::clone(&conn),
         method,
     };
-    let (incoming, outgoing) = (
-        Incoming(super::Source::Http2(incoming)),
-        Outgoing(super::Sink::Http2(outgoing)),
-    );
+    let incoming = Incoming(super::Source::Http2(incoming));
+    let outgoing = Outgoing(super::Sink::Http2(outgoing));
     let mut deadline: std::pin::Pin<&mut Option<Sleep>> = pin!(call.deadline.map(tokio::time::sleep_until));
     let mut work = pin!(api.stream(method, call, incoming, outgoing));
     let outcome = std::future::poll_fn(|cx| {

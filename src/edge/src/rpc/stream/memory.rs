@@ -103,9 +103,10 @@ impl Sink {
 
     /// The transport sends its headers when it wants to, so this only reports a client that has disconnected.
     pub(super) fn send_head(&self) -> Result<(), Status> {
-        match self.messages.is_closed() {
-            true => Err(Error::CallerCanceled.into()),
-            false => Ok(()),
+        if self.messages.is_closed() {
+            Err(Error::CallerCanceled.into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -182,7 +182,8 @@ impl Cluster {
     }
 
     fn elect(&mut self, member: usize, outcomes: u64) {
-        let (before, now_ms) = (self.term, self.now_ms());
+        let before = self.term;
+        let now_ms = self.now_ms();
         let mut late = Vec::new();
         for (nth, proposal) in std::mem::take(&mut self.in_flight).into_iter().enumerate() {
             match outcomes >> (2 * (nth % 32)) & 3 {

@@ -76,7 +76,8 @@ impl Model {
     }
 
     fn renew(&mut self, id: i64) -> Renewal {
-        let (now_ms, term) = (self.now_ms, self.term);
+        let now_ms = self.now_ms;
+        let term = self.term;
         let Some(all) = &mut self.kept else {
             return Renewal::NotLeader;
         };

@@ -62,7 +62,8 @@ impl World {
                     let list = own.list.unwrap();
                     self.note(format_args!("host {host} founds {:x} with {with:?}", list.cluster));
                     let mut machine = Machine::new(list.own, incarnation, list.founders.clone(), list.founders);
-                    (machine.cluster, machine.founded_with) = (list.cluster, with);
+                    machine.cluster = list.cluster;
+                    machine.founded_with = with;
                     machine
                 }
                 Verdict::Join { probe: place, member } => {
@@ -81,7 +82,9 @@ impl World {
             {
                 let mut hosts = self.hosts.lock();
                 let state = hosts.get_mut(&host).unwrap();
-                (state.reports, state.bootstrap, state.machine) = (None, None, Some(machine));
+                state.reports = None;
+                state.bootstrap = None;
+                state.machine = Some(machine);
                 state.waits.clear();
             }
             return self.apply_cuts();
@@ -91,9 +94,10 @@ impl World {
     /// The hosts to query, and the founders if this host is one of them.
     fn sources(&self, host: u64, disk: &Disk, more: &[u64]) -> (Vec<u64>, Option<FounderList>) {
         let size = self.plan.founders;
-        let named = match self.plan.in_dns {
-            true => self.resolve(),
-            false => (1..=size).collect(),
+        let named = if self.plan.in_dns {
+            self.resolve()
+        } else {
+            (1..=size).collect()
         };
         let contacts: BTreeSet<u64> = named
             .iter()
@@ -139,9 +143,10 @@ impl World {
         }
         let state = self.peer_state(from, to).await;
         sleep(self.random.millis(0..40)).await;
-        match self.is_cut(from, to) {
-            true => Err("no response in time".to_owned()),
-            false => state,
+        if self.is_cut(from, to) {
+            Err("no response in time".to_owned())
+        } else {
+            state
         }
     }
 

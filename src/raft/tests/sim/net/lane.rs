@@ -98,7 +98,8 @@ impl Lane {
     }
 
     async fn connect(&self) -> Result<Connection, Closed> {
-        let (from, to) = (self.hello.from, self.hello.to);
+        let from = self.hello.from;
+        let to = self.hello.to;
         sleep(self.net.latency(from, to)).await;
         if !self.net.passes(from, to) || !self.net.passes(to, from) {
             // The attempt times out.
@@ -133,7 +134,8 @@ impl Lane {
     }
 
     async fn session(&self, mut connection: Connection, mut queue: mpsc::UnboundedReceiver<Call>) -> Closed {
-        let (from, to) = (self.hello.from, self.hello.to);
+        let from = self.hello.from;
+        let to = self.hello.to;
         let mut waiting: BTreeMap<u64, Responder> = BTreeMap::new();
         let mut number = 0;
         let mut looks = interval(PING_INTERVAL);
@@ -194,7 +196,8 @@ impl Lane {
     }
 
     fn is_silent(&self, peer: &Endpoint) -> bool {
-        let (from, to) = (self.hello.from, self.hello.to);
+        let from = self.hello.from;
+        let to = self.hello.to;
         let long = |since: Option<Instant>| since.is_some_and(|since| since.elapsed() > PEER_TIMEOUT);
         long(self.net.route(from, to).cut) || long(self.net.route(to, from).cut) || long(peer.process.stopped_since())
     }

@@ -24,7 +24,8 @@ enum Part {
 type InstallResult = Result<pb::Vote, pb::Refused>;
 
 pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -> Result<Vote, PeerError> {
-    let (from, to) = (hello.from, hello.to);
+    let from = hello.from;
+    let to = hello.to;
     let unreachable = |reason: &str| PeerError::Unreachable {
         to,
         reason: reason.to_owned(),
@@ -98,7 +99,8 @@ pub async fn send(net: Arc<Net>, hello: Hello, vote: Vote, snapshot: Snapshot) -
     match taken {
         Ok(vote) => message::get_vote(Some(vote)).map_err(|_| PeerError::Lost { to }),
         Err(refused) => {
-            let (reason, text) = (refused.reason(), refused.text);
+            let reason = refused.reason();
+            let text = refused.text;
             net.trace.note(format_args!("{to} does not take the snapshot: {text}"));
             if reason == Reason::Malformed && !text.starts_with("cut off") {
                 net.trace

@@ -238,7 +238,8 @@ fn check_rules(text: &str) -> BTreeMap<String, String> {
     assert!(text.ends_with('\n'));
     let mut types = BTreeMap::new();
     let mut seen = HashSet::new();
-    let (mut family, mut kind) = (String::new(), String::new());
+    let mut family = String::new();
+    let mut kind = String::new();
     let mut cumulative = 0.0;
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {

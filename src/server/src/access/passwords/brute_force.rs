@@ -75,7 +75,8 @@ impl BruteForceLimiter {
 
     /// Reserves the time of the next check. `None`: that is more than one interval away.
     pub fn reserve_check(&self) -> Option<Instant> {
-        let (mut next, now) = (self.next_check.lock(), Instant::now());
+        let mut next = self.next_check.lock();
+        let now = Instant::now();
         let mut last_refusal = self.last_refusal.lock();
         let is_flood = last_refusal.is_some_and(|at| now < at + FLOOD_GAP);
         let at = now.max(*next + self.interval * if is_flood { FLOOD_INTERVALS } else { 0 });

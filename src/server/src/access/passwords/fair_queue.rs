@@ -145,7 +145,8 @@ impl FairQueue {
     }
 
     pub fn count_failure(&self) {
-        let (mut state, now) = (self.0.state.lock(), Instant::now());
+        let mut state = self.0.state.lock();
+        let now = Instant::now();
         state.failures_end = (state.failures_end.max(now) + FAILURE_DECAY).min(now + FAILURE_DECAY * FAILURES_MAX);
     }
 
@@ -219,7 +220,8 @@ mod tests {
         let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
         let first = queue.take(address(0), "").await.unwrap();
         for (nth, from) in calls.iter().copied().enumerate() {
-            let (queue, sender) = (queue.clone(), sender.clone());
+            let queue = queue.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 let permit = queue.take(address(from), "").await;
                 if permit.is_some() {
@@ -265,7 +267,9 @@ mod tests {
         let first = queue.take(address(0), "").await.unwrap();
         let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
         for account in std::iter::repeat_n("", WAITING_MAX + 10).chain([&*other]) {
-            let (queue, sender, account) = (queue.clone(), sender.clone(), account.to_owned());
+            let queue = queue.clone();
+            let sender = sender.clone();
+            let account = account.to_owned();
             tokio::spawn(async move {
                 let permit = queue.take(address(1), &account).await;
                 if permit.is_some() {

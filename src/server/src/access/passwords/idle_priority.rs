@@ -23,7 +23,8 @@ impl IdleTime {
         if self.starved.lock().as_ref().is_some_and(|thread| !thread.is_finished()) {
             return work();
         }
-        let ((sender, result), idle_work) = (mpsc::channel(), work.clone());
+        let (sender, result) = mpsc::channel();
+        let idle_work = work.clone();
         let thread = Builder::new().name("password".to_owned()).spawn(move || {
             // If a sandbox forbids this, the thread keeps the priority of its parent.
             let _ = thread::set_priority(Priority::Idle);
@@ -47,7 +48,8 @@ mod tests {
 
     #[test]
     fn the_caller_computes_while_an_idle_thread_starves() {
-        let (idle, long) = (IdleTime::default(), Duration::from_secs(60));
+        let idle = IdleTime::default();
+        let long = Duration::from_secs(60);
         assert!(idle.compute(long, is_idle));
         let release = Arc::new(Barrier::new(2));
         let stuck = release.clone();

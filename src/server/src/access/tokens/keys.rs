@@ -244,10 +244,7 @@ fn public_keys(
                 .collect()
         }
     };
-    match keys.is_empty() {
-        true => Err(no_key()),
-        false => Ok(keys),
-    }
+    if keys.is_empty() { Err(no_key()) } else { Ok(keys) }
 }
 
 fn private_key(family: &Family, method: SignMethod, file: &[u8]) -> Result<Signer, String> {
@@ -261,7 +258,8 @@ impl WebKey {
         let bytes = |text: &Option<String>| URL_SAFE_NO_PAD.decode(text.as_ref()?.trim_end_matches('=')).ok();
         match (family, &self.kty[..]) {
             (Family::Rsa(verifies, _), "RSA") => {
-                let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
+                let n = bytes(&self.n)?;
+                let e = bytes(&self.e)?;
                 RsaPublicKeyComponents { n, e }.to_parsed_public_key(verifies).ok()
             }
             (

@@ -46,9 +46,10 @@ pub(super) fn serve<B>(request: &Request<B>) -> Response {
     let Ok(tag) = HeaderValue::try_from(format!("\"{:x}\"", crc32c::crc32c(bytes))) else {
         return not_found();
     };
-    match request.headers().get(IF_NONE_MATCH) == Some(&tag) {
-        true => *response.status_mut() = StatusCode::NOT_MODIFIED,
-        false => *response.body_mut() = Body::from(*bytes),
+    if request.headers().get(IF_NONE_MATCH) == Some(&tag) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    } else {
+        *response.body_mut() = Body::from(*bytes);
     }
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

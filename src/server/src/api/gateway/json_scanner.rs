@@ -146,9 +146,10 @@ impl Scanner {
             },
         };
         // A text or a word that is a whole value ends with its last byte.
-        match self.state == State::End && self.open.is_empty() {
-            true => Ok(Step::Ends),
-            false => Ok(Step::Within),
+        if self.state == State::End && self.open.is_empty() {
+            Ok(Step::Ends)
+        } else {
+            Ok(Step::Within)
         }
     }
 
@@ -185,9 +186,10 @@ impl Scanner {
     fn close(&mut self) -> Result<Step, String> {
         self.open.pop();
         self.state = State::End;
-        match self.open.is_empty() {
-            true => Ok(Step::Ends),
-            false => Ok(Step::Within),
+        if self.open.is_empty() {
+            Ok(Step::Ends)
+        } else {
+            Ok(Step::Within)
         }
     }
 
@@ -245,7 +247,9 @@ mod tests {
 
     /// The values in a text, or the first error.
     fn scan(text: &str, part: usize) -> Result<Vec<String>, String> {
-        let (mut scanner, mut values, mut value) = (Scanner::default(), Vec::new(), Vec::new());
+        let mut scanner = Scanner::default();
+        let mut values = Vec::new();
+        let mut value = Vec::new();
         for mut bytes in text.as_bytes().chunks(part) {
             while let Some(len) = scanner.feed(bytes)? {
                 value.extend_from_slice(&bytes[..len]);

@@ -156,7 +156,8 @@ impl<'t> Reader<'t> {
             self.skip();
             return Ok(());
         };
-        let (field, bit) = (&message.fields[position], 1u64 << position);
+        let field = &message.fields[position];
+        let bit = 1u64 << position;
         let level = self.level();
         if level.named & bit != 0 {
             return Err(self.malformed(start, format_args!("duplicate field {}", self.shown(raw))));
@@ -255,7 +256,8 @@ impl<'t> Reader<'t> {
             _ => None,
         };
         let Some(number) = number else {
-            let (name, raw) = (field.json_name, self.shown(start..self.at));
+            let name = field.json_name;
+            let raw = self.shown(start..self.at);
             return Err(self.malformed(start, format_args!("invalid value for {kind} field {name}: {raw}")));
         };
         if number != 0 || has_presence(field) {
@@ -494,19 +496,21 @@ fn base64(text: &[u8]) -> Option<Vec<u8>> {
     }
     static STANDARD: GeneralPurpose = engine(&alphabet::STANDARD, DecodePaddingMode::Indifferent);
     static URL_SAFE: GeneralPurpose = engine(&alphabet::URL_SAFE, DecodePaddingMode::Indifferent);
-    let (mut breaks, mut is_url_safe) = (false, false);
+    let mut breaks = false;
+    let mut is_url_safe = false;
     for byte in text {
         breaks |= matches!(byte, b'\r' | b'\n');
         is_url_safe |= matches!(byte, b'-' | b'_');
     }
-    let text = match breaks {
-        true => Cow::Owned(
+    let text = if breaks {
+        Cow::Owned(
             text.iter()
                 .copied()
                 .filter(|byte| !matches!(byte, b'\r' | b'\n'))
                 .collect(),
-        ),
-        false => Cow::Borrowed(text),
+        )
+    } else {
+        Cow::Borrowed(text)
     };
     let engine = if is_url_safe { &URL_SAFE } else { &STANDARD };
     engine.decode(&text).ok()

@@ -304,9 +304,11 @@ mod tests {
     use quorate_types::schema;
 
     fn json(path: &str, message: &impl prost::Message) -> String {
-        let (of, wire) = (schema::method(path).unwrap().output, message.encode_to_vec());
+        let of = schema::method(path).unwrap().output;
+        let wire = message.encode_to_vec();
         let write = |part: usize| {
-            let (mut writer, mut out) = (Writer::new(of, wire.len()), Vec::new());
+            let mut writer = Writer::new(of, wire.len());
+            let mut out = Vec::new();
             if wire.is_empty() {
                 writer.write(&[], &mut out).unwrap();
             }
@@ -357,7 +359,8 @@ mod tests {
                 + r#"{"key":"YWI=","create_revision":"2","version":"1","value":"YWJj"},"#
                 + r#"{"key":"YWJjZA==","create_revision":"2","version":"1","value":"AA=="}],"more":true,"count":"9"}"#
         );
-        (range.more, range.count) = (false, 0);
+        range.more = false;
+        range.count = 0;
         assert!(json("/etcdserverpb.KV/Range", &range).ends_with("}]}"));
         assert_eq!(json("/etcdserverpb.KV/Range", &pb::RangeResponse::default()), "{}");
     }

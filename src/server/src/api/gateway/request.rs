@@ -123,9 +123,10 @@ mod tests {
 
     async fn body(parts: &[&'static str], ends: bool) -> RequestBody {
         let parts: Vec<_> = parts.iter().map(|part| Ok::<_, std::io::Error>(*part)).collect();
-        let body = match ends {
-            true => Body::from_stream(stream::iter(parts)),
-            false => Body::from_stream(stream::iter(parts).chain(stream::pending())),
+        let body = if ends {
+            Body::from_stream(stream::iter(parts))
+        } else {
+            Body::from_stream(stream::iter(parts).chain(stream::pending()))
         };
         let ticket = Admission::new(Default::default()).connect().await.admit(0).unwrap();
         RequestBody::new(ticket, body)

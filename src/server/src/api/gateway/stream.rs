@@ -99,7 +99,8 @@ fn write_line(
     capacity: usize,
     mut after_part: impl FnMut(&mut Vec<u8>),
 ) -> Result<Vec<u8>, Malformed> {
-    let (mut writer, mut text) = (Writer::new(of, length(message)), Vec::with_capacity(capacity));
+    let mut writer = Writer::new(of, length(message));
+    let mut text = Vec::with_capacity(capacity);
     text.extend_from_slice(b"{\"result\":");
     // An empty message has no part.
     writer.write(&[], &mut text)?;

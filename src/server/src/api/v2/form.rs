@@ -47,7 +47,8 @@ impl<'t> Form<'t> {
                 return Err("invalid semicolon separator in query".to_owned());
             }
             let (name, value) = split(field, b'=');
-            let (name, value) = (unescape(name, Plus::IsSpace)?, unescape(value, Plus::IsSpace)?);
+            let name = unescape(name, Plus::IsSpace)?;
+            let value = unescape(value, Plus::IsSpace)?;
             if let Some(name) = NAMES.iter().find(|known| *known.as_bytes() == *name)
                 && self.get(name).is_none()
             {

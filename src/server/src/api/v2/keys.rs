@@ -95,7 +95,8 @@ impl V2 {
         caller.set_scope(request.recursive, false);
         check_escaped_length(&request.value, escaped_bytes_max)?;
         refuse_if_stale()?;
-        let (mut granted, requirement) = (granted.ok_or(Refused::Credentials)?, requirement(request.recursive));
+        let mut granted = granted.ok_or(Refused::Credentials)?;
+        let requirement = requirement(request.recursive);
         member.activity.admit_v2(caller)?;
         if request.recursive || granted.versions != AuthVersions::of(&member.store) {
             granted = caller.check(member, requirement).await?;
@@ -118,7 +119,8 @@ impl V2 {
         head: &Parts,
         admitted: &admission::Ticket,
     ) -> Result<Response, KeyError> {
-        let (method, request) = (&head.method, parse(head, path, &[])?);
+        let method = &head.method;
+        let request = parse(head, path, &[])?;
         caller.set_scope(request.recursive, request.wait);
         refuse_if_stale()?;
         let requirement = V2Requirement::Keys {
@@ -139,9 +141,10 @@ impl V2 {
             if let Some(registry) = &self.registry {
                 Box::pin(registry.check_read(member, caller, &request.path)).await?;
             }
-            let response = match request.wait && !(request.quorum && *method == Method::GET) {
-                true => self.wait(member, &request),
-                false => self.read(member, head, &request).await,
+            let response = if request.wait && !(request.quorum && *method == Method::GET) {
+                self.wait(member, &request)
+            } else {
+                self.read(member, head, &request).await
             };
             // The data may be newer than the caller's permissions.
             if granted.versions == AuthVersions::of(&member.store) {
@@ -190,9 +193,10 @@ impl V2 {
         let is_new = event.action == Action::Create || event.action == Action::Set && event.before.is_none();
         // The response shows the key as it was and as it is.
         let mut body = String::with_capacity(RESPONSE_OVERHEAD_BYTES + 2 * write.bytes);
-        match write.no_value && event.action.stores() {
-            true => body.push_str(&format!(r#"{{"action":"{}"}}"#, event.action.name())),
-            false => json::event(&mut body, &event, &|end| self.time(member, true)(end)),
+        if write.no_value && event.action.stores() {
+            body.push_str(&format!(r#"{{"action":"{}"}}"#, event.action.name()));
+        } else {
+            json::event(&mut body, &event, &|end| self.time(member, true)(end));
         }
         body.push('\n');
         let response = response::json(if is_new { 201 } else { 200 }, body);
@@ -221,13 +225,12 @@ impl V2 {
         first.push_str(r#"{"action":"get","node":"#);
         rest.fill(&mut first)
             .map_err(|error| KeyError::new(Refusal::Internal, error.to_string()))?;
-        let body = match rest.ended {
-            true => Body::from(first),
-            false => {
-                let parts = stream::iter([Ok(first.into())]);
-                let more = stream::unfold(rest, |mut rest| async { rest.next().map(|part| (part, rest)) });
-                Body::from_stream(stream::StreamExt::chain(parts, more))
-            }
+        let body = if rest.ended {
+            Body::from(first)
+        } else {
+            let parts = stream::iter([Ok(first.into())]);
+            let more = stream::unfold(rest, |mut rest| async { rest.next().map(|part| (part, rest)) });
+            Body::from_stream(stream::StreamExt::chain(parts, more))
         };
         Ok(with_headers(response::json(200, body), member, index))
     }
@@ -276,9 +279,10 @@ impl V2 {
 
     /// Formats when keys expire. Without `ends` there are none, and it costs nothing.
     fn time(&self, member: &Member, ends: bool) -> impl Fn(i64) -> String + Send + use<> {
-        let time = match ends {
-            true => TimeOfDay::of(&self.clock, member.node.v2_time()),
-            false => TimeOfDay::default(),
+        let time = if ends {
+            TimeOfDay::of(&self.clock, member.node.v2_time())
+        } else {
+            TimeOfDay::default()
         };
         time.text()
     }

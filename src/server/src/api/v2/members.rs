@@ -137,9 +137,10 @@ async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: R
 }
 
 fn unknown_or_refused(id: u64, error: Status) -> Response {
-    match error.is(Error::MemberNotFound) {
-        true => response::error(404, &format!("No such member: {id:x}")),
-        false => refused(error),
+    if error.is(Error::MemberNotFound) {
+        response::error(404, &format!("No such member: {id:x}"))
+    } else {
+        refused(error)
     }
 }
 

@@ -62,8 +62,10 @@ impl KeyCounts {
             ("compareAndSwap", &self.swaps),
             ("compareAndDelete", &self.compared_deletes),
         ] {
-            let (ok, failed) = (&pair.succeeded, &pair.failed);
-            let (ok, failed) = (ok.load(Ordering::Relaxed), failed.load(Ordering::Relaxed));
+            let ok = &pair.succeeded;
+            let failed = &pair.failed;
+            let ok = ok.load(Ordering::Relaxed);
+            let failed = failed.load(Ordering::Relaxed);
             let _ = write!(text, r#""{name}Success":{ok},"{name}Fail":{failed},"#);
         }
         let expired = self.expired.load(Ordering::Relaxed);

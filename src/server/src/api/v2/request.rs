@@ -57,10 +57,14 @@ impl KeyRequest {
             Ok(flag) => Ok(flag.unwrap_or_default()),
             Err(()) => Err(invalid(&format!("invalid value for {name:?}"))),
         };
-        let (prev_index, wait_index) = (index("prevIndex")?, index("waitIndex")?);
+        let prev_index = index("prevIndex")?;
+        let wait_index = index("waitIndex")?;
         let recursive = switch("recursive")?;
         switch("sorted")?; // all responses are sorted
-        let (wait, dir, quorum, stream) = (switch("wait")?, switch("dir")?, switch("quorum")?, switch("stream")?);
+        let wait = switch("wait")?;
+        let dir = switch("dir")?;
+        let quorum = switch("quorum")?;
+        let stream = switch("stream")?;
         if wait && method != Method::GET {
             return Err(invalid(r#""wait" can only be used with GET requests"#));
         }

@@ -52,7 +52,8 @@ impl V2 {
         let members = member.store.members();
         for (nth, follower) in members.iter().filter(|other| other.id != member.id.0).enumerate() {
             let peer = self.peers.peer(follower.id);
-            let (delays, (succeeded, failed)) = (peer.stats.delays(), peer.stats.counts());
+            let delays = peer.stats.delays();
+            let (succeeded, failed) = peer.stats.counts();
             let _ = write!(
                 body,
                 r#"{}"{}":{{"latency":{{"current":{},"average":{},"standardDeviation":{},"minimum":{},"maximum":{}}},"counts":{{"fail":{failed},"success":{succeeded}}}}}"#,

@@ -59,9 +59,10 @@ pub async fn authenticate(member: &Arc<Member>, caller: Caller<'_>, message: Byt
         .users
         .log_in(&member.store, address(caller), &name, password)
         .await?;
-    let key = match member.users.tokens.are_simple() {
-        true => token_key(member).await?,
-        false => Bytes::new(),
+    let key = if member.users.tokens.are_simple() {
+        token_key(member).await?
+    } else {
+        Bytes::new()
     };
     reply(&pb::AuthenticateResponse {
         header: Some(member.header_now()),
@@ -116,9 +117,10 @@ pub async fn user_add(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
         decode_command(member, caller, Method::AuthUserAdd, message)?;
     let no_password = request.options.is_some_and(|options| options.no_password);
     let password = Secret::from(request.password);
-    let password = match no_password {
-        true => Bytes::new(),
-        false => member.users.hash(address(caller), &request.name, password).await?,
+    let password = if no_password {
+        Bytes::new()
+    } else {
+        member.users.hash(address(caller), &request.name, password).await?
     };
     let add = wire::AuthUserAdd {
         name: request.name,
@@ -174,12 +176,11 @@ pub async fn user_change_password(
         decode_command(member, caller, Method::AuthUserChangePassword, message)?;
     let is_given = !request.password.is_empty();
     let password = Secret::from(request.password);
-    let password = match is_given {
-        true => member.users.hash(address(caller), &request.name, password).await?,
-        false => {
-            let hash = STANDARD.decode(request.hashed_password);
-            hash.map_err(|_| Error::NoPasswordUser)?.into()
-        }
+    let password = if is_given {
+        member.users.hash(address(caller), &request.name, password).await?
+    } else {
+        let hash = STANDARD.decode(request.hashed_password);
+        hash.map_err(|_| Error::NoPasswordUser)?.into()
     };
     let set = wire::AuthUserPassword {
         name: request.name,
@@ -301,8 +302,9 @@ async fn change(
 /// Waits until this member can show users and roles as they are.
 async fn linearize_auth(member: &Arc<Member>) -> Result<(), Status> {
     member.linearize().await?;
-    match member.node.can_reach_level(AUTH_KNOWN) {
-        true => Ok(()),
-        false => Err(Error::NotCapable.into()),
+    if member.node.can_reach_level(AUTH_KNOWN) {
+        Ok(())
+    } else {
+        Err(Error::NotCapable.into())
     }
 }

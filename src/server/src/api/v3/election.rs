@@ -51,9 +51,10 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
         });
         let txn = wait_queue::txn(Some(is_created_at(&leader.key, leader.rev)), vec![put]);
         let response = wait_queue::write(member, caller, txn).await?;
-        match response.succeeded {
-            true => Ok(response.header),
-            false => Err(Error::ElectionNotLeader.into()),
+        if response.succeeded {
+            Ok(response.header)
+        } else {
+            Err(Error::ElectionNotLeader.into())
         }
     };
     let header = proclaimed.await.map_err(without_code)?;

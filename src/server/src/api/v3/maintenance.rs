@@ -32,9 +32,10 @@ pub fn status(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Resul
         db_size: sizes.total_bytes.try_into().unwrap_or(i64::MAX),
         leader: raft.leader.unwrap_or(0),
         // Operators choose a survivor by it, and a forced start keeps the whole log.
-        raft_index: match member.node.has_lost_quorum() {
-            true => member.handshake.last_entry().index.max(raft.committed),
-            false => raft.committed,
+        raft_index: if member.node.has_lost_quorum() {
+            member.handshake.last_entry().index.max(raft.committed)
+        } else {
+            raft.committed
         },
         raft_term: raft.term,
         raft_applied_index: raft.applied,

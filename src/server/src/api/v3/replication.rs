@@ -101,7 +101,8 @@ pub async fn follow(
         Ok(())
     };
     check_source().await?;
-    let (store, journal_bytes) = (member.store.clone(), member.memory_quota.journal_bytes());
+    let store = member.store.clone();
+    let journal_bytes = member.memory_quota.journal_bytes();
     let opened = tokio::task::spawn_blocking(move || store.feed(start, journal_bytes, now_ms)).await;
     let mut feed = opened.map_err(|_| Status::from(Error::Stopped))??;
     let mut heartbeat = Instant::now();

@@ -45,7 +45,8 @@ pub async fn serve(
         user: Bytes::copy_from_slice(caller.name()),
         address: caller.address(),
     });
-    let (stream, prefix) = (Mutex::new(stream), OnceLock::new());
+    let stream = Mutex::new(stream);
+    let prefix = OnceLock::new();
     // Requests and responses are handled independently, so a client that does not read can still cancel.
     tokio::select! {
         ended = requests(member, caller, &stream, &predates_auth, &prefix, incoming) => ended,

@@ -108,17 +108,19 @@ impl<'a> PeerFinder<'a> {
                 srv::warn_of(warning);
             }
         }
-        let mut candidates = match is_complete && size.is_some_and(|size| founding::is_complete_list(named, size)) {
-            true => listed(&settings, &self.sources).map_err(|error| error.to_string())?,
-            false => Candidates {
+        let mut candidates = if is_complete && size.is_some_and(|size| founding::is_complete_list(named, size)) {
+            listed(&settings, &self.sources).map_err(|error| error.to_string())?
+        } else {
+            Candidates {
                 contacts: others(&settings).map_err(|error| error.to_string())?,
                 ..Candidates::default()
-            },
+            }
         };
         if candidates.founders.is_none() {
-            let names = match members.is_empty() {
-                true => "no member".to_owned(),
-                false => members,
+            let names = if members.is_empty() {
+                "no member".to_owned()
+            } else {
+                members
             };
             let expected = size.map_or_else(String::new, |size| {
                 format!(", and --initial-cluster-size is {size}, this member included")
@@ -155,12 +157,13 @@ impl<'a> PeerFinder<'a> {
             initial_cluster: members,
             ..settings
         };
-        let candidates = match is_founder {
-            true => listed(&settings, &self.sources),
-            false => others(&settings).map(|contacts| Candidates {
+        let candidates = if is_founder {
+            listed(&settings, &self.sources)
+        } else {
+            others(&settings).map(|contacts| Candidates {
                 contacts,
                 ..Candidates::default()
-            }),
+            })
         };
         let mut candidates = candidates.map_err(|error| error.to_string())?;
         candidates.source = format!("token {}", ours.id);

@@ -69,7 +69,8 @@ fn start(root: &Path, args: &[&str], names: &[&[&str]], lines: &[Option<PeerStat
         promise: &root.join("member/promise.json"),
         requested: RefCell::default(),
     };
-    let (statuses, startup_statuses) = (RefCell::default(), RefCell::default());
+    let statuses = RefCell::default();
+    let startup_statuses = RefCell::default();
     let lookups = std::cell::Cell::new(0);
     let lookup = |name: &str| {
         if name.contains("-ssl") {

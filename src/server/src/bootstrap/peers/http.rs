@@ -32,7 +32,8 @@ impl Peers for HttpPeers {
         let (tx, rx) = channel();
         let mut tasks = JoinSet::new();
         for url in urls.iter().cloned() {
-            let (dialer, tx) = (self.dialer.clone(), tx.clone());
+            let dialer = self.dialer.clone();
+            let tx = tx.clone();
             let request = async move {
                 let response = get(dialer, &url, path, timeout).await;
                 let _ = tx.send((url, response)); // fails if the caller has dropped the iterator

@@ -113,9 +113,10 @@ fn queries_are_repeated_until_dns_lists_this_member() {
     let requests = std::cell::Cell::new(0);
     let lookup = |name: &str| {
         requests.set(requests.get() + 1);
-        match name == NAME && requests.get() > 2 {
-            true => Ok(vec![target("m1.example.com")]),
-            false => Err("no such host".to_owned()),
+        if name == NAME && requests.get() > 2 {
+            Ok(vec![target("m1.example.com")])
+        } else {
+            Err("no such host".to_owned())
         }
     };
     let config = config(&["--name=m1", "--discovery-srv=example.com", OWN]);
@@ -159,7 +160,8 @@ fn records_of_both_schemes_name_each_member_once() {
             "m1=https://m1#1,0=https://m1#3,m1=http://m1#2,0=http://m1#4",
         ),
     ] {
-        let (https, http) = (long(https), long(http));
+        let https = long(https);
+        let http = long(http);
         let [https, http] = [&https, &http].map(|targets| targets.split(' ').collect::<Vec<_>>());
         let own = format!("--initial-advertise-peer-urls={}", long(own));
         assert_eq!(

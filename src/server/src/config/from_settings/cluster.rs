@@ -59,15 +59,17 @@ pub(super) fn check_discovery(settings: &Settings, config: &Config) -> Result<()
             "both --discovery-token and --discovery-endpoints must be set",
         ));
     }
-    match endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-        true => Err(Exit::refused("--discovery-endpoints must not contain empty endpoints")),
-        false => Ok(()),
+    if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
+        Err(Exit::refused("--discovery-endpoints must not contain empty endpoints"))
+    } else {
+        Ok(())
     }
 }
 
 /// If several are given, [`check_discovery`] refuses them.
 pub(super) fn discovery(settings: &Settings) -> Discovery {
-    let (domain, url) = (settings.text("discovery-srv"), settings.text("discovery"));
+    let domain = settings.text("discovery-srv");
+    let url = settings.text("discovery");
     if !url.is_empty() {
         let proxy = settings.text("discovery-proxy");
         return Discovery::Url { url, proxy };
@@ -76,17 +78,19 @@ pub(super) fn discovery(settings: &Settings) -> Discovery {
     if !endpoints.is_empty() {
         return Discovery::Keys(Box::new(key_discovery(settings, endpoints)));
     }
-    match domain.is_empty() {
-        true => Discovery::None,
-        false => Discovery::Srv(Srv {
+    if domain.is_empty() {
+        Discovery::None
+    } else {
+        Discovery::Srv(Srv {
             domain,
             service_name: settings.text("discovery-srv-name"),
-        }),
+        })
     }
 }
 
 fn key_discovery(settings: &Settings, endpoints: Vec<String>) -> KeyDiscovery {
-    let (user, password) = (settings.text("discovery-user"), settings.text("discovery-password"));
+    let user = settings.text("discovery-user");
+    let password = settings.text("discovery-password");
     // As for etcdctl, the password may follow the name.
     let (user, password) = match user.split_once(':') {
         Some((name, rest)) if password.is_empty() => (name.to_owned(), rest.to_owned()),

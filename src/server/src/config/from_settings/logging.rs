@@ -21,9 +21,10 @@ pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit>
     if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
         return Err(Exit::refused("multi logoutput for \"default\" is not supported yet"));
     }
-    let rotation = match settings.bool("enable-log-rotation") {
-        true => Some(rotation(&outputs, &settings.text("log-rotation-config-json")).map_err(Exit::refused)?),
-        false => None,
+    let rotation = if settings.bool("enable-log-rotation") {
+        Some(rotation(&outputs, &settings.text("log-rotation-config-json")).map_err(Exit::refused)?)
+    } else {
+        None
     };
     if outputs.len() > 1 && outputs.iter().any(|output| output == "systemd/journal") {
         return Err(Exit::refused(format_args!(

@@ -288,7 +288,8 @@ fn tls_listeners_need_their_files() {
 #[test]
 fn peers_tls_is_checked_as_a_whole() {
     let peer = "--listen-peer-urls=https://127.0.0.1:2380";
-    let (cert, key) = ("--peer-cert-file=c", "--peer-key-file=k");
+    let cert = "--peer-cert-file=c";
+    let key = "--peer-key-file=k";
     for (args, reason) in [
         (
             vec![peer, "--peer-trusted-ca-file=a", "--peer-client-cert-auth"],

@@ -200,13 +200,15 @@ mod tests {
         if !has_ipv6() {
             return quorate_kit::tools::skip("this machine has no IPv6");
         }
-        let (dropped, listener) = (silent("127.0.0.1:0"), TcpListener::bind("[::1]:0").unwrap());
+        let dropped = silent("127.0.0.1:0");
+        let listener = TcpListener::bind("[::1]:0").unwrap();
         let good = listener.local_addr().unwrap();
         let begun = Instant::now();
         assert_eq!(connect_to(&[dropped.address, good], LONG).await.unwrap(), good);
         assert!(begun.elapsed() >= HEAD_START);
         // The same with IPv6 first.
-        let (dropped, listener) = (silent("[::1]:0"), TcpListener::bind("127.0.0.1:0").unwrap());
+        let dropped = silent("[::1]:0");
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let good = listener.local_addr().unwrap();
         assert_eq!(connect_to(&[dropped.address, good], LONG).await.unwrap(), good);
         // The second family starts at once if the first one has failed. This head start would use up all the time.
@@ -216,7 +218,8 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_of_one_family_have_their_share_of_the_time() {
-        let (dropped, listener) = (silent("127.0.0.1:0"), TcpListener::bind("127.0.0.2:0").unwrap());
+        let dropped = silent("127.0.0.1:0");
+        let listener = TcpListener::bind("127.0.0.2:0").unwrap();
         let good = listener.local_addr().unwrap();
         let found = connect_to(&[refusing("127.0.0.1:0"), dropped.address, good], 3 * SHARE_MIN).await;
         assert_eq!(found.unwrap(), good);

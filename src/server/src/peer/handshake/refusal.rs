@@ -50,8 +50,11 @@ mod tests {
     #[test]
     fn one_peer_does_not_stop_a_member_of_a_majority() {
         for shares in [None, Some(false), Some(true)] {
-            let facts =
-                with(|facts| (facts.has_other_leader, facts.persists, facts.shares_history) = (true, true, shares));
+            let facts = with(|facts| {
+                facts.has_other_leader = true;
+                facts.persists = true;
+                facts.shares_history = shares;
+            });
             assert!(!facts.prove_removal() && !facts.prove_lost_disk());
         }
     }
@@ -59,8 +62,11 @@ mod tests {
     #[test]
     fn the_old_cluster_does_not_stop_a_restored_member() {
         for shares in [None, Some(false)] {
-            let facts =
-                with(|facts| (facts.is_restored, facts.is_outvoted, facts.shares_history) = (true, true, shares));
+            let facts = with(|facts| {
+                facts.is_restored = true;
+                facts.is_outvoted = true;
+                facts.shares_history = shares;
+            });
             assert!(!facts.prove_removal() && !facts.prove_lost_disk());
         }
     }

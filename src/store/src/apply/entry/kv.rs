@@ -37,20 +37,17 @@ impl Step<'_> {
     /// Writes a pair. The value of the response's `prev_kv` is filled in later.
     pub(in crate::apply) fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let id = self.next_row();
-        let (key, value) = match request.ignore_value {
+        let (key, value) = if request.ignore_value {
+            let old = self.mvcc.index.newest(&request.key);
+            let value = old.map(|old| self.value(old)).transpose()?.unwrap_or_default();
+            (Bytes::copy_from_slice(&request.key), value)
+        } else {
             // One allocation holds key and value. The row, the event and the value cache share it.
-            false => {
-                let mut both = BytesMut::with_capacity(request.key.len() + request.value.len());
-                both.put_slice(&request.key);
-                both.put_slice(&request.value);
-                let both = both.freeze();
-                (both.slice(..request.key.len()), both.slice(request.key.len()..))
-            }
-            true => {
-                let old = self.mvcc.index.newest(&request.key);
-                let value = old.map(|old| self.value(old)).transpose()?.unwrap_or_default();
-                (Bytes::copy_from_slice(&request.key), value)
-            }
+            let mut both = BytesMut::with_capacity(request.key.len() + request.value.len());
+            both.put_slice(&request.key);
+            both.put_slice(&request.value);
+            let both = both.freeze();
+            (both.slice(..request.key.len()), both.slice(request.key.len()..))
         };
         let new = NewVersion {
             id,
@@ -112,9 +109,10 @@ impl Step<'_> {
     pub(in crate::apply) fn delete_range(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
         #[cfg(feature = "planted")]
-        let range = match crate::planted_bugs::is(crate::planted_bugs::Bug::RangeCutShort) {
-            true => KeyRange::new(request.key.clone(), Bytes::new()),
-            false => range,
+        let range = if crate::planted_bugs::is(crate::planted_bugs::Bug::RangeCutShort) {
+            KeyRange::new(request.key.clone(), Bytes::new())
+        } else {
+            range
         };
         let before = self.events.len();
         let prev_kvs = self.delete(&range, request.prev_kv && self.has_waiter);

@@ -153,16 +153,18 @@ impl Step<'_> {
         let tombstone = row.version == 0;
         // A copy, because slices would keep the whole entry in memory.
         let both = Bytes::from([&row.key[..], if tombstone { &[] } else { &row.value }].concat());
-        let (key, value) = (both.slice(..row.key.len()), both.slice(row.key.len()..));
-        let version = match tombstone {
-            true => Version::tombstone(id),
-            false => Version {
+        let key = both.slice(..row.key.len());
+        let value = both.slice(row.key.len()..);
+        let version = if tombstone {
+            Version::tombstone(id)
+        } else {
+            Version {
                 value_len: u32::try_from(value.len()).unwrap_or(u32::MAX),
                 create: row.create_revision,
                 version: row.version,
                 lease: row.lease,
                 ..Version::tombstone(id)
-            },
+            }
         };
         let old = self.mvcc.index.newest(&key);
         self.mvcc.index.restore(&key, version);
@@ -189,14 +191,15 @@ impl Step<'_> {
         });
         let prev = old.filter(|_| version.create != id.main);
         let prev = prev.and_then(|old| self.replaced(&key, Revision(old.main)));
-        let kind = match tombstone {
-            true => EventKind::Delete,
-            false => EventKind::Put {
+        let kind = if tombstone {
+            EventKind::Delete
+        } else {
+            EventKind::Put {
                 create_revision: Revision(version.create),
                 version: version.version,
                 lease: version.lease,
                 value,
-            },
+            }
         };
         self.events.push(Event { kind, key, prev });
     }
@@ -234,7 +237,8 @@ impl Step<'_> {
             self.v2().replicate(update);
             self.unpublished.v2 |= self.v2().index() != before;
         }
-        (standby.revision, standby.time_ms) = (checkpoint.revision, checkpoint.time_ms);
+        standby.revision = checkpoint.revision;
+        standby.time_ms = checkpoint.time_ms;
         standby.is_complete = true;
         Ok(())
     }
@@ -254,9 +258,10 @@ impl Step<'_> {
         };
         self.tables.standby.drop_pieces(&mut self.system);
         self.tables.standby.set(promoted, &mut self.system);
-        Ok(match standby.source.is_some_and(|source| source.has_v3) {
-            true => Reply::Promoted,
-            false => Reply::Done,
+        Ok(if standby.source.is_some_and(|source| source.has_v3) {
+            Reply::Promoted
+        } else {
+            Reply::Done
         })
     }
 
@@ -287,11 +292,14 @@ impl DecodedCheckpoint {
     /// Leaves out what the standby does not copy. `revision`: that of the store after the rows before the checkpoint.
     fn of(mut checkpoint: Checkpoint, source: StandbySource, revision: i64) -> Result<Self, ApiError> {
         if !source.has_v3 {
-            (checkpoint.revision, checkpoint.compacted) = (revision, 0);
-            (checkpoint.leases, checkpoint.users) = (None, None);
+            checkpoint.revision = revision;
+            checkpoint.compacted = 0;
+            checkpoint.leases = None;
+            checkpoint.users = None;
         }
         if !source.has_v2 {
-            (checkpoint.v2_keys, checkpoint.v2_users) = (None, None);
+            checkpoint.v2_keys = None;
+            checkpoint.v2_users = None;
         }
         let users = checkpoint.users.take();
         let users = users.map(|table| Auth::of_table(&table).ok_or(ApiError::InvalidChanges));

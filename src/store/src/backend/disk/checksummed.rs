@@ -72,9 +72,10 @@ impl Group {
     fn record(&mut self, page: usize, checksum: u32, is_zero: bool) {
         self.checksums[page] = checksum;
         let bit = 1 << (page % 64);
-        match is_zero {
-            true => self.zeros[page / 64] |= bit,
-            false => self.zeros[page / 64] &= !bit,
+        if is_zero {
+            self.zeros[page / 64] |= bit
+        } else {
+            self.zeros[page / 64] &= !bit
         }
     }
 }
@@ -174,7 +175,8 @@ impl Checksummed {
 
     /// Fills `out` with the expected checksums of the pages from `first` on, which must lie in one group.
     fn expected(&self, first: u64, out: &mut [u32]) -> io::Result<()> {
-        let (group, at) = (first / GROUP, (first % GROUP) as usize);
+        let group = first / GROUP;
+        let at = (first % GROUP) as usize;
         if let Some(Some(loaded)) = self.groups.read().get(group as usize) {
             out.copy_from_slice(&loaded.checksums[at..at + out.len()]);
             return Ok(());
@@ -201,9 +203,10 @@ impl Checksummed {
         };
         let offset = page_at(first - at as u64 + pages.start as u64);
         let len = pages.len() as u64 * PAGE;
-        match was_written && len < HOLE_BYTES_MIN {
-            true => self.disk.write(offset, &vec![0; len as usize]),
-            false => self.disk.clear(offset, len),
+        if was_written && len < HOLE_BYTES_MIN {
+            self.disk.write(offset, &vec![0; len as usize])
+        } else {
+            self.disk.clear(offset, len)
         }
     }
 

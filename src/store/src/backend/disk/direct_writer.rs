@@ -99,9 +99,10 @@ impl Disk for DirectWriter {
             let end = (offset + out.len() as u64).div_ceil(EXTENT);
             write_buffer.extents.range(first..end).next().is_some()
         };
-        match any_held {
-            true => self.read_held(offset, out),
-            false => self.disk.read(offset, out),
+        if any_held {
+            self.read_held(offset, out)
+        } else {
+            self.disk.read(offset, out)
         }
     }
 

@@ -176,7 +176,8 @@ fn a_hot_key_is_compacted_in_slices() {
         let mut removed = Vec::new();
         let next = index.compact(&from, VERSIONS, 100, &mut removed);
         assert!(removed.len() <= 100);
-        (all, slices) = (all + removed.len() as i64, slices + 1);
+        all += removed.len() as i64;
+        slices += 1;
         let Some(next) = next else { break };
         from = next;
     }

@@ -105,18 +105,20 @@ impl Tables {
     }
 
     fn authorize_lease(&mut self, id: i64, permissions: Option<&Permissions>) -> Result<(), ApiError> {
-        match id == 0 || self.leases.is_writable(LeaseId(id), permissions) {
-            true => Ok(()),
-            false => Err(ApiError::PermissionDenied),
+        if id == 0 || self.leases.is_writable(LeaseId(id), permissions) {
+            Ok(())
+        } else {
+            Err(ApiError::PermissionDenied)
         }
     }
 
     /// The revision of users and roles while authentication is enabled, else 0. Data that were imported with
     /// authentication count only once all members can follow it.
     pub fn auth_in_force(&self) -> u64 {
-        match self.auth.is_enabled() && self.members.level() >= AUTH_KNOWN {
-            true => self.auth.revision(),
-            false => 0,
+        if self.auth.is_enabled() && self.members.level() >= AUTH_KNOWN {
+            self.auth.revision()
+        } else {
+            0
         }
     }
 

@@ -35,7 +35,8 @@ impl Permissions {
             });
             Ranges::union(given.map(range))
         };
-        (self.read, self.write) = (of(Type::Read), of(Type::Write));
+        self.read = of(Type::Read);
+        self.write = of(Type::Write);
         self
     }
 

@@ -53,7 +53,9 @@ impl Auth {
         if self.is_enabled && !source.is_enabled {
             self.set_token_key(None, system);
         }
-        (self.is_enabled, self.users, self.roles) = (source.is_enabled, source.users, source.roles);
+        self.is_enabled = source.is_enabled;
+        self.users = source.users;
+        self.roles = source.roles;
     }
 }
 

@@ -115,9 +115,10 @@ impl Auth {
     /// As in etcd, no password fits an empty hash, and a user that was created without a password gets none.
     fn set_password(&mut self, change: &AuthUserPassword, system: &mut Records) -> Result<(), ApiError> {
         let mut user = self.find_user(&change.name)?;
-        user.password = match has_no_password(&user) {
-            true => Bytes::new(),
-            false => Bytes::copy_from_slice(&change.password),
+        user.password = if has_no_password(&user) {
+            Bytes::new()
+        } else {
+            Bytes::copy_from_slice(&change.password)
         };
         self.next_revision(system);
         self.record_password_change(&user.name, system);

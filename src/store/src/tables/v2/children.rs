@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn it_agrees_with_a_btree_map_and_clones_do_not_change() {
-        let (mut children, mut model) = (Children::default(), BTreeMap::new());
+        let mut children = Children::default();
+        let mut model = BTreeMap::new();
         let mut clones = Vec::new();
         let mut seed = 1u64;
         for step in 0..20_000 {

@@ -43,7 +43,8 @@ pub fn growth_max(write: &V2Write) -> usize {
 fn creation(write: &V2Write, missing_from: usize) -> usize {
     let directory = |len| if len >= missing_from { cost(len, 0) } else { 0 };
     let above: usize = path::above(&write.path).map(|above| directory(above.len())).sum();
-    let (path_len, value_len) = (write.path.len(), write.value.len());
+    let path_len = write.path.len();
+    let value_len = write.value.len();
     match write.kind() {
         Kind::Delete | Kind::CompareAndDelete => 0,
         Kind::CreateInOrder => above + directory(path_len) + cost(path_len + IN_ORDER_NAME_BYTES, value_len),
@@ -99,7 +100,8 @@ mod tests {
         let mut tree = Tree::new(0);
         for step in 0..5000 {
             let names: String = (0..below(4)).map(|_| format!("/{}", below(3))).collect();
-            let (dir, refresh) = (below(5) == 0, below(9) == 0);
+            let dir = below(5) == 0;
+            let refresh = below(9) == 0;
             let write = V2Write {
                 kind: below(7) as i32,
                 path: format!("/top{names}").into(),
@@ -111,7 +113,8 @@ mod tests {
                 ..V2Write::default()
             };
             tree.advance(step * 50);
-            let (before, growth) = (tree.bytes(), tree.growth(&write));
+            let before = tree.bytes();
+            let growth = tree.growth(&write);
             assert!(growth <= growth_max(&write));
             if tree.run(&write).is_ok() {
                 assert_eq!(tree.bytes().saturating_sub(before), growth, "{write:?}");

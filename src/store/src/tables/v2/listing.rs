@@ -75,7 +75,8 @@ impl Listing {
     /// Limits a listing that is not recursive to the first `count` children after the name `after`.
     pub fn page(&mut self, after: &[u8], count: usize) {
         if let Some(cursor) = self.cursor.lock().as_mut().filter(|cursor| !cursor.recursive) {
-            (cursor.after, cursor.children_left) = (Name::from_slice(after), count);
+            cursor.after = Name::from_slice(after);
+            cursor.children_left = count;
         }
     }
 
@@ -144,12 +145,11 @@ impl Cursor {
                 break;
             }
             self.children_left -= 1;
-            match last.is_some() || directory.last.is_some() {
-                true => out.push(','),
-                false => {
-                    json::field(out, "nodes");
-                    out.push('[');
-                }
+            if last.is_some() || directory.last.is_some() {
+                out.push(',');
+            } else {
+                json::field(out, "nodes");
+                out.push('[');
             }
             last = Some(name);
             self.path.push(b'/');

@@ -143,7 +143,8 @@ impl Tree {
             }
             STATE => {
                 let V2State { index, clock } = V2State::decode(value).ok()?;
-                (self.index, self.clock) = (index, clock);
+                self.index = index;
+                self.clock = clock;
             }
             _ => return None,
         }

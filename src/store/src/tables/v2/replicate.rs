@@ -117,7 +117,8 @@ impl Tree {
             // The directory keeps its children, because they have records of their own.
             (Ok(true), Some(new)) if new.is_dir() => {
                 if let Some(node) = self.find_mut(path) {
-                    (node.created, node.modified) = (new.created, new.modified);
+                    node.created = new.created;
+                    node.modified = new.modified;
                 }
                 return self.expire_at(path, new.end);
             }
@@ -133,7 +134,8 @@ impl Tree {
             (Err(_), _) => {}
         }
         if let Some(node) = new {
-            let (end, created) = (node.end, node.created);
+            let end = node.end;
+            let created = node.created;
             self.insert_at(path, node, created);
             self.expires_at(path, None, end);
             self.touched.push(path.clone());

@@ -309,7 +309,8 @@ fn a_long_value_is_written_in_parts_without_cutting_characters() {
 
 #[test]
 fn a_limit_shortens_the_history_but_changes_no_record_or_checksum() {
-    let (mut small, mut large) = (Tree::new(0), Tree::new(0));
+    let mut small = Tree::new(0);
+    let mut large = Tree::new(0);
     small.limit_history(100_000);
     let [ours, theirs] = [&mut small, &mut large].map(|tree| {
         for _ in 0..1200 {

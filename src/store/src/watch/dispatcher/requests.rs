@@ -114,7 +114,8 @@ impl Dispatcher {
     /// Creates a watcher. Its response enters the outbox before its events, because both are queued by this thread.
     fn create(&mut self, stream: StreamId, range: KeyRange, request: &WatchCreateRequest) -> Created {
         let revision = self.revision();
-        let (dispatched, compacted) = (self.dispatched, self.history.compacted());
+        let dispatched = self.dispatched;
+        let compacted = self.history.compacted();
         let history = Arc::clone(&self.history);
         let Some(open) = self.stream_mut(stream) else {
             return Created::NoStream;

@@ -169,7 +169,8 @@ impl RecentBatches {
         bytes_max: usize,
     ) -> Option<(Vec<Arc<Change>>, Revision)> {
         let mut changes = Vec::new();
-        let (mut through, mut bytes) = (from, 0);
+        let mut through = from;
+        let mut bytes = 0;
         for batch in self.batches.range(self.position(from)?..) {
             let before = changes.len();
             let wanted = batch.events.iter().filter(|event| range.contains(&event.key));

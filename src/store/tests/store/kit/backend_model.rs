@@ -191,9 +191,10 @@ impl Writer {
             let key = Bytes::from(format!("{}", rng.below(10)));
             let value = rng.chance(70).then(|| {
                 let bytes = vec![rng.below(256) as u8; rng.below(200) as usize];
-                match rng.chance(50) {
-                    true => Record::Later(Arc::new(Later(bytes))),
-                    false => bytes.into(),
+                if rng.chance(50) {
+                    Record::Later(Arc::new(Later(bytes)))
+                } else {
+                    bytes.into()
                 }
             });
             change.system.push((table, key, value));

@@ -50,7 +50,8 @@ impl Debug for StoreDump {
 pub fn dump(store: &Store) -> StoreDump {
     let mut all = Vec::new();
     let mut note = |what: &str, value: &dyn Debug| all.push(format!("{what}: {value:?}"));
-    let (revision, compacted) = (store.revision().0, store.compacted());
+    let revision = store.revision().0;
+    let compacted = store.compacted();
     note("revision", &revision);
     note("compacted", &compacted);
     note("applied", &store.applied_index());

@@ -175,9 +175,12 @@ fn txn() -> impl Strategy<Value = pb::TxnRequest> {
 
 /// Few URLs, so that members clash, and some with surrounding blanks.
 fn urls() -> impl Strategy<Value = Vec<String>> {
-    let url = (0..9u8, prop::bool::weighted(0.1)).prop_map(|(host, blanks)| match blanks {
-        false => format!("http://peer{host}:2380"),
-        true => format!(" http://peer{host}:2380 "),
+    let url = (0..9u8, prop::bool::weighted(0.1)).prop_map(|(host, blanks)| {
+        if blanks {
+            format!(" http://peer{host}:2380 ")
+        } else {
+            format!("http://peer{host}:2380")
+        }
     });
     prop::collection::vec(url, 1..3)
 }
@@ -233,9 +236,10 @@ fn membership_command() -> impl Strategy<Value = Command> {
 /// `known`: the command names the data directories of all members but the first.
 fn init(cluster_id: u64, members: Vec<pb::Member>, known: bool) -> Command {
     let incarnations = members.iter().skip(1).map(|member| member.id);
-    let incarnations = match known {
-        true => std::iter::once(0).chain(incarnations).collect(),
-        false => Vec::new(),
+    let incarnations = if known {
+        std::iter::once(0).chain(incarnations).collect()
+    } else {
+        Vec::new()
     };
     Command::ClusterInit(wire::ClusterInit {
         cluster_id,

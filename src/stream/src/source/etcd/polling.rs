@@ -105,15 +105,17 @@ impl<'a> Poller<'a> {
             Err(status) if status.is(ApiError::Compacted) => Ok(true),
             response => response.map(|_| false),
         };
-        let (mut low, mut high) = (self.compacted.max(1), newest);
+        let mut low = self.compacted.max(1);
+        let mut high = newest;
         if !is_compacted(low).await? {
             return Ok(());
         }
         while high - low > 1 {
             let middle = low + (high - low) / 2;
-            match is_compacted(middle).await? {
-                true => low = middle,
-                false => high = middle,
+            if is_compacted(middle).await? {
+                low = middle;
+            } else {
+                high = middle;
             }
         }
         self.compacted = high.max(self.compacted);

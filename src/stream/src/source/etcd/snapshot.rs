@@ -53,7 +53,8 @@ async fn download(client: &Client, reporter: &dyn Reporter) -> Result<File, Erro
     // It has no name, so a killed process leaves no copy of the data.
     let mut file = tempfile::tempfile().with_context(temporary_space)?;
     let mut parts = client.stream(SnapshotRequest {}).await.map_err(Error::Source)?;
-    let (mut bytes, mut check) = (0, StreamCheck::default());
+    let mut bytes = 0;
+    let mut check = StreamCheck::default();
     loop {
         let part = timeout(SILENCE_TIMEOUT, parts.message()).await;
         let part = part.unwrap_or_else(|_| Err(Status::unavailable("the member has stopped sending its snapshot")));
@@ -73,8 +74,10 @@ async fn download(client: &Client, reporter: &dyn Reporter) -> Result<File, Erro
 fn decode(file: File, out: Option<mpsc::Sender<Changes>>) -> anyhow::Result<Checkpoint> {
     let reader = Reader::new(file)?;
     let mut visited = reader.visited();
-    let (mut revision, mut compacted) = (1, 0);
-    let (mut leases, mut records) = (Vec::new(), Vec::new());
+    let mut revision = 1;
+    let mut compacted = 0;
+    let mut leases = Vec::new();
+    let mut records = Vec::new();
     let mut batch = out.map(|out| Batch {
         out,
         rows: Vec::new(),

@@ -16,12 +16,13 @@ pub(super) struct FaultyFile {
 
 impl FaultyFile {
     fn writable(&self) -> io::Result<()> {
-        match self.writable {
-            true => Ok(()),
-            false => Err(io::Error::new(
+        if self.writable {
+            Ok(())
+        } else {
+            Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 "the file was opened for reading",
-            )),
+            ))
         }
     }
 
@@ -64,7 +65,8 @@ impl File for FaultyFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.writable()?;
         self.with(|volume| {
-            let (from, end) = (content(volume, self.inode)?.len(), offset as usize + bytes.len());
+            let from = content(volume, self.inode)?.len();
+            let end = offset as usize + bytes.len();
             volume.grow(from, end)?;
             let cut = volume.call()?;
             volume.writes += 1;

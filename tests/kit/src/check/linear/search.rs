@@ -228,9 +228,10 @@ impl Timeline {
         let mut call_of = vec![0; items.len()];
         let mut return_of = vec![0; items.len()];
         for (place, entry) in entries.iter().enumerate().skip(1) {
-            match entry.is_call {
-                true => call_of[entry.item] = place,
-                false => return_of[entry.item] = place,
+            if entry.is_call {
+                call_of[entry.item] = place;
+            } else {
+                return_of[entry.item] = place;
             }
         }
         let len = entries.len();
@@ -245,7 +246,8 @@ impl Timeline {
 
     fn take(&mut self, item: usize) {
         for place in [self.call_of[item], self.return_of[item]] {
-            let (next, previous) = (self.next[place], self.previous[place]);
+            let next = self.next[place];
+            let previous = self.previous[place];
             self.next[previous] = next;
             self.previous[next] = previous;
         }
@@ -255,7 +257,8 @@ impl Timeline {
     /// that it had.
     fn put_back(&mut self, item: usize) {
         for place in [self.return_of[item], self.call_of[item]] {
-            let (next, previous) = (self.next[place], self.previous[place]);
+            let next = self.next[place];
+            let previous = self.previous[place];
             self.next[previous] = place;
             self.previous[next] = place;
         }

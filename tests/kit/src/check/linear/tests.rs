@@ -123,7 +123,8 @@ fn the_message_names_what_can_not_be_next() {
 fn the_search_terminates_on_a_long_history() {
     let mut runner = TestRunner::deterministic();
     let mut draw = |certain| plans(1000, certain).new_tree(&mut runner).unwrap().current();
-    let (uncertain, certain) = (draw(false), draw(true));
+    let uncertain = draw(false);
+    let certain = draw(true);
     let mut odd = uncertain.iter().cycle();
     let mostly_certain = certain.iter().cycle().enumerate();
     let mostly_certain: Vec<_> = mostly_certain
@@ -224,7 +225,8 @@ proptest! {
         if pairs.is_empty() { return Ok(()) }
         let (one, other) = pairs[pick.index(pairs.len())];
         let revision = |number: usize| history.ops[number].changed_at().unwrap();
-        let (first, second) = (revision(one), revision(other));
+        let first = revision(one);
+let second = revision(other);
         for (number, revision) in [(one, second), (other, first)] {
             let Outcome::Done(at, _) = &mut history.ops[number].outcome else { unreachable!() };
             *at = revision;

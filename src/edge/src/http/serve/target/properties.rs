@@ -12,7 +12,8 @@ pub fn samples() -> Vec<Vec<u8>> {
 /// Panics if a property does not hold for this input.
 pub fn check(input: &[u8]) {
     for part_bytes in [1, usize::MAX] {
-        let (mut position, mut output) = (Position::default(), Vec::new());
+        let mut position = Position::default();
+        let mut output = Vec::new();
         for part in input.chunks(part_bytes) {
             output.extend(position.advance(part).as_deref().unwrap_or(part));
         }
@@ -25,7 +26,8 @@ pub fn check(input: &[u8]) {
         assert_eq!(position, Position::AfterHead((output.len() - end) as u64));
         let target = request.path.expect("the head is complete");
         let start = target.as_ptr().addr() - output.as_ptr().addr();
-        let (before, after) = (&output[..start], &output[start + target.len()..]);
+        let before = &output[..start];
+        let after = &output[start + target.len()..];
         assert!(
             input.starts_with(before) && input.ends_with(after),
             "more than the target has changed"

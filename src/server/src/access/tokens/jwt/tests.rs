@@ -222,13 +222,12 @@ fn jwt_with_missing_claims_is_invalid_token() {
 fn keys_are_chosen_by_id_and_read_again() {
     let directory = KeyDirectory::new();
     let method = SignMethod::Es256;
-    let (old, new) = (pair(method), pair(method));
+    let old = pair(method);
+    let new = pair(method);
     let web_key = |id: &str, pair: &Pair| {
         let point = &pair.public[pair.public.len() - 64..];
-        let (x, y) = (
-            URL_SAFE_NO_PAD.encode(&point[..32]),
-            URL_SAFE_NO_PAD.encode(&point[32..]),
-        );
+        let x = URL_SAFE_NO_PAD.encode(&point[..32]);
+        let y = URL_SAFE_NO_PAD.encode(&point[32..]);
         json!({ "kty": "EC", "crv": "P-256", "use": "sig", "kid": id, "x": x, "y": y })
     };
     let foreign = json!({ "kty": "RSA", "kid": "r", "n": "AQAB", "e": "AQAB" });
@@ -289,7 +288,8 @@ fn unusable_keys_are_named() {
         ..rsa.clone()
     };
     assert!(error(missing).starts_with("auth: invalid auth options: read /nowhere: "));
-    let (one, other) = (pair(SignMethod::Es256), pair(SignMethod::Es256));
+    let one = pair(SignMethod::Es256);
+    let other = pair(SignMethod::Es256);
     let public = directory.file("public", &pem("PUBLIC KEY", &one.public));
     let private = directory.file("private", &pem("PRIVATE KEY", &other.private));
     let both = Jwt {

@@ -54,7 +54,9 @@ impl UserChange {
     /// created: it does not if the request gives roles.
     pub fn apply(&self, users: &V2Users, name: &str, hash: Option<&str>) -> Changed<(User, bool)> {
         let list = |names: &Option<Vec<String>>| names.clone().unwrap_or_default();
-        let (roles, grant, revoke) = (list(&self.roles), list(&self.grant), list(&self.revoke));
+        let roles = list(&self.roles);
+        let grant = list(&self.grant);
+        let revoke = list(&self.revoke);
         let old = User::find(users, name);
         let merges = !grant.is_empty() || !revoke.is_empty();
         if merges && !roles.is_empty() {
@@ -116,7 +118,8 @@ impl RoleChange {
     /// Also returns whether the role was created.
     pub fn apply(&self, users: &V2Users, name: &str) -> Changed<(Role, bool)> {
         let of = |permissions: &Option<Permissions>| permissions.clone().unwrap_or_default();
-        let (grant, revoke) = (of(&self.grant), of(&self.revoke));
+        let grant = of(&self.grant);
+        let revoke = of(&self.revoke);
         let creates = grant.is_empty() && revoke.is_empty();
         if !creates && !self.permissions.is_empty() {
             return Err((400, "Role JSON contains both permissions and grant/revoke".to_owned()));
@@ -210,9 +213,10 @@ pub fn enable(users: &V2Users) -> Changed<()> {
 }
 
 pub fn disable(users: &V2Users) -> Changed<()> {
-    match users.is_enabled() {
-        true => Ok((vec![stored(ENABLED.to_owned(), &false)], ())),
-        false => refuse(409, "already disabled"),
+    if users.is_enabled() {
+        Ok((vec![stored(ENABLED.to_owned(), &false)], ()))
+    } else {
+        refuse(409, "already disabled")
     }
 }
 

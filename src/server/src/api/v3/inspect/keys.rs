@@ -22,7 +22,8 @@ pub async fn usage(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
         .store
         .reader(&principal)
         .readable(KeyRange::prefix(&request.prefix))?;
-    let (depth, limit) = (limit(request.depth, 1), limit(request.limit, 100));
+    let depth = limit(request.depth, 1);
+    let limit = limit(request.limit, 100);
     let header = Some(member.header_now());
     let (usage, _slot) = run_blocking(member, move |store| {
         Ok(store.usage(&request.prefix, &ranges, depth, limit))
@@ -42,7 +43,8 @@ pub async fn list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> R
         .store
         .reader(&principal)
         .readable(KeyRange::prefix(&request.prefix))?;
-    let (header, limit) = (Some(member.header_now()), limit(request.limit, 100));
+    let header = Some(member.header_now());
+    let limit = limit(request.limit, 100);
     let (page, _slot) = run_blocking(member, move |store| Ok(store.list(&request, &ranges, limit))).await?;
     reply(&pb::ListResponse { header, ..page })
 }

@@ -28,7 +28,8 @@ pub async fn leases(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) ->
     let user = restrictions(member, &principal)?;
     let (mut page, slot) = run_blocking(member, move |store| Ok(read(store, user.as_deref(), request.from))).await?;
     drop(slot);
-    let (own, ids) = (member.clone(), Vec::from_iter(page.leases.iter().map(|lease| lease.id)));
+    let own = member.clone();
+    let ids = Vec::from_iter(page.leases.iter().map(|lease| lease.id));
     let remaining = async move { join_all(ids.into_iter().map(|id| lease::remaining(&own, id))).await };
     let remaining = ask_members(member, remaining).await?;
     for (lease, remaining) in page.leases.iter_mut().zip(remaining) {

@@ -79,15 +79,15 @@ async fn all_parts(
     member: Arc<Member>,
     request: InspectRequest,
 ) -> Vec<(pb::MemberStatus, Option<pb::ActivityResponse>)> {
-    let (member, request) = (&member, &request);
+    let member = &member;
+    let request = &request;
     let ask = |listed: quorate_types::proto::etcdserverpb::Member| async move {
-        let part = match listed.id == member.id.0 {
-            true => Ok(own_part(member.clone(), request.clone()).await),
-            false => {
-                let part = member.node.inspect(listed.id, request.clone());
-                let in_time = tokio::time::timeout(member.limits.election_timeout, part).await;
-                in_time.unwrap_or(Err(InspectError::Unreachable))
-            }
+        let part = if listed.id == member.id.0 {
+            Ok(own_part(member.clone(), request.clone()).await)
+        } else {
+            let part = member.node.inspect(listed.id, request.clone());
+            let in_time = tokio::time::timeout(member.limits.election_timeout, part).await;
+            in_time.unwrap_or(Err(InspectError::Unreachable))
         };
         let error = part.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let part = part.unwrap_or_default();
@@ -110,16 +110,19 @@ pub async fn overview(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
     let (pb::OverviewRequest {}, principal) = decode_command(member, caller, Method::InspectOverview, message)?;
     let is_root = restrictions(member, &principal)?.is_none();
     let parts = ask_members(member, all_parts(member.clone(), InspectRequest::default())).await?;
-    let visible = |(status, _)| match is_root {
-        true => status,
-        false => pb::MemberStatus {
-            backup_time_ms: 0,
-            keys: 0,
-            v2_bytes: 0,
-            watchers: 0,
-            traffic: None,
-            ..status
-        },
+    let visible = |(status, _)| {
+        if is_root {
+            status
+        } else {
+            pb::MemberStatus {
+                backup_time_ms: 0,
+                keys: 0,
+                v2_bytes: 0,
+                watchers: 0,
+                traffic: None,
+                ..status
+            }
+        }
     };
     reply(&pb::OverviewResponse {
         header: Some(member.header_now()),
@@ -149,7 +152,8 @@ pub async fn activity(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
         with_activity: true,
         user: user.as_ref().map(|user| user.user.clone()),
     };
-    let (mut all, mut totals) = (pb::ActivityResponse::default(), Vec::new());
+    let mut all = pb::ActivityResponse::default();
+    let mut totals = Vec::new();
     for (status, part) in ask_members(member, all_parts(member.clone(), question)).await? {
         let Some(mut part) = part else {
             all.missing_members.push(status.name);
@@ -184,7 +188,8 @@ pub async fn activity(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
         .sort_by_key(|watcher| Reverse((watcher.lag_revisions, watcher.queued_bytes)));
     all.watchers.truncate(limit);
     let total = traffic::sum(totals, 1).pop().unwrap_or_default();
-    (all.header, all.total) = (Some(member.header_now()), Some(total));
+    all.header = Some(member.header_now());
+    all.total = Some(total);
     reply(&all)
 }
 

@@ -59,8 +59,10 @@ impl Naive {
         if request.count_only {
             return Ok(response);
         }
-        let (min_mod, max_mod) = (request.min_mod_revision, request.max_mod_revision);
-        let (min_create, max_create) = (request.min_create_revision, request.max_create_revision);
+        let min_mod = request.min_mod_revision;
+        let max_mod = request.max_mod_revision;
+        let min_create = request.min_create_revision;
+        let max_create = request.max_create_revision;
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let filtered = [min_mod, max_mod, min_create, max_create] != [0; 4];
         if limit > 0 && request.sort_order == 0 && !filtered {
