@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::bail;
 
-const FIRST: u32 = 10_000;
-const COUNT: u32 = 20_000;
+/// The tests use the ports below this one.
+const FIRST: u32 = 30_000;
+const COUNT: u32 = 2_700;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
