@@ -130,9 +130,6 @@ fn each_planted_bug_is_found() {
 
 #[test]
 fn each_planted_bug_in_deleting_or_founding_is_found() {
-    if std::env::var_os("QUORATE_CASES").is_none() {
-        return quorate_kit::tools::skip("it runs only with tests/run --long");
-    }
     for (name, rules, expected) in DISASTER_BUGS {
         let starts = [
             (1, USERS, disasters(1, fault_budget(1, 0, 0))),

@@ -533,9 +533,6 @@ fn one_command_line_never_founds_two_clusters() {
 /// Each rule against a second cluster is needed: without it, the simulation finds one.
 #[test]
 fn every_planted_bug_of_founding_is_found() {
-    if crate::skips_planted_bugs() {
-        return;
-    }
     let quorum = |plan: &mut Plan| {
         plan.founders = 3;
         plan.loses_most = true;

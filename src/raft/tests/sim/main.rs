@@ -58,15 +58,6 @@ fn describe_failure(report: &Report) -> String {
     )
 }
 
-/// Planted bugs test the simulation and not the product, and take minutes.
-fn skips_planted_bugs() -> bool {
-    let skips = std::env::var_os("QUORATE_SIM_SEEDS").is_none();
-    if skips {
-        quorate_kit::tools::skip("it runs only with tests/run --long");
-    }
-    skips
-}
-
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap())
 }

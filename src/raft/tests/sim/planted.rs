@@ -144,9 +144,6 @@ fn tweaked(turn: PlanTweak) -> impl FnOnce(&mut Plan) {
 
 #[test]
 fn every_planted_bug_is_found() {
-    if crate::skips_planted_bugs() {
-        return;
-    }
     let left = Mutex::new(BUGS.iter().rev().collect::<Vec<_>>());
     let found = Mutex::new(Vec::new());
     let look = || {
@@ -202,9 +199,6 @@ fn scheduling_messages_finds_the_stale_read() {
 /// Without a planted bug, the changed plans must not fail.
 #[test]
 fn plans_for_planted_bugs_pass_without_them() {
-    if crate::skips_planted_bugs() {
-        return;
-    }
     for (bug, turn, _) in BUGS {
         for seed in 1000..1002 {
             let report = run_changed(seed, false, tweaked(*turn));
