@@ -144,10 +144,7 @@ impl Bench<'_> {
 
     /// The store's revision now.
     pub async fn revision(&self) -> anyhow::Result<i64> {
-        let request = RangeRequest {
-            key: "none".into(),
-            ..Default::default()
-        };
+        let request = RangeRequest::single("none");
         let mut caller = Caller::connect(&self.cluster.any()).await?;
         let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
         Ok(response.header.context("a response without a header")?.revision)
@@ -198,11 +195,7 @@ impl Worker for Loader {
 
 /// One put; returns its revision.
 pub async fn put(caller: &mut Caller, key: Bytes, value: Bytes) -> anyhow::Result<i64> {
-    let request = PutRequest {
-        key,
-        value,
-        ..Default::default()
-    };
+    let request = PutRequest::new(key, value, 0);
     let response: PutResponse = caller.unary(Rpc::Put, &request).await?;
     Ok(response.header.context("a put's response without a header")?.revision)
 }

@@ -280,10 +280,7 @@ impl Node {
 const LOG: &str = "log";
 
 async fn probe(endpoint: &Endpoint, key: Option<&[u8]>) -> anyhow::Result<()> {
-    let request = RangeRequest {
-        key: key.unwrap_or(b"none").to_vec().into(),
-        ..Default::default()
-    };
+    let request = RangeRequest::single(key.unwrap_or(b"none").to_vec());
     let response: RangeResponse = Caller::connect(endpoint).await?.unary(Rpc::Range, &request).await?;
     ensure!(
         key.is_none() || response.kvs.len() == 1,

@@ -163,26 +163,12 @@ impl Past {
                 bytes = 0;
             }
             bytes += size;
-            txn.compare.push(Compare {
-                key: key.clone(),
-                result: CompareResult::Equal as i32,
-                target: CompareTarget::Mod as i32,
-                target_union: Some(TargetUnion::ModRevision(difference.mod_revision)),
-                ..Default::default()
+            let unchanged = Compare::modified(key.clone(), CompareResult::Equal, difference.mod_revision);
+            txn.compare.push(unchanged);
+            txn.success.push(match stored {
+                Some(stored) => PutRequest::new(key, self.value(stored)?, stored.lease).into(),
+                None => DeleteRangeRequest::single(key).into(),
             });
-            let request = Some(match stored {
-                Some(stored) => Request::RequestPut(PutRequest {
-                    key,
-                    value: self.value(stored)?,
-                    lease: stored.lease,
-                    ..Default::default()
-                }),
-                None => Request::RequestDeleteRange(DeleteRangeRequest {
-                    key,
-                    ..Default::default()
-                }),
-            });
-            txn.success.push(RequestOp { request });
         }
         if txn.success.is_empty() {
             Ok(())

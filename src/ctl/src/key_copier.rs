@@ -174,21 +174,14 @@ impl Copier {
         let is_deletion = event.r#type() == EventType::Delete;
         let kv = event.kv.unwrap_or_default();
         if is_deletion {
-            Request::RequestDeleteRange(DeleteRangeRequest {
-                key: self.renamed(&kv.key).into(),
-                ..Default::default()
-            })
+            Request::RequestDeleteRange(DeleteRangeRequest::single(self.renamed(&kv.key)))
         } else {
             self.put(kv)
         }
     }
 
     pub fn put(&self, kv: KeyValue) -> Request {
-        Request::RequestPut(PutRequest {
-            key: self.renamed(&kv.key).into(),
-            value: kv.value,
-            ..Default::default()
-        })
+        Request::RequestPut(PutRequest::new(self.renamed(&kv.key), kv.value, 0))
     }
 
     pub fn renamed(&self, key: &[u8]) -> Vec<u8> {

@@ -71,10 +71,7 @@ impl Arguments {
         // All at once, because each one that can't be reached takes some seconds.
         let mut all = try_join_all(listed.members.into_iter().map(|member| self.query_member(member))).await?;
         all.sort_by_cached_key(|report| sort_key(&report.member.name));
-        let read = RangeRequest {
-            key: vec![0].into(),
-            ..Default::default()
-        };
+        let read = RangeRequest::single(vec![0]);
         let quorum = client.within(MEMBER_TIMEOUT).send(read).await;
         let alarms = client.within(MEMBER_TIMEOUT).send(AlarmRequest::default()).await;
         let alarms = alarms.map(|response| response.alarms).unwrap_or_default();

@@ -367,11 +367,7 @@ mod tests {
 
     #[test]
     fn a_frame_is_read_back_by_the_deframer() {
-        let put = PutRequest {
-            key: "k".into(),
-            value: "v".into(),
-            ..Default::default()
-        };
+        let put = PutRequest::new("k", "v", 0);
         let mut deframer = Deframer::default();
         deframer.push(frame(&put));
         let message = deframer.message().unwrap().unwrap();

@@ -90,12 +90,7 @@ pub async fn history(source: &Client, destination: &Client, hash: Hash) -> Resul
 
 /// The number of v3 keys.
 pub async fn keys(destination: &Client) -> Result<u64, Error> {
-    let request = RangeRequest {
-        key: b"\0"[..].into(),
-        range_end: b"\0"[..].into(),
-        count_only: true,
-        ..Default::default()
-    };
+    let request = RangeRequest::range("\0", "\0").count_only();
     Ok(destination
         .send(request)
         .await

@@ -1,6 +1,7 @@
 //! Shared types: the generated messages, ids and positions, key ranges, and etcd's error texts. No I/O.
 //!
 //! * [`proto`]: the messages of `proto/`, with byte fields as [`bytes::Bytes`];
+//! * `requests`: constructors for their common forms;
 //! * [`ids`]: newtypes for numbers on the wire;
 //! * [`key_range`]: the meaning of `key` and `range_end`, shared by all calls;
 //! * [`code`], [`status`]: a gRPC code, and a code with its text;
@@ -26,6 +27,7 @@ pub mod go;
 pub mod id_derivation;
 pub mod ids;
 pub mod key_range;
+mod requests;
 pub mod schema;
 pub mod status;
 pub mod txn;

@@ -18,10 +18,7 @@ pub const PUT: &str = "put after 100 parallel ones, p50 µs";
 pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let mut caller = bench.pool_via(Via::Leader, 1).await?.caller(0);
     let repeats = 5 * bench.options.sizes.repeats;
-    let get = frame(&RangeRequest {
-        key: "key".into(),
-        ..Default::default()
-    });
+    let get = frame(&RangeRequest::single("key"));
     let put = frame(&PutRequest {
         key: "key".into(),
         ..Default::default()

@@ -12,7 +12,6 @@ use anyhow::{Context, ensure};
 use quorate_load::closed_loop::{Limit, Step, Worker, drive};
 use quorate_load::data::{self, Random, Values};
 use quorate_load::grpc::{CallError, Caller, Rpc, frame};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
 use crate::bench::Bench;
@@ -72,12 +71,10 @@ struct Loader {
 
 impl Loader {
     fn txn(&mut self, positions: Range<u64>) -> TxnRequest {
-        let put = |at| RequestOp {
-            request: Some(Request::RequestPut(PutRequest {
-                key: data::memory_key(data::scattered(at, self.keys)),
-                value: self.values.cut(&mut self.random, self.value_bytes),
-                ..Default::default()
-            })),
+        let put = |at| {
+            let key = data::memory_key(data::scattered(at, self.keys));
+            let value = self.values.cut(&mut self.random, self.value_bytes);
+            RequestOp::from(PutRequest::new(key, value, 0))
         };
         TxnRequest {
             success: positions.map(put).collect(),

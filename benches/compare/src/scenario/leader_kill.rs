@@ -110,10 +110,7 @@ async fn first_success(
 
 /// Fails unless the member has the write.
 async fn find(endpoint: &Endpoint, key: &Bytes, revision: i64) -> anyhow::Result<()> {
-    let request = RangeRequest {
-        key: key.clone(),
-        ..Default::default()
-    };
+    let request = RangeRequest::single(key.clone());
     let response: RangeResponse = Caller::connect(endpoint).await?.unary(Rpc::Range, &request).await?;
     let found = response.kvs.first().map_or(0, |kv| kv.mod_revision);
     ensure!(

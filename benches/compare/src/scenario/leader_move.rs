@@ -76,10 +76,7 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 /// Repeats the operation until it is stopped. Returns the longest latency and the number of failures.
 async fn client(mut caller: Caller, operation: Operation, stopped: watch::Receiver<bool>) -> (Duration, u32) {
-    let get = RangeRequest {
-        key: KEY.into(),
-        ..Default::default()
-    };
+    let get = RangeRequest::single(KEY);
     let mut longest = Duration::ZERO;
     let mut failed = 0;
     while !*stopped.borrow() {

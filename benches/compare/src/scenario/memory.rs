@@ -132,10 +132,7 @@ pub(super) async fn kill_under_load(bench: &mut Bench<'_>) -> anyhow::Result<Rev
 pub(super) async fn check_acknowledged(bench: &Bench<'_>, acknowledged: &Revisions) -> anyhow::Result<()> {
     let mut caller = Caller::connect(&bench.cluster.any()).await?;
     for (writer, expected) in acknowledged.iter().enumerate() {
-        let request = RangeRequest {
-            key: under_load_key(writer),
-            ..Default::default()
-        };
+        let request = RangeRequest::single(under_load_key(writer));
         let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
         let found = response.kvs.first().map_or(0, |kv| kv.mod_revision);
         let expected = expected.load(Ordering::Relaxed);
@@ -167,12 +164,7 @@ impl Worker for UnderLoad {
 /// Fails unless all keys exist.
 pub(super) async fn count(bench: &Bench<'_>, keys: u64) -> anyhow::Result<()> {
     let range_end = data::prefix_end(PREFIX);
-    let request = RangeRequest {
-        key: PREFIX.into(),
-        range_end,
-        count_only: true,
-        ..Default::default()
-    };
+    let request = RangeRequest::range(PREFIX, range_end).count_only();
     let mut caller = Caller::connect(&bench.cluster.any()).await?;
     let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
     ensure!(

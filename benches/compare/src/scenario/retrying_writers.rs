@@ -117,10 +117,7 @@ impl RetryingWriters {
         let mut caller = Caller::connect(&bench.cluster.any()).await?;
         let mut found = Vec::new();
         for number in 0..WRITERS {
-            let request = RangeRequest {
-                key: key(number),
-                ..Default::default()
-            };
+            let request = RangeRequest::single(key(number));
             let response: RangeResponse = caller.unary(Rpc::Range, &request).await?;
             let value = response.kvs.first().and_then(|kv| kv.value.first_chunk());
             found.push(value.map_or(0, |number| u64::from_le_bytes(*number)));
@@ -186,11 +183,7 @@ impl Writer {
             next += WRITERS as u64;
             let mut value = self.values.cut(&mut random, VALUE_BYTES).to_vec();
             value[..8].copy_from_slice(&next.to_le_bytes());
-            let request = PutRequest {
-                key: key(self.number),
-                value: value.into(),
-                ..Default::default()
-            };
+            let request = PutRequest::new(key(self.number), value, 0);
             let began = Instant::now();
             let result = self.client.send(request).await;
             let ended = Instant::now();

@@ -8,10 +8,9 @@ use bytes::Bytes;
 use quorate_load::closed_loop::{Step, Worker};
 use quorate_load::data::{self, Random, Values};
 use quorate_load::grpc::{Caller, Rpc};
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, TxnResponse,
 };
 
 use crate::bench::{Bench, Revisions};
@@ -22,36 +21,15 @@ const VALUE_BYTES: usize = 256;
 /// key. Returns the new revision. No other client writes the key, so a failed compare is an error.
 pub async fn change(caller: &mut Caller, key: Bytes, known: i64, value: Option<Bytes>) -> anyhow::Result<i64> {
     let change = match value {
-        Some(value) => Request::RequestPut(PutRequest {
-            key: key.clone(),
-            value,
-            ..Default::default()
-        }),
-        None => Request::RequestDeleteRange(DeleteRangeRequest {
-            key: key.clone(),
-            ..Default::default()
-        }),
+        Some(value) => PutRequest::new(key.clone(), value, 0).into(),
+        None => DeleteRangeRequest::single(key.clone()).into(),
     };
     // Like Kubernetes: if an update or delete fails, return the current pair; if a create fails, return nothing.
-    let otherwise = (known != 0).then(|| RangeRequest {
-        key: key.clone(),
-        ..Default::default()
-    });
+    let otherwise = (known != 0).then(|| RangeRequest::single(key.clone()).into());
     let request = TxnRequest {
-        compare: vec![Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Mod.into(),
-            key,
-            target_union: Some(TargetUnion::ModRevision(known)),
-            ..Default::default()
-        }],
-        success: vec![RequestOp { request: Some(change) }],
-        failure: otherwise
-            .map(|range| RequestOp {
-                request: Some(Request::RequestRange(range)),
-            })
-            .into_iter()
-            .collect(),
+        compare: vec![Compare::modified(key, CompareResult::Equal, known)],
+        success: vec![change],
+        failure: otherwise.into_iter().collect(),
     };
     let response: TxnResponse = caller.unary(Rpc::Txn, &request).await?;
     ensure!(

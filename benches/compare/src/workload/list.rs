@@ -113,11 +113,7 @@ impl Worker for Lister {
         };
         let prefix = data::list_prefix(list);
         let range_end = data::prefix_end(&prefix);
-        let request = RangeRequest {
-            key: prefix.into(),
-            range_end,
-            ..Default::default()
-        };
+        let request = RangeRequest::range(prefix, range_end);
         if self.streamed {
             self.read_stream(&request).await?;
             return Ok(Step::Done);

@@ -12,7 +12,6 @@ use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
 use quorate_load::v2::Connection;
 use quorate_os::usage;
-use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::watchers::watch;
@@ -207,12 +206,7 @@ async fn metered(pids: &[u32], work: impl Future<Output = Result<Samples>>) -> R
 
 /// Keys that were there before would be deleted at the end.
 async fn require_empty_prefix(keys: &Keys, target: &Target) -> Result<()> {
-    let request = RangeRequest {
-        key: keys.prefix.clone().into_bytes().into(),
-        range_end: prefix_end(keys.prefix.as_bytes()).into(),
-        count_only: true,
-        ..Default::default()
-    };
+    let request = RangeRequest::prefix(&keys.prefix).count_only();
     let mut caller = target.pool(1, None).await?.caller(0);
     let found: RangeResponse = caller.unary(Rpc::Range, &request).await?;
     match found.count {
@@ -225,15 +219,9 @@ async fn require_empty_prefix(keys: &Keys, target: &Target) -> Result<()> {
 }
 
 async fn clean_up(keys: &Keys, target: &Target) -> Result<()> {
-    let delete = DeleteRangeRequest {
-        key: keys.prefix.clone().into_bytes().into(),
-        range_end: prefix_end(keys.prefix.as_bytes()).into(),
-        ..Default::default()
-    };
+    let delete = DeleteRangeRequest::prefix(&keys.prefix);
     let request = TxnRequest {
-        success: vec![RequestOp {
-            request: Some(request_op::Request::RequestDeleteRange(delete)),
-        }],
+        success: vec![delete.into()],
         ..Default::default()
     };
     let mut caller = target.pool(1, None).await?.caller(0);

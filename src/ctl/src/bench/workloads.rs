@@ -8,8 +8,7 @@ use quorate_load::closed_loop::{Step, Worker};
 use quorate_load::data::{Random, Values};
 use quorate_load::grpc::{Caller, Rpc};
 use quorate_load::v2::Connection;
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::*;
 
 /// Keys in one list.
@@ -93,11 +92,7 @@ impl Client {
         let mut value = BytesMut::from(&self.random.draw().to_be_bytes()[..]);
         let rest = self.keys.value_bytes.saturating_sub(value.len());
         value.extend_from_slice(&self.values.cut(&mut self.random, rest));
-        PutRequest {
-            key: self.keys.name(number),
-            value: value.freeze(),
-            ..Default::default()
-        }
+        PutRequest::new(self.keys.name(number), value.freeze(), 0)
     }
 
     /// Changes a key. `note` gets the new value just before it is sent.
@@ -136,22 +131,12 @@ impl Client {
     /// Writes a key under a condition, as locks and controllers do. It is always true, so each transaction writes.
     async fn txn(&mut self, number: u64) -> Result<()> {
         let put = self.put_request(number);
-        let get = RangeRequest {
-            key: put.key.clone(),
-            ..Default::default()
-        };
-        let unchanged = Compare {
-            result: CompareResult::Greater as i32,
-            target: CompareTarget::Mod as i32,
-            key: put.key.clone(),
-            target_union: Some(TargetUnion::ModRevision(-1)),
-            ..Default::default()
-        };
-        let op = |request| RequestOp { request: Some(request) };
+        let get = RangeRequest::single(put.key.clone());
+        let unchanged = Compare::modified(put.key.clone(), CompareResult::Greater, -1);
         let request = TxnRequest {
             compare: vec![unchanged],
-            success: vec![op(Request::RequestPut(put))],
-            failure: vec![op(Request::RequestRange(get))],
+            success: vec![put.into()],
+            failure: vec![get.into()],
         };
         let response: TxnResponse = self.caller.unary(Rpc::Txn, &request).await?;
         ensure!(response.succeeded, "a condition that is always true was not");

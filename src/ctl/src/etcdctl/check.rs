@@ -10,7 +10,6 @@ use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use quorate_client::Client;
 use quorate_client::http::{Client as HttpClient, Direct, Proxies};
-use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::*;
 use tokio::sync::Mutex;
 use tokio::task::LocalSet;
@@ -144,11 +143,7 @@ async fn write(
                 let mut key = prefix.clone().into_bytes();
                 key.extend(rand::random::<u64>().to_be_bytes());
                 key.resize(prefix.len() + key_bytes, 0);
-                let put = PutRequest {
-                    key: key.into(),
-                    value: value.clone().into(),
-                    ..Default::default()
-                };
+                let put = PutRequest::new(key, value.clone(), 0);
                 let begun = Instant::now();
                 let done = client.send(put).await;
                 let mut stats = stats.borrow_mut();
@@ -182,10 +177,8 @@ async fn write(
 /// Fails if there are keys that the check would delete.
 async fn require_empty_prefix(client: &Client, prefix: &str) -> CommandResult {
     let request = RangeRequest {
-        key: prefix.as_bytes().to_vec().into(),
-        range_end: prefix_end(prefix.as_bytes()).into(),
         limit: 1,
-        ..Default::default()
+        ..RangeRequest::prefix(prefix)
     };
     if client.send(request).await?.kvs.is_empty() {
         Ok(())
@@ -201,11 +194,7 @@ impl CleanupFlags {
     /// Deletes the keys. A failure is shown, because the result of the check is still worth something.
     async fn clean_up(&self, session: &mut Session<'_>, client: &Client, prefix: &str) -> CommandResult {
         let client = client.within(REQUEST_TIMEOUT);
-        let request = DeleteRangeRequest {
-            key: prefix.as_bytes().to_vec().into(),
-            range_end: prefix_end(prefix.as_bytes()).into(),
-            ..Default::default()
-        };
+        let request = DeleteRangeRequest::prefix(prefix);
         let revision = match client.send(request).await {
             Ok(response) => response.header.unwrap_or_default().revision,
             Err(status) => {

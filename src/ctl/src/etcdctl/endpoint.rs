@@ -128,10 +128,7 @@ async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), Strin
         .global
         .client_for(vec![endpoint.to_owned()])
         .map_err(|failure| failure.text)?;
-    let key = RangeRequest {
-        key: "health".into(),
-        ..Default::default()
-    };
+    let key = RangeRequest::single("health");
     match client.send(key).await {
         Err(status) if !status.is(Error::PermissionDenied) => return Err(status.message().to_owned()),
         _ => {}

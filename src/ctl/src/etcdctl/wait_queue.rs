@@ -2,10 +2,7 @@
 //! those of etcd's Go client, so both take turns with each other.
 
 use quorate_client::{Client, KeepAlive};
-use quorate_types::key_range::prefix_end;
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::event::EventType;
@@ -59,22 +56,14 @@ impl Waiter {
     pub async fn wait(client: &Client, name: &[u8], value: Vec<u8>, lease: i64) -> Result<Self, Failure> {
         let queue = [name, b"/"].concat();
         let key = [&queue[..], format!("{lease:x}").as_bytes()].concat();
-        let put = PutRequest {
-            key: key.clone().into(),
-            value: value.into(),
-            lease,
-            ..Default::default()
-        };
+        let put = PutRequest::new(key.clone(), value, lease);
         // The key exists if an earlier attempt had an unknown outcome.
-        let get = RangeRequest {
-            key: key.clone().into(),
-            ..Default::default()
-        };
+        let get = RangeRequest::single(key.clone());
         let response = client
             .send(TxnRequest {
-                compare: vec![created(&key, 0)],
-                success: vec![op(Request::RequestPut(put))],
-                failure: vec![op(Request::RequestRange(get))],
+                compare: vec![Compare::created_at(key.clone(), 0)],
+                success: vec![put.into()],
+                failure: vec![get.into()],
             })
             .await?;
         let revision = response.header.unwrap_or_default().revision;
@@ -95,24 +84,15 @@ impl Waiter {
     }
 
     pub async fn get(&self, client: &Client) -> Result<RangeResponse, Failure> {
-        let key = self.key.clone().into();
-        Ok(client
-            .send(RangeRequest {
-                key,
-                ..Default::default()
-            })
-            .await?)
+        Ok(client.send(RangeRequest::single(self.key.clone())).await?)
     }
 
     /// Leaves the queue, unless another caller has created the key again.
     pub async fn leave(&self, client: &Client) -> Result<(), Failure> {
-        let delete = DeleteRangeRequest {
-            key: self.key.clone().into(),
-            ..Default::default()
-        };
+        let delete = DeleteRangeRequest::single(self.key.clone());
         let request = TxnRequest {
-            compare: vec![created(&self.key, self.create_revision)],
-            success: vec![op(Request::RequestDeleteRange(delete))],
+            compare: vec![Compare::created_at(self.key.clone(), self.create_revision)],
+            success: vec![delete.into()],
             ..Default::default()
         };
         client.send(request).await?;
@@ -120,30 +100,14 @@ impl Waiter {
     }
 }
 
-fn op(request: Request) -> RequestOp {
-    RequestOp { request: Some(request) }
-}
-
-fn created(key: &[u8], revision: i64) -> Compare {
-    Compare {
-        result: CompareResult::Equal as i32,
-        target: CompareTarget::Create as i32,
-        key: key.to_vec().into(),
-        target_union: Some(TargetUnion::CreateRevision(revision)),
-        ..Default::default()
-    }
-}
-
 /// The youngest key of the queue that is older than `create_revision`, and the revision at which it was there.
 async fn last_before(client: &Client, queue: &[u8], create_revision: i64) -> Result<Option<(Vec<u8>, i64)>, Failure> {
     let request = RangeRequest {
-        key: queue.to_vec().into(),
-        range_end: prefix_end(queue).into(),
         limit: 1,
         sort_order: SortOrder::Descend as i32,
         sort_target: SortTarget::Create as i32,
         max_create_revision: create_revision - 1,
-        ..Default::default()
+        ..RangeRequest::prefix(queue)
     };
     let response = client.send(request).await?;
     let revision = response.header.unwrap_or_default().revision;

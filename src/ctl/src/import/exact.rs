@@ -191,12 +191,7 @@ async fn preview(source: &Source, only_v2: bool, output: &mut Output) -> Result<
         ));
         return Ok(());
     }
-    let request = RangeRequest {
-        key: b"\0"[..].into(),
-        range_end: b"\0"[..].into(),
-        count_only: true,
-        ..Default::default()
-    };
+    let request = RangeRequest::range("\0", "\0").count_only();
     let response = source
         .client()?
         .send(request)

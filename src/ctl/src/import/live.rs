@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use self::preflight::Preflight;
 use super::{Difference, LiveFlags, PATIENCE, QUIET_TIME, QUIET_TIMEOUT, bump};
 use crate::common::{GlobalFlags, Output};
-use crate::key_copier::claim::{self, is_marker, marker_key};
+use crate::key_copier::claim::{is_marker, marker_key};
 use crate::key_copier::{Copier, Pages, range_of};
 use crate::progress::note;
 use crate::signals::StopSignal;
@@ -192,7 +192,7 @@ async fn stop_writes(client: &Client) -> Result<()> {
 }
 
 async fn delete_key(copy: &Copier, key: bytes::Bytes) -> Result<()> {
-    let success = vec![claim::delete(key.into(), Vec::new())];
+    let success = vec![DeleteRangeRequest::single(key).into()];
     copy.send_with_retries(TxnRequest {
         success,
         ..Default::default()
@@ -204,11 +204,7 @@ async fn delete_key(copy: &Copier, key: bytes::Bytes) -> Result<()> {
 
 /// The revision of the old cluster. It reads within the prefix, because the user may have no other permission.
 async fn newest(copy: &Copier) -> Result<i64> {
-    let request = RangeRequest {
-        key: range_of(&copy.prefix).0.into(),
-        count_only: true,
-        ..Default::default()
-    };
+    let request = RangeRequest::single(range_of(&copy.prefix).0).count_only();
     let response = copy.from.send(request).await.map_err(text)?;
     Ok(response.header.unwrap_or_default().revision)
 }

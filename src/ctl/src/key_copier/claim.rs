@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_client::{Client, Status};
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::{
@@ -100,13 +100,16 @@ impl Claim {
         let mut ranges = ranges_without_markers(&copy.new_prefix);
         let unchanged = ranges.iter().filter(|_| !replace).map(|(key, end)| Compare {
             range_end: end.clone().into(),
-            ..modified(key.clone().into(), CompareResult::Less, self.checked + 1)
+            ..Compare::modified(key.clone(), CompareResult::Less, self.checked + 1)
         });
         let compare = unchanged.collect();
         // The markers of imports to longer prefixes go with their keys.
         ranges.push(([&marker[..], &[0]].concat(), range_of(&marker).1));
-        let mut success: Vec<_> = ranges.into_iter().map(|(key, end)| delete(key, end)).collect();
-        success.push(put(marker.clone(), self.encode()?));
+        let mut success: Vec<_> = ranges
+            .into_iter()
+            .map(|(key, end)| DeleteRangeRequest::range(key, end).into())
+            .collect();
+        success.push(PutRequest::new(marker.clone(), self.encode()?, 0).into());
         let response = copy
             .send_with_retries(TxnRequest {
                 compare,
@@ -174,12 +177,13 @@ impl Claim {
         };
         for key in writes.iter().filter_map(|op| op.request.as_ref().and_then(key_of)) {
             txn.compare
-                .push(modified(key.clone(), CompareResult::Less, checked + 1));
+                .push(Compare::modified(key.clone(), CompareResult::Less, checked + 1));
             txn.failure.push(get(key.clone(), true));
         }
         txn.compare
-            .push(modified(marker.clone(), CompareResult::Equal, self.last()));
-        txn.success.push(put(marker.clone(), value.clone()));
+            .push(Compare::modified(marker.clone(), CompareResult::Equal, self.last()));
+        txn.success
+            .push(PutRequest::new(marker.clone(), value.clone(), 0).into());
         txn.failure.push(get(marker.clone(), false));
         txn
     }
@@ -187,11 +191,9 @@ impl Claim {
     /// Fails if the destination would refuse this put, for its size, a permission or an alarm. It writes nothing.
     pub async fn validate(&self, copy: &Copier, kv: KeyValue) -> Result<(), Status> {
         let marker = marker_key(&copy.new_prefix);
-        validate(
-            &copy.to,
-            self.guarded(&[op(copy.put(kv))], &marker, &self.encode()?, self.checked),
-        )
-        .await
+        let request = Some(copy.put(kv));
+        let txn = self.guarded(&[RequestOp { request }], &marker, &self.encode()?, self.checked);
+        validate(&copy.to, txn).await
     }
 
     fn encode(&self) -> Result<Bytes, Status> {
@@ -202,7 +204,7 @@ impl Claim {
 
 /// Sends a transaction with its writes in the branch that does not run. Servers check both branches.
 pub async fn validate(client: &Client, txn: TxnRequest) -> Result<(), Status> {
-    let never = |compare: Compare| modified(compare.key, CompareResult::Less, 0);
+    let never = |compare: Compare| Compare::modified(compare.key, CompareResult::Less, 0);
     let compare: Vec<_> = txn.compare.into_iter().map(never).collect();
     assert!(!compare.is_empty(), "without a condition the writes would run");
     client.send(TxnRequest { compare, ..txn }).await.map(drop)
@@ -250,43 +252,10 @@ pub fn conflict(key: impl std::fmt::Display) -> String {
     )
 }
 
-/// Compares the revision of a key's last change, which is 0 for a missing key.
-pub fn modified(key: Bytes, result: CompareResult, revision: i64) -> Compare {
-    Compare {
-        key,
-        result: result as i32,
-        target: CompareTarget::Mod as i32,
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    }
-}
-
-pub fn op(request: Request) -> RequestOp {
-    RequestOp { request: Some(request) }
-}
-
-pub fn put(key: Bytes, value: Bytes) -> RequestOp {
-    op(Request::RequestPut(PutRequest {
-        key,
-        value,
-        ..PutRequest::default()
-    }))
-}
-
 fn get(key: Bytes, keys_only: bool) -> RequestOp {
-    op(Request::RequestRange(RangeRequest {
-        key,
-        keys_only,
-        ..RangeRequest::default()
-    }))
-}
-
-pub fn delete(key: Vec<u8>, end: Vec<u8>) -> RequestOp {
-    op(Request::RequestDeleteRange(DeleteRangeRequest {
-        key: key.into(),
-        range_end: end.into(),
-        prev_kv: false,
-    }))
+    let mut request = RangeRequest::single(key);
+    request.keys_only = keys_only;
+    request.into()
 }
 
 pub fn revision(response: &TxnResponse) -> i64 {

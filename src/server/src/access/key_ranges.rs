@@ -168,11 +168,7 @@ mod tests {
     }
 
     fn get(key: &'static str, end: &'static str) -> pb::RangeRequest {
-        pb::RangeRequest {
-            key: key.into(),
-            range_end: end.into(),
-            ..Default::default()
-        }
+        pb::RangeRequest::range(key, end)
     }
 
     fn op(request: Op) -> pb::RequestOp {

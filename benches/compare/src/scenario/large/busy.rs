@@ -195,10 +195,7 @@ impl Worker for Updater {
                 // Calls on a broken connection fail without waiting, so this task would keep the thread forever.
                 tokio::time::sleep(FAILURE_PAUSE).await;
                 // The update may have been applied all the same.
-                let request = RangeRequest {
-                    key: key(number),
-                    ..Default::default()
-                };
+                let request = RangeRequest::single(key(number));
                 if let Ok(found) = self.caller.unary::<RangeResponse>(Rpc::Range, &request).await {
                     let revision = found.kvs.first().map_or(0, |kv| kv.mod_revision);
                     self.owned.set_revision(number, revision);

@@ -110,10 +110,7 @@ impl Worker for Client {
             put(&mut self.caller, key, values.cut(&mut self.random, self.value_bytes)).await?;
             return Ok(Step::Done);
         }
-        let request = RangeRequest {
-            key,
-            ..Default::default()
-        };
+        let request = RangeRequest::single(key);
         let response: RangeResponse = self.caller.unary(Rpc::Range, &request).await?;
         let found = response.kvs.first().map(|kv| kv.value.len());
         ensure!(found == Some(self.value_bytes), "a get found {found:?} bytes");

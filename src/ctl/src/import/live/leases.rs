@@ -55,12 +55,7 @@ async fn copy_one(copy: &Copier, id: i64, keys: &[Vec<u8>]) -> Result<(), Status
             ..Default::default()
         })
     };
-    let delete = |key: &Vec<u8>| {
-        Request::RequestDeleteRange(DeleteRangeRequest {
-            key: key.clone().into(),
-            ..Default::default()
-        })
-    };
+    let delete = |key: &Vec<u8>| Request::RequestDeleteRange(DeleteRangeRequest::single(key.clone()));
     match copy.write(keys.iter().map(attach).collect()).await {
         Err(status) if status.is(Error::LeaseNotFound) => copy.write(keys.iter().map(delete).collect()).await,
         attached => attached,

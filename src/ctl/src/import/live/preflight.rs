@@ -137,12 +137,7 @@ async fn count(client: &Client, prefix: &[u8]) -> Result<(i64, ResponseHeader)> 
     let mut count = 0;
     let mut header = None;
     for (key, end) in ranges_without_markers(prefix) {
-        let request = RangeRequest {
-            key: key.into(),
-            range_end: end.into(),
-            count_only: true,
-            ..Default::default()
-        };
+        let request = RangeRequest::range(key, end).count_only();
         let response = client.send(request).await.map_err(text)?;
         count += response.count;
         header = header.or(response.header);
@@ -152,13 +147,7 @@ async fn count(client: &Client, prefix: &[u8]) -> Result<(i64, ResponseHeader)> 
 
 async fn read_marker(copy: &Copier, key: Bytes) -> Result<Option<KeyValue>> {
     let context = format!("read {} in the new cluster", key.escape_ascii());
-    let response = copy
-        .to
-        .send(RangeRequest {
-            key,
-            ..Default::default()
-        })
-        .await;
+    let response = copy.to.send(RangeRequest::single(key)).await;
     Ok(response.map_err(text).context(context)?.kvs.pop())
 }
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow, bail, ensure};
-use bytes::Bytes;
 use http::Method;
 use quorate_client::Client as V3;
 use quorate_types::proto::etcdserverpb::compare::CompareResult;
-use quorate_types::proto::etcdserverpb::request_op::Request;
-use quorate_types::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RequestOp, TxnRequest};
+use quorate_types::proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest,
+};
 
 use super::{Entries, Entry, all, top_names, v2_error};
 use crate::import::live::text;
@@ -69,13 +69,8 @@ impl<'a> Target<'a> {
                     Some(ttl) => client.send(LeaseGrantRequest { ttl, id: 0 }).await.map_err(text)?.id,
                     None => 0,
                 };
-                let put = PutRequest {
-                    key: key.clone().into(),
-                    value: value.clone().into(),
-                    lease,
-                    ..Default::default()
-                };
-                self.write_v3(client, &key, claim::op(Request::RequestPut(put))).await?
+                let put = PutRequest::new(key.clone(), value.clone(), lease);
+                self.write_v3(client, &key, put.into()).await?
             }
         };
         self.written.insert(key, written);
@@ -136,7 +131,7 @@ impl<'a> Target<'a> {
             match &self.destination {
                 Destination::V2(client) => delete(client, &file, ("prevIndex", index.to_string())).await?,
                 Destination::V3(client) => {
-                    self.write_v3(client, &file, claim::delete(file.clone().into(), Vec::new()))
+                    self.write_v3(client, &file, DeleteRangeRequest::single(file.clone()).into())
                         .await?;
                 }
             }
@@ -178,7 +173,7 @@ impl<'a> Target<'a> {
                 _ => Ok(()),
             },
             Destination::V3(client) => {
-                let txn = unless_modified(&key, 0, claim::put(key.clone().into(), value.clone().into()));
+                let txn = unless_modified(&key, 0, PutRequest::new(key.clone(), value.clone(), 0).into());
                 let tried = claim::validate(client, txn).await;
                 tried.map_err(|status| anyhow!("the new cluster refuses {key}: {}", status.message()))
             }
@@ -198,11 +193,11 @@ impl<'a> Target<'a> {
             }
             Destination::V3(client) => {
                 let (start, end) = range_of(format!("{prefix}/").as_bytes());
-                let mut success = vec![claim::delete(start, end)];
+                let mut success = vec![DeleteRangeRequest::range(start, end).into()];
                 success.extend(
                     present
                         .contains_key(prefix)
-                        .then(|| claim::delete(prefix.into(), Vec::new())),
+                        .then(|| DeleteRangeRequest::single(prefix.to_owned()).into()),
                 );
                 client
                     .send(TxnRequest {
@@ -244,11 +239,7 @@ impl<'a> Target<'a> {
 
 fn unless_modified(key: &str, after: i64, write: RequestOp) -> TxnRequest {
     TxnRequest {
-        compare: vec![claim::modified(
-            Bytes::from(key.to_owned()),
-            CompareResult::Less,
-            after + 1,
-        )],
+        compare: vec![Compare::modified(key.to_owned(), CompareResult::Less, after + 1)],
         success: vec![write],
         failure: Vec::new(),
     }

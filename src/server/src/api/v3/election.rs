@@ -1,6 +1,6 @@
 //! The election service: the first in a [queue](super::wait_queue) leads, and its value is its proclamation.
 
-use super::wait_queue::{self, Queue, QueueEntry, hold_lease, is_created_at, without_code};
+use super::wait_queue::{self, Queue, QueueEntry, hold_lease, without_code};
 use super::{decode, decode_streamed, reply, require_leader};
 use crate::access;
 use crate::member::Member;
@@ -8,7 +8,6 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
 use quorate_store::watch::{Header, Segments, WatchStream};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::{self as etcd};
 use quorate_types::proto::mvccpb::{KeyValue, event::EventType};
 use quorate_types::proto::v3electionpb as pb;
@@ -43,13 +42,9 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
     let proclaimed = async {
         let lease = hold_lease(member, caller, leader.lease).await?;
-        let put = Request::RequestPut(etcd::PutRequest {
-            key: leader.key.clone(),
-            value: request.value,
-            lease,
-            ..Default::default()
-        });
-        let txn = wait_queue::txn(Some(is_created_at(&leader.key, leader.rev)), vec![put]);
+        let put = etcd::PutRequest::new(leader.key.clone(), request.value, lease);
+        let leads = etcd::Compare::created_at(leader.key, leader.rev);
+        let txn = wait_queue::txn(Some(leads), vec![put.into()]);
         let response = wait_queue::write(member, caller, txn).await?;
         if response.succeeded {
             Ok(response.header)
@@ -65,8 +60,9 @@ pub async fn proclaim(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
 pub async fn resign(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::ResignRequest = decode(member, caller, Method::ElectionResign, message)?;
     let leader = request.leader.ok_or(Error::LeaderFieldMissing)?;
-    let leads = is_created_at(&leader.key, leader.rev);
-    let txn = wait_queue::txn(Some(leads), vec![wait_queue::delete(&leader.key)]);
+    let leads = etcd::Compare::created_at(leader.key.clone(), leader.rev);
+    let delete = etcd::DeleteRangeRequest::single(leader.key);
+    let txn = wait_queue::txn(Some(leads), vec![delete.into()]);
     let response = wait_queue::write(member, caller, txn).await.map_err(without_code)?;
     reply(&pb::ResignResponse {
         header: response.header,

@@ -6,6 +6,7 @@ use crate::member::Member;
 use bytes::Bytes;
 use quorate_edge::rpc::{Caller, Method, Reply};
 use quorate_types::Status;
+use quorate_types::proto::etcdserverpb::DeleteRangeRequest;
 use quorate_types::proto::v3lockpb as pb;
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub async fn lock(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> R
 
 pub async fn unlock(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let request: pb::UnlockRequest = decode(member, caller, Method::LockUnlock, message)?;
-    let txn = wait_queue::txn(None, vec![wait_queue::delete(&request.key)]);
+    let txn = wait_queue::txn(None, vec![DeleteRangeRequest::single(request.key).into()]);
     let deleted = wait_queue::write(member, caller, txn).await.map_err(without_code)?;
     reply(&pb::UnlockResponse { header: deleted.header })
 }

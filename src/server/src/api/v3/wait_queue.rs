@@ -16,9 +16,8 @@ use crate::member::Member;
 use bytes::Bytes;
 use quorate_edge::rpc::{Caller, Method};
 use quorate_store::command::Command;
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_types::proto::etcdserverpb::{self as pb, response_op::Response};
 use quorate_types::proto::mvccpb::KeyValue;
@@ -142,7 +141,7 @@ impl<'a> QueueEntry<'a> {
             ..Default::default()
         };
         let owner = self.queue.first(SortOrder::Ascend);
-        let txn = txn(None, vec![Request::RequestPut(put), Request::RequestRange(owner)]);
+        let txn = txn(None, vec![put.into(), owner.into()]);
         let response = write(self.member, self.caller, txn).await?;
         self.header = response.header.unwrap_or_default();
         self.written = self.header.revision;
@@ -170,10 +169,7 @@ impl<'a> QueueEntry<'a> {
         if self.is_first {
             return Ok(self.header);
         }
-        let own = pb::RangeRequest {
-            key: self.key.clone(),
-            ..Default::default()
-        };
+        let own = pb::RangeRequest::single(self.key.clone());
         let older = pb::RangeRequest {
             max_create_revision: self.created - 1,
             ..self.queue.first(SortOrder::Descend)
@@ -210,8 +206,9 @@ impl Drop for QueueEntry<'_> {
                 expired_in_term: 0,
             }),
             (false, false, written) => {
-                let unchanged = compare(&self.key, CompareTarget::Mod, TargetUnion::ModRevision(written));
-                Command::Txn(txn(Some(unchanged), vec![delete(&self.key)]))
+                let unchanged = pb::Compare::modified(self.key.clone(), CompareResult::Equal, written);
+                let delete = pb::DeleteRangeRequest::single(self.key.clone());
+                Command::Txn(txn(Some(unchanged), vec![delete.into()]))
             }
         };
         let member = self.member.clone();
@@ -272,35 +269,12 @@ pub async fn write(member: &Arc<Member>, caller: Caller<'_>, txn: pb::TxnRequest
     kv::write_txn(member, caller, txn, size).await
 }
 
-pub fn txn(compare: Option<pb::Compare>, then: Vec<Request>) -> pb::TxnRequest {
-    let op = |request| pb::RequestOp { request: Some(request) };
+pub fn txn(compare: Option<pb::Compare>, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: compare.into_iter().collect(),
-        success: then.into_iter().map(op).collect(),
+        success,
         failure: Vec::new(),
     }
-}
-
-/// The condition that the key has not been deleted since it was created at this revision.
-pub fn is_created_at(key: &Bytes, revision: i64) -> pb::Compare {
-    compare(key, CompareTarget::Create, TargetUnion::CreateRevision(revision))
-}
-
-fn compare(key: &Bytes, target: CompareTarget, value: TargetUnion) -> pb::Compare {
-    pb::Compare {
-        result: CompareResult::Equal as i32,
-        target: target as i32,
-        key: key.clone(),
-        target_union: Some(value),
-        ..Default::default()
-    }
-}
-
-pub fn delete(key: &Bytes) -> Request {
-    Request::RequestDeleteRange(pb::DeleteRangeRequest {
-        key: key.clone(),
-        ..Default::default()
-    })
 }
 
 /// A number as Go prints it.

@@ -83,11 +83,7 @@ impl KeyService {
 
     fn list(&self, below: &str) -> Result<RangeResponse, RequestError> {
         let (key, range_end) = self.range(below);
-        self.send(RangeRequest {
-            key: key.into(),
-            range_end: range_end.into(),
-            ..Default::default()
-        })
+        self.send(RangeRequest::range(key, range_end))
     }
 
     fn key(&self, below: &str) -> String {
@@ -124,10 +120,7 @@ impl Service for KeyService {
     }
 
     fn size(&self) -> Result<Option<String>, RequestError> {
-        let found = self.send(RangeRequest {
-            key: self.key("_config/size").into(),
-            ..Default::default()
-        })?;
+        let found = self.send(RangeRequest::single(self.key("_config/size")))?;
         let size = found.kvs.first();
         Ok(size.map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
@@ -146,11 +139,11 @@ impl Service for KeyService {
     fn register(&self, ours: &Entry) -> Result<(), RequestError> {
         // The mark comes first, so that a member with an entry has one.
         for (below, value) in [("_quorate", ""), ("members", &ours.value)] {
-            self.send(PutRequest {
-                key: self.key(&format!("{below}/{}", ours.id)).into(),
-                value: value.to_owned().into(),
-                ..Default::default()
-            })?;
+            self.send(PutRequest::new(
+                self.key(&format!("{below}/{}", ours.id)),
+                value.to_owned(),
+                0,
+            ))?;
         }
         Ok(())
     }
