@@ -13,6 +13,7 @@ use anyhow::{Context, anyhow, bail};
 use futures_util::{StreamExt, stream};
 use quorate_stream::Reporter;
 use quorate_stream::tables::Tables;
+use quorate_stream::temporary_space;
 use quorate_types::proto::quorate::{Changes, Checkpoint, Lease, LeaseTable, Row};
 use tokio::runtime::Runtime;
 
@@ -367,12 +368,4 @@ async fn out_of_range(catalog: &Catalog<'_>, target: Target) -> anyhow::Error {
             ranges.join(", and ")
         )
     }
-}
-
-pub(crate) fn temporary_space() -> String {
-    let directory = std::env::temp_dir();
-    format!(
-        "use a temporary file in {} (TMPDIR names another directory)",
-        directory.display()
-    )
 }

@@ -9,11 +9,11 @@ use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use quorate_client::{Client, Status};
 use quorate_stream::pages;
-use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_types::proto::etcdserverpb::request_op::Request;
+use quorate_stream::temporary_space;
+use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::*;
 
-use crate::replay::{Replay, temporary_space};
+use crate::replay::Replay;
 
 /// etcd's defaults allow 128 operations and 1.5 MiB.
 const TXN_OPS_MAX: usize = 128;

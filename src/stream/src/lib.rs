@@ -42,3 +42,12 @@ pub fn now_ms() -> i64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }
+
+/// The context of an error with a temporary file.
+pub fn temporary_space() -> String {
+    let directory = std::env::temp_dir();
+    format!(
+        "use a temporary file in {} (TMPDIR names another directory)",
+        directory.display()
+    )
+}

@@ -396,8 +396,6 @@ fn range(permission: &Permission) -> Vec<u8> {
 }
 
 impl Show for AuthRoleGetResponse {
-    fn simple(&self, _: &mut Text) {}
-
     fn fields(&self, text: &mut Text) -> bool {
         text.header(self.header);
         for permission in &self.perm {
@@ -448,10 +446,6 @@ impl Show for AuthUserListResponse {
         self.users.iter().for_each(|user| text.line(user));
     }
 
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         let users = self.users.iter().map(|user| quoted_text(user));
         Object::default().header(self.header).list("users", users).end()
@@ -459,12 +453,6 @@ impl Show for AuthUserListResponse {
 }
 
 impl Show for AuthUserGetResponse {
-    fn simple(&self, _: &mut Text) {}
-
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         let roles = self.roles.iter().map(|role| quoted_text(role));
         Object::default().header(self.header).list("roles", roles).end()
@@ -472,44 +460,8 @@ impl Show for AuthUserGetResponse {
 }
 
 impl Show for AuthStatusResponse {
-    fn simple(&self, _: &mut Text) {}
-
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         let object = Object::default().header(self.header).flag("enabled", self.enabled);
         object.number("authRevision", self.auth_revision).end()
     }
-}
-
-/// Responses that consist of a header.
-macro_rules! headers {
-    ($($response:ty,)*) => { $(
-        impl Show for $response {
-            fn simple(&self, _: &mut Text) {}
-
-            fn fields(&self, text: &mut Text) -> bool {
-                text.header(self.header);
-                true
-            }
-
-            fn json(&self, _: bool) -> String {
-                Object::default().header(self.header).end()
-            }
-        }
-    )* };
-}
-
-headers! {
-    AuthUserAddResponse,
-    AuthUserDeleteResponse,
-    AuthUserChangePasswordResponse,
-    AuthUserGrantRoleResponse,
-    AuthUserRevokeRoleResponse,
-    AuthRoleAddResponse,
-    AuthRoleDeleteResponse,
-    AuthRoleGrantPermissionResponse,
-    AuthRoleRevokePermissionResponse,
 }

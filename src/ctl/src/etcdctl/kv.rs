@@ -238,10 +238,6 @@ impl Show for Values {
         self.0.iter().for_each(|pair| text.bytes(&pair.value));
     }
 
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         json::array(self.0.iter().map(|pair| json::base64(&pair.value)))
     }

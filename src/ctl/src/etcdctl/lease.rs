@@ -240,19 +240,6 @@ impl Show for LeaseGrantResponse {
     }
 }
 
-impl Show for LeaseRevokeResponse {
-    fn simple(&self, _: &mut Text) {}
-
-    fn fields(&self, text: &mut Text) -> bool {
-        text.header(self.header);
-        true
-    }
-
-    fn json(&self, _: bool) -> String {
-        Object::default().header(self.header).end()
-    }
-}
-
 impl Show for LeaseLeasesResponse {
     fn simple(&self, text: &mut Text) {
         text.line(format!("found {} leases", self.leases.len()));

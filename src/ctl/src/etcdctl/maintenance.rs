@@ -190,24 +190,12 @@ impl Downgrade {
 }
 
 impl Show for MoveLeaderResponse {
-    fn simple(&self, _: &mut Text) {}
-
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         Object::default().header(self.header).end()
     }
 }
 
 impl Show for DowngradeResponse {
-    fn simple(&self, _: &mut Text) {}
-
-    fn fields(&self, _: &mut Text) -> bool {
-        false
-    }
-
     fn json(&self, _: bool) -> String {
         Object::default()
             .header(self.header)

@@ -281,12 +281,6 @@ impl Show for MemberListResponse {
 macro_rules! changes_of_members {
     ($($response:ty: $added:expr,)*) => { $(
         impl Show for $response {
-            fn simple(&self, _: &mut Text) {}
-
-            fn fields(&self, _: &mut Text) -> bool {
-                false
-            }
-
             fn json(&self, hex: bool) -> String {
                 let added: fn(&$response) -> Option<&MemberInfo> = $added;
                 members(self.header, added(self), &self.members, hex)

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::io::Write;
 
 use prost::Message;
-use quorate_types::proto::etcdserverpb::ResponseHeader;
+use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use crate::common::global_flags::is_on;
+use crate::common::json::Object;
 use crate::common::{BAD_FEATURE, CommandResult, Failure, GlobalFlags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +29,13 @@ pub struct Printer {
 
 /// A response that can be shown in all formats but `table`.
 pub trait Show {
-    fn simple(&self, text: &mut Text);
+    /// Empty if the command prints a line about its request instead.
+    fn simple(&self, _text: &mut Text) {}
 
     /// Returns false if etcdctl does not have this format for the response.
-    fn fields(&self, text: &mut Text) -> bool;
+    fn fields(&self, _text: &mut Text) -> bool {
+        false
+    }
 
     fn json(&self, hex: bool) -> String;
 
@@ -39,6 +43,35 @@ pub trait Show {
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
+}
+
+/// Responses that consist of a header.
+macro_rules! headers {
+    ($($response:ty,)*) => { $(
+        impl Show for $response {
+            fn fields(&self, text: &mut Text) -> bool {
+                text.header(self.header);
+                true
+            }
+
+            fn json(&self, _: bool) -> String {
+                Object::default().header(self.header).end()
+            }
+        }
+    )* };
+}
+
+headers! {
+    AuthUserAddResponse,
+    AuthUserDeleteResponse,
+    AuthUserChangePasswordResponse,
+    AuthUserGrantRoleResponse,
+    AuthUserRevokeRoleResponse,
+    AuthRoleAddResponse,
+    AuthRoleDeleteResponse,
+    AuthRoleGrantPermissionResponse,
+    AuthRoleRevokePermissionResponse,
+    LeaseRevokeResponse,
 }
 
 impl Printer {

@@ -157,33 +157,19 @@ async fn serve<A: Api>(
             () = stop.drain.cancelled() => return Ok(()),
         }
     }
+    let peer = |tls| PeerInfo { addr: address, tls };
+    let admitted = Arc::clone(admitted);
     match opened {
         Opened::Plain(io, protocol) => {
-            let peer = PeerInfo {
-                addr: address,
-                tls: None,
-            };
-            Box::pin(dispatch(
-                listener,
-                io,
-                protocol,
-                peer,
-                Arc::clone(admitted),
-                stop.clone(),
-            ))
-            .await
+            Box::pin(dispatch(listener, io, protocol, peer(None), admitted, stop.clone())).await
         }
         Opened::Tls(io, protocol, tls) => {
-            let peer = PeerInfo {
-                addr: address,
-                tls: Some(tls),
-            };
             Box::pin(dispatch(
                 listener,
                 io,
                 protocol,
-                peer,
-                Arc::clone(admitted),
+                peer(Some(tls)),
+                admitted,
                 stop.clone(),
             ))
             .await

@@ -63,20 +63,16 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
-        Peer {
-            network: self.network.clone(),
-            holds: self.holds.clone(),
-            member: self.member,
-            timings: self.timings.clone(),
-            log: self.log.clone(),
-            levels: self.levels.clone(),
-            throttle: self.throttle.clone(),
-            target,
-            lane: Lane::Log,
-        }
+        self.client(target, Lane::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _node: &EmptyNode) -> Peer {
+        self.client(target, Lane::Control)
+    }
+}
+
+impl Peers {
+    fn client(&self, target: u64, lane: Lane) -> Peer {
         Peer {
             network: self.network.clone(),
             holds: self.holds.clone(),
@@ -86,7 +82,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
             levels: self.levels.clone(),
             throttle: self.throttle.clone(),
             target,
-            lane: Lane::Control,
+            lane,
         }
     }
 }

@@ -51,6 +51,34 @@ pub(super) fn accepted(algorithm: &x509::AlgorithmIdentifier<'_>) -> Option<Algo
         .map(|(.., found)| found)
 }
 
+/// The methods with which each of rustls's verifiers checks the handshake. The verifier needs a field `algorithms`.
+macro_rules! handshake_methods {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            signature::check_tls12(&self.algorithms, message, certificate, signature)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            signature::check_tls13(&self.algorithms, message, certificate, signature)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            self.algorithms.supported_schemes()
+        }
+    };
+}
+pub(super) use handshake_methods;
+
 /// Why a signature was not accepted as that of an issuer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {

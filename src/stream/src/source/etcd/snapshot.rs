@@ -17,18 +17,11 @@ use quorate_types::proto::quorate::{Changes, Checkpoint, Lease, LeaseTable, Row,
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use crate::temporary_space;
 use crate::{Error, Reporter, now_ms};
 
 const BATCH_BYTES: usize = 256 << 10;
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub fn temporary_space() -> String {
-    let directory = std::env::temp_dir();
-    format!(
-        "use a temporary file in {} (TMPDIR names another directory)",
-        directory.display()
-    )
-}
 
 /// Sends the rows to `out`, and returns the checkpoint that follows them.
 pub async fn read(

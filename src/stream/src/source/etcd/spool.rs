@@ -10,8 +10,8 @@ use prost::Message;
 use quorate_types::proto::quorate::{Changes, Row};
 use tokio::sync::Notify;
 
-use super::snapshot::temporary_space;
 use crate::Error;
+use crate::temporary_space;
 
 pub struct Spool {
     file: File,
