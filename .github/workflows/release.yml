@@ -11,6 +11,9 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  check:
+    uses: ./.github/workflows/release-check.yml
+
   dependencies:
     uses: ./.github/workflows/dependencies.yml
 
@@ -64,7 +67,7 @@ jobs:
           docker compose exec -T kv1 etcdctl endpoint health --cluster
 
   draft:
-    needs: [test, dependencies, install]
+    needs: [test, check, dependencies, install]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:

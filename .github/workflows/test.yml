@@ -30,27 +30,36 @@ jobs:
       - name: Run the tests as a contributor does
         run: tests/run
 
+  # Together, these are `tests/run --all`.
   all:
-    name: Everything
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - part: lint
+            commands: tests/lint
+          - part: tests
+            commands: tests/run --all --quiet
+          - part: kubernetes
+            commands: |
+              tests/build-programs
+              export QUORATE_BINARIES=$PWD/target/programs QUORATE_BED_PROGRAM=$PWD/target/programs/quorate-k8s
+              export PATH=$PATH:$PWD/target/tools/conda/bin
+              tests/packaging/run "$QUORATE_BINARIES"
+              tests/packaging/hosts "$QUORATE_BINARIES"
+              tests/k8s/run --short
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests build the last release
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: ./.github/actions/run
         with:
-          go-version-file: tests/etcd/go.mod # the newest of our modules
-          cache: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: rustup toolchain install
-      - name: Install the tools and run all tests
-        run: |
-          git config --global --add safe.directory "$PWD"
-          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" tests/run --all
+          cache: ${{ matrix.part }}
+          commands: ${{ matrix.commands }}
 
   macos:
     name: Build on macOS

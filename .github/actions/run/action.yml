@@ -1,0 +1,45 @@
+name: Run as root
+description: Runs commands as root, with the tools of tests/setup and the cache that the last run left
+
+inputs:
+  cache:
+    description: The name of the cache. Jobs that compile different libraries need different names.
+    required: true
+  commands:
+    description: The commands
+    required: true
+
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-go@v6
+      with:
+        go-version-file: tests/etcd/go.mod # the newest of our modules
+        cache: false
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
+    - run: rustup toolchain install
+      shell: bash
+    - uses: actions/cache@v4
+      with:
+        path: |
+          ~/.cache/quorate
+          ~/.cargo/registry/cache
+          ~/.cargo/registry/index
+        key: ${{ inputs.cache }}-${{ runner.arch }}-${{ hashFiles('rust-toolchain.toml', '**/Cargo.*', '**/go.sum', 'tests/setup', 'tests/last-release', 'tests/k8s/bed/programs') }}
+        restore-keys: ${{ inputs.cache }}-${{ runner.arch }}-
+    - name: Run the commands
+      shell: bash
+      env:
+        CARGO_INCREMENTAL: "0"
+        COMMANDS: ${{ inputs.commands }}
+      run: |
+        git config --global --add safe.directory "$PWD"
+        as_root() { sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "$@"; }
+        # The runner's user has to read the files to save them.
+        trap 'sudo chown -R "$USER" ~/.cache ~/.cargo target' EXIT
+        as_root tests/setup
+        as_root tests/cache restore
+        as_root bash -euo pipefail -c "$COMMANDS"
+        as_root tests/cache save
