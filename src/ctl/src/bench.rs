@@ -5,7 +5,6 @@
 
 mod run;
 mod watchers;
-mod workloads;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -36,10 +36,12 @@ pub fn scattered(at: u64, end: u64) -> u64 {
     ((u128::from(at) * u128::from(STEP)) % u128::from(end)) as u64
 }
 
+pub const KEY_PREFIX: &str = "/key/";
+
 /// A key of 16 to 64 bytes, its length a function of its number.
 pub fn key(number: u64) -> Bytes {
     let length = 16 + (mix(number) % 49) as usize;
-    let mut key = format!("/key/{number:011}").into_bytes();
+    let mut key = format!("{KEY_PREFIX}{number:011}").into_bytes();
     key.resize(length, b'.');
     key.into()
 }

@@ -3,6 +3,7 @@
 //! * [`grpc`], [`deframe`] — a client that needs little CPU, because it often shares the cores with the server;
 //! * [`v2`] — requests of the v2 API;
 //! * [`closed_loop`] — closed-loop clients; [`paced`] — clients at a fixed rate, with the time of each operation;
+//! * [`workload`] — the requests that one client sends;
 //! * [`data`] — keys and values; [`plot`] — draws latencies.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -14,3 +15,4 @@ pub mod grpc;
 pub mod paced;
 pub mod plot;
 pub mod v2;
+pub mod workload;

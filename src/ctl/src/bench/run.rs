@@ -11,11 +11,11 @@ use quorate_load::closed_loop::Limit;
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
 use quorate_load::v2::Connection;
+use quorate_load::workload::{Client, Keys, Kind, Names, V2Client};
 use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::watchers::watch;
-use super::workloads::{Client, Keys, Kind, V2Client};
 use super::{Arguments, Case, Workload};
 use crate::common::GlobalFlags;
 
@@ -110,6 +110,7 @@ async fn token(global: &GlobalFlags) -> Result<Option<HeaderValue>> {
 pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, target: &Target) -> Result<Measurement> {
     let keys = Keys {
         prefix: arguments.prefix.clone(),
+        names: Names::Numbered,
         count: arguments.keys,
         value_bytes: arguments.value_bytes,
         reads: arguments.reads,

@@ -11,6 +11,7 @@ use prost::Message;
 use quorate_load::closed_loop::{Limit, Step, Worker};
 use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
 use quorate_load::paced::{self, Sample, Samples};
+use quorate_load::workload::{Client, Keys};
 use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -18,7 +19,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::run::Target;
-use super::workloads::{Client, Keys};
 
 /// How long the last events may take.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,26 +2,29 @@
 
 use std::sync::{Arc, LazyLock};
 
-use anyhow::{Result, ensure};
-use bytes::{Bytes, BytesMut};
-use quorate_load::closed_loop::{Step, Worker};
-use quorate_load::data::{Random, Values};
-use quorate_load::grpc::{Caller, Rpc};
-use quorate_load::v2::Connection;
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::mvccpb::KeyValue;
+
+use crate::closed_loop::{Step, Worker};
+use crate::data::{self, Random, Values};
+use crate::grpc::{Caller, Rpc};
+use crate::v2::Connection;
 
 /// Keys in one list.
 const LIST_KEYS: u64 = 100;
 const LEASE_SECS: i64 = 60;
 
 /// All clients cut their values from the same bytes.
-static SHARED: LazyLock<Arc<Values>> = LazyLock::new(Arc::default);
+static VALUES: LazyLock<Values> = LazyLock::new(Values::new);
 
 /// The keys of a measurement, and how they are used.
 #[derive(Debug)]
 pub struct Keys {
     pub prefix: String,
+    pub names: Names,
     pub count: u64,
     pub value_bytes: usize,
     /// The share of reads in a mix.
@@ -29,9 +32,31 @@ pub struct Keys {
     pub is_serializable: bool,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub enum Names {
+    /// The prefix and a number.
+    Numbered,
+    /// Those of [`data::key`], which differ in length.
+    Varied,
+}
+
 impl Keys {
+    pub fn varied(count: u64, value_bytes: usize, is_serializable: bool) -> Self {
+        Self {
+            prefix: data::KEY_PREFIX.to_owned(),
+            names: Names::Varied,
+            count,
+            value_bytes,
+            reads: 0.0,
+            is_serializable,
+        }
+    }
+
     pub fn name(&self, number: u64) -> Bytes {
-        format!("{}{number:010}", self.prefix).into()
+        match self.names {
+            Names::Numbered => format!("{}{number:010}", self.prefix).into(),
+            Names::Varied => data::key(number),
+        }
     }
 
     /// The directory of the v2 keys.
@@ -68,7 +93,8 @@ pub struct Client {
     keys: Arc<Keys>,
     kind: Kind,
     random: Random,
-    values: Arc<Values>,
+    /// The revision of this client's last put.
+    written: i64,
 }
 
 impl Client {
@@ -78,7 +104,7 @@ impl Client {
             keys,
             kind,
             random: Random::new(seed),
-            values: Arc::clone(&SHARED),
+            written: 0,
         }
     }
 
@@ -88,25 +114,32 @@ impl Client {
     }
 
     fn put_request(&mut self, number: u64) -> PutRequest {
-        // Values differ at their beginning, so that watchers can tell them apart.
-        let mut value = BytesMut::from(&self.random.draw().to_be_bytes()[..]);
-        let rest = self.keys.value_bytes.saturating_sub(value.len());
-        value.extend_from_slice(&self.values.cut(&mut self.random, rest));
-        PutRequest::new(self.keys.name(number), value.freeze(), 0)
+        let value = VALUES.cut(&mut self.random, self.keys.value_bytes);
+        PutRequest::new(self.keys.name(number), value, 0)
     }
 
     /// Changes a key. `note` gets the new value just before it is sent.
     pub async fn put_with_hook(&mut self, note: impl FnOnce(&Bytes)) -> Result<()> {
         let number = self.random.below(self.keys.count);
-        let request = self.put_request(number);
+        let mut request = self.put_request(number);
+        // Values differ at their beginning, so that watchers can tell them apart.
+        let stamp = self.random.draw().to_be_bytes();
+        let rest = request.value.get(stamp.len()..).unwrap_or_default();
+        request.value = [&stamp, rest].concat().into();
         note(&request.value);
-        let _: PutResponse = self.caller.unary(Rpc::Put, &request).await?;
-        Ok(())
+        self.send_put(request).await
     }
 
     async fn put(&mut self, number: u64) -> Result<()> {
         let request = self.put_request(number);
-        let _: PutResponse = self.caller.unary(Rpc::Put, &request).await?;
+        self.send_put(request).await
+    }
+
+    async fn send_put(&mut self, request: PutRequest) -> Result<()> {
+        let response: PutResponse = self.caller.unary(Rpc::Put, &request).await?;
+        let revision = response.header.context("a put's response without a header")?.revision;
+        ensure!(revision > self.written, "revision {revision} after {}", self.written);
+        self.written = revision;
         Ok(())
     }
 
@@ -124,6 +157,11 @@ impl Client {
             response.kvs.len() == expected,
             "got {} of {expected} keys",
             response.kvs.len()
+        );
+        let is_requested = |kv: &KeyValue| kv.key == request.key && kv.value.len() == self.keys.value_bytes;
+        ensure!(
+            response.kvs.first().is_none_or(is_requested),
+            "the response to a get is another pair"
         );
         Ok(())
     }
