@@ -1,6 +1,6 @@
 //! `quoratectl bench`: loads a cluster, and shows rate, latency, and what the server used.
 //!
-//! * [`workloads`] — what one client does; [`watchers`] — the same for watches;
+//! * [`quorate_load::workload`] — what one client does; [`watchers`] — the same for watches;
 //! * [`run`] — one measurement, with the keys that it needs.
 
 mod run;

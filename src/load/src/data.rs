@@ -102,6 +102,9 @@ impl Values {
     }
 
     pub fn cut(&self, random: &mut Random, bytes: usize) -> Bytes {
+        if bytes > self.0.len() {
+            return self.0.iter().copied().cycle().take(bytes).collect();
+        }
         let at = random.below((self.0.len() - bytes) as u64) as usize;
         self.0.slice(at..at + bytes)
     }
@@ -139,6 +142,14 @@ mod tests {
                 .iter()
                 .all(|key| key.len() == 64)
         );
+    }
+
+    #[test]
+    fn a_value_may_be_larger_than_the_block() {
+        let values = Values::new();
+        for bytes in [0, 1 << 20, (1 << 20) + 1, 3 << 20] {
+            assert_eq!(values.cut(&mut Random::new(1), bytes).len(), bytes);
+        }
     }
 
     #[test]
