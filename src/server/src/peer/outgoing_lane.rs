@@ -112,7 +112,9 @@ impl Lane {
                 closed_gracefully = matches!(ended, SessionEnd::Closed);
             }
             let expected = match &ended {
-                SessionEnd::Dial(_) => closed_gracefully,
+                // A member that stops closes its own connections last, so one of them may have been tried meanwhile.
+                SessionEnd::Dial(_) | SessionEnd::Http(_) | SessionEnd::Closed => closed_gracefully,
+                SessionEnd::Frames(error) => closed_gracefully && error.is_end(),
                 SessionEnd::Refused(refused) => refused.reason() == Reason::NotReady,
                 _ => false,
             };
