@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// All calls of a simulation, with their times.
+/// All writes of a simulation, with their times.
 #[derive(Default)]
 pub struct Calls(Mutex<Vec<Call>>);
 
@@ -25,9 +25,9 @@ impl Calls {
     pub fn note(&self, began: Instant, request: &Request, outcome: &Outcome) {
         let value = match request {
             Request::Put(value) | Request::Swap(_, value) => Some(value.clone()),
-            // It may return old state.
-            Request::Get { serializable: true } => return,
-            Request::Get { serializable: false } | Request::Delete => None,
+            Request::Delete => None,
+            // A read does not wait for a write that entered the log in time but cannot be committed yet.
+            Request::Get { .. } => return,
         };
         let revision = match outcome {
             Outcome::Done(revision, _) => Some(*revision),
@@ -42,8 +42,8 @@ impl Calls {
         });
     }
 
-    /// Suppose that a call began after an abandoned write's time to live, and returned a lower revision than the write
-    /// has. Then the write took effect too late.
+    /// Suppose that a write began after an abandoned write's time to live, and returned a lower revision than that one
+    /// has. Then the abandoned write entered the log too late.
     pub fn verify(&self, recorder: &Recorder, proposal_ttl: Duration) -> Result<(), String> {
         let written: HashMap<Bytes, i64> = recorder.with_all(|all| {
             let events = all.iter().flat_map(|(revision, applied)| {
