@@ -57,17 +57,14 @@ async fn fills_up_and_recovers(dir: &Path, ballast: &Path) {
 
     // The preallocated space of the log may hold some more writes.
     let mut acknowledged = 0u32;
-    let began = Instant::now();
     let refusal = loop {
         match put(&rpc, format!("full/{acknowledged}"), vec![b'x'; 200_000]).await {
             Ok(_) => acknowledged += 1,
             Err(status) => break status,
         }
         fill_up(ballast); // again, because the node may have freed some space
-        assert!(
-            began.elapsed() < Duration::from_secs(60),
-            "the disk is full and {acknowledged} writes went on"
-        );
+        // A count and not a time, because filling Btrfs takes seconds on a busy machine.
+        assert!(acknowledged < 500, "the disk is full and {acknowledged} writes went on");
     };
     println!("{acknowledged} writes fitted, then {refusal}");
     node.assert_alive();
