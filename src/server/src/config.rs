@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_edge::http::Cors;
-use quorate_runtime::logging::{self, Level, Record};
+use quorate_runtime::logging::{self, Level, Output, Record, Rotation};
 use quorate_runtime::tls::TlsVersion;
 
 pub use auth_token::{AuthToken, Jwt, SignMethod};
@@ -216,7 +216,7 @@ pub struct Config {
     /// `--console`
     pub console: ConsoleMode,
     /// `--audit-log-output` and related flags; none: no audit log
-    pub audit: Option<crate::activity::audit::Options>,
+    pub audit: Option<AuditOptions>,
     /// `--user-rate-limits`: names and their requests per second
     pub user_rate_limits: Vec<(String, u32)>,
     /// `--prefix-quotas`: prefixes and their bytes
@@ -279,6 +279,16 @@ impl Config {
     pub fn client_urls(&self) -> impl Iterator<Item = &Url> {
         self.listen_client_urls.iter().chain(&self.listen_client_http_urls)
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditOptions {
+    /// `--audit-log-output`
+    pub output: Output,
+    /// `--audit-log-rotation-config-json`
+    pub rotation: Rotation,
+    /// `--audit-log-reads`
+    pub has_reads: bool,
 }
 
 /// `--console`

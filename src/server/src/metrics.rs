@@ -5,7 +5,7 @@
 //! * [`rpc`] — clients' calls and bytes, by method;
 //! * [`requests`] — requests in progress, their outcomes and durations;
 //! * [`operation_counts`] — operations on the store, and messages on streams;
-//! * [`applied_commands`] — commands that were applied;
+//! * [`applied_commands`] — commands that were applied; [`v2_keys`] — operations on v2 keys;
 //! * [`labelled_histogram`] — histograms labelled by kind and success;
 //! * [`peers`] — links to other members, their traffic, snapshots and heartbeats;
 //! * [`tls`] — this member's certificates;
@@ -27,5 +27,6 @@ pub mod requests;
 pub mod rpc;
 pub mod store;
 pub mod tls;
+pub mod v2_keys;
 pub mod versions;
 pub mod watch;

@@ -9,7 +9,9 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate_runtime::logging::{LineLog, Output, Rotation};
+use quorate_runtime::logging::LineLog;
+
+use crate::config::AuditOptions;
 
 /// Longer keys and names are cut.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -54,16 +56,6 @@ impl Scratch {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
-    /// `--audit-log-output`
-    pub output: Output,
-    /// `--audit-log-rotation-config-json`
-    pub rotation: Rotation,
-    /// `--audit-log-reads`
-    pub has_reads: bool,
-}
-
 pub struct Audit {
     pub(super) log: LineLog,
     has_reads: bool,
@@ -81,7 +73,7 @@ pub struct Entry<'a> {
 }
 
 impl Audit {
-    pub fn open(options: &Options) -> anyhow::Result<Self> {
+    pub fn open(options: &AuditOptions) -> anyhow::Result<Self> {
         let log = LineLog::open(&options.output, Some(options.rotation.clone()));
         Ok(Self {
             log: log.context("open --audit-log-output")?,

@@ -19,7 +19,6 @@ pub mod events;
 pub mod form;
 mod keys;
 mod members;
-pub mod operation_counts;
 mod request;
 mod response;
 mod stats;
@@ -46,13 +45,13 @@ use quorate_types::Error;
 
 use self::clock::ClockOffset;
 use self::form::{Plus, shown, unescape};
-use self::operation_counts::KeyCounts;
 use self::waiters::Waiters;
 use crate::access::v2::{V2Caller, V2Requirement};
 use crate::activity::v2::Tracked;
 use crate::api::ops::node_state::State;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
+use crate::metrics::v2_keys::KeyCounts;
 
 /// All paths of the API begin with this.
 pub const PREFIX: &str = "/v2";

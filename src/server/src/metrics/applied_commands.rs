@@ -3,7 +3,7 @@
 
 use super::labelled_histogram::Timed;
 use super::requests::Slow;
-use crate::api::v2::operation_counts::KeyCounts;
+use super::v2_keys::KeyCounts;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter};
 use quorate_raft::Observer;
 use quorate_runtime::metrics::{Registry, buckets};

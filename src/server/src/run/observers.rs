@@ -3,8 +3,8 @@
 use super::stop_signals::Reporter;
 use crate::activity::Activity;
 use crate::api::ops::node_state::State;
-use crate::api::v2::operation_counts::KeyCounts;
 use crate::config::{ClusterState, Config, Gates, MetricsLevel};
+use crate::metrics::v2_keys::KeyCounts;
 use crate::metrics::{
     self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
 };

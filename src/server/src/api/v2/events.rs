@@ -5,9 +5,9 @@ use std::sync::Arc;
 use quorate_store::tables::v2::event::{Action, Change};
 use tokio::sync::mpsc;
 
-use super::operation_counts::KeyCounts;
 use super::waiters::Waiters;
 use crate::api::ops::node_state::State;
+use crate::metrics::v2_keys::KeyCounts;
 
 enum Update {
     Changed(Vec<Change>),

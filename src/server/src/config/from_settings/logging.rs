@@ -4,10 +4,9 @@ use std::path::PathBuf;
 
 use quorate_runtime::logging::{self, Format, Level, Output, Rotation};
 
-use crate::activity::audit;
 use crate::config::flags::find;
 use crate::config::settings::{SettingSource, Settings};
-use crate::config::{Exit, validate};
+use crate::config::{AuditOptions, Exit, validate};
 
 pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit> {
     match settings.text("logger").as_str() {
@@ -65,7 +64,7 @@ pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit>
     })
 }
 
-pub(super) fn audit_options(settings: &Settings) -> Result<Option<audit::Options>, Exit> {
+pub(super) fn audit_options(settings: &Settings) -> Result<Option<AuditOptions>, Exit> {
     let name = settings.text("audit-log-output");
     let output = match name.as_str() {
         "" => {
@@ -85,7 +84,7 @@ pub(super) fn audit_options(settings: &Settings) -> Result<Option<audit::Options
         path => Output::File(path.into()),
     };
     let rotation = Rotation::parse(&settings.text("audit-log-rotation-config-json"));
-    Ok(Some(audit::Options {
+    Ok(Some(AuditOptions {
         output,
         rotation: rotation.map_err(|error| Exit::refused(format_args!("--audit-log-rotation-config-json: {error}")))?,
         has_reads: settings.bool("audit-log-reads"),

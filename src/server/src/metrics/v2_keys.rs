@@ -62,10 +62,8 @@ impl KeyCounts {
             ("compareAndSwap", &self.swaps),
             ("compareAndDelete", &self.compared_deletes),
         ] {
-            let ok = &pair.succeeded;
-            let failed = &pair.failed;
-            let ok = ok.load(Ordering::Relaxed);
-            let failed = failed.load(Ordering::Relaxed);
+            let ok = pair.succeeded.load(Ordering::Relaxed);
+            let failed = pair.failed.load(Ordering::Relaxed);
             let _ = write!(text, r#""{name}Success":{ok},"{name}Fail":{failed},"#);
         }
         let expired = self.expired.load(Ordering::Relaxed);
