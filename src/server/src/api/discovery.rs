@@ -207,14 +207,11 @@ impl Service {
     fn admit(&self, request: &Request) -> Result<(), Response> {
         let peer = request.extensions().get::<Arc<PeerInfo>>();
         let address = peer.and_then(|peer| Some(network(peer.addr?.ip())));
-        if self.writes.lock().admits(address) {
-            Ok(())
-        } else {
-            Err(plain_error(
-                StatusCode::TOO_MANY_REQUESTS,
-                "too many writes from this address; try again in a minute",
-            ))
+        if !self.writes.lock().admits(address) {
+            let text = "too many writes from this address; try again in a minute";
+            return Err(plain_error(StatusCode::TOO_MANY_REQUESTS, text));
         }
+        Ok(())
     }
 
     async fn exists(&self, origin: Origin<'_>, token: &str) -> bool {

@@ -250,11 +250,10 @@ impl Gateway {
                     pace.sent(len);
                 }
             }
-            if writer.is_done() {
-                Ok(())
-            } else {
-                Err(Malformed.into())
+            if !writer.is_done() {
+                return Err(Malformed.into());
             }
+            Ok(())
         });
         Ok(produced.message())
     }

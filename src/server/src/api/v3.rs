@@ -56,11 +56,10 @@ impl Services {
             return Ok(());
         }
         let serving = tokio::time::timeout(member.limits.request_timeout, self.state.serving_member());
-        if !call.caller().requires_leader() && serving.await.is_ok() {
-            Ok(())
-        } else {
-            Err(Error::NoLeader.into())
+        if call.caller().requires_leader() || serving.await.is_err() {
+            return Err(Error::NoLeader.into());
         }
+        Ok(())
     }
 
     /// Makes the checks of etcd's interceptors, in their order. `message` is the request of a unary call.

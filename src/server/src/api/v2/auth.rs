@@ -67,13 +67,13 @@ fn list_users(member: &Member) -> Response {
     let mut body = String::from(r#"{"users":"#);
     member.store.auth(|auth| {
         let users = User::all(&auth.v2);
-        list(
-            &mut body,
-            Some(&users).filter(|users| !users.is_empty()),
-            |body, user| {
-                show_user(body, user, &found_roles(&auth.v2, user));
-            },
-        );
+        if users.is_empty() {
+            body.push_str("null");
+        } else {
+            response::array(&mut body, &users, |body, user| {
+                show_user(body, user, &found_roles(&auth.v2, user))
+            });
+        }
     });
     body.push_str("}\n");
     response::json(200, body)
@@ -82,7 +82,7 @@ fn list_users(member: &Member) -> Response {
 fn list_roles(member: &Member) -> Response {
     let roles = member.store.auth(|auth| Role::all(&auth.v2));
     let mut body = String::from(r#"{"roles":"#);
-    list(&mut body, Some(&roles), show_role);
+    response::array(&mut body, &roles, show_role);
     body.push_str("}\n");
     response::json(200, body)
 }
@@ -127,7 +127,7 @@ async fn handle_user(
             body.push_str(r#"{"user":"#);
             text(&mut body, user.user.as_bytes());
             body.push_str(r#","roles":"#);
-            list(&mut body, user.roles.as_ref(), |body, role| text(body, role.as_bytes()));
+            show_names(&mut body, user.roles.as_deref());
             body.push_str("}\n");
             Ok(response::json(if created { 201 } else { 200 }, body))
         }
@@ -247,7 +247,7 @@ fn show_user(body: &mut String, user: &User, roles: &[Role]) {
     text(body, user.user.as_bytes());
     if !roles.is_empty() {
         body.push_str(r#","roles":"#);
-        list(body, Some(roles), show_role);
+        response::array(body, roles, show_role);
     }
     body.push('}');
 }
@@ -259,24 +259,14 @@ fn show_role(body: &mut String, role: &Role) {
     let patterns = &role.permissions.kv;
     for (name, patterns) in [(r#""read":"#, &patterns.read), (r#","write":"#, &patterns.write)] {
         body.push_str(name);
-        list(body, patterns.as_ref(), |body, pattern| text(body, pattern.as_bytes()));
+        show_names(body, patterns.as_deref());
     }
     body.push_str("}}}");
 }
 
-fn list<'a, T: 'a>(
-    body: &mut String,
-    items: Option<impl IntoIterator<Item = &'a T>>,
-    show: impl Fn(&mut String, &'a T),
-) {
-    let Some(items) = items else {
-        body.push_str("null");
-        return;
-    };
-    body.push('[');
-    for (nth, item) in items.into_iter().enumerate() {
-        body.push_str(if nth > 0 { "," } else { "" });
-        show(body, item);
+fn show_names(body: &mut String, names: Option<&[String]>) {
+    match names {
+        Some(names) => response::array(body, names, |body, name| text(body, name.as_bytes())),
+        None => body.push_str("null"),
     }
-    body.push(']');
 }

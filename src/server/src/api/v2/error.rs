@@ -63,10 +63,11 @@ impl KeyError {
 
     /// A write for which there is no room. The status is not 500, because etcd's client reports that as "no leader".
     pub fn full(cause: impl Into<Vec<u8>>) -> Self {
-        Self {
-            status: 507,
-            ..Self::new(Refusal::Internal, cause)
-        }
+        Self::new(Refusal::Internal, cause).with_status(507)
+    }
+
+    fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
     }
 
     pub fn to_response(&self) -> Response {
@@ -99,10 +100,7 @@ impl From<admission::Refusal> for KeyError {
             _ => (refusal.http_status().as_u16(), Refusal::Internal),
         };
         let cause = Status::from(refusal).message.into_owned();
-        Self {
-            status,
-            ..Self::new(code, cause)
-        }
+        Self::new(code, cause).with_status(status)
     }
 }
 
@@ -122,16 +120,10 @@ impl From<Status> for KeyError {
         }
         // Not 500, because etcd's client reports that as "no leader".
         if status.is(ApiError::Standby) {
-            return Self {
-                status: 403,
-                ..Self::new(Refusal::Internal, status.message.into_owned())
-            };
+            return Self::new(Refusal::Internal, status.message.into_owned()).with_status(403);
         }
         if status.is(ApiError::TooManyRequests) && status.code == Code::ResourceExhausted {
-            return Self {
-                status: 429,
-                ..Self::new(Refusal::Internal, status.message.into_owned())
-            };
+            return Self::new(Refusal::Internal, status.message.into_owned()).with_status(429);
         }
         // etcd's v2 API has no error for a missing leader.
         let text = match status.code {

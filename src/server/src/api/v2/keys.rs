@@ -191,9 +191,14 @@ impl V2 {
         };
         let event = result?;
         let is_new = event.action == Action::Create || event.action == Action::Set && event.before.is_none();
+        // Only the response to such a write can leave out the nodes.
+        let stores = matches!(
+            event.action,
+            Action::Set | Action::Create | Action::Update | Action::CompareAndSwap
+        );
         // The response shows the key as it was and as it is.
         let mut body = String::with_capacity(RESPONSE_OVERHEAD_BYTES + 2 * write.bytes);
-        if write.no_value && event.action.stores() {
+        if write.no_value && stores {
             body.push_str(&format!(r#"{{"action":"{}"}}"#, event.action.name()));
         } else {
             json::event(&mut body, &event, &|end| self.time(member, true)(end));
@@ -386,16 +391,5 @@ impl<T: Fn(i64) -> String> WatchBody<T> {
             self.ticket = None;
         }
         notice.text(&self.time)
-    }
-}
-
-/// Whether the response to this write can leave out the nodes.
-trait Stores {
-    fn stores(self) -> bool;
-}
-
-impl Stores for Action {
-    fn stores(self) -> bool {
-        matches!(self, Self::Set | Self::Create | Self::Update | Self::CompareAndSwap)
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
 use quorate_edge::http::RequestBody;
@@ -73,12 +73,9 @@ fn get(member: &Member, name: &str) -> HandlerResult {
     let mut body = String::new();
     match name {
         "" => {
-            body.push_str(r#"{"members":["#);
-            for (nth, one) in member.store.members().iter().enumerate() {
-                body.push_str(if nth > 0 { "," } else { "" });
-                show(&mut body, one);
-            }
-            body.push_str("]}");
+            body.push_str(r#"{"members":"#);
+            response::array(&mut body, member.store.members().iter(), show);
+            body.push('}');
         }
         "leader" => {
             let leader = member.node.leader().and_then(|id| member.store.member(MemberId(id)));
@@ -97,12 +94,8 @@ fn show(out: &mut String, member: &pb::Member) {
     let _ = write!(out, r#"{{"id":"{:x}","name":"#, member.id);
     text(out, member.name.as_bytes());
     for (name, urls) in [("peerURLs", &member.peer_ur_ls), ("clientURLs", &member.client_ur_ls)] {
-        let _ = write!(out, r#","{name}":["#);
-        for (nth, url) in urls.iter().enumerate() {
-            out.push_str(if nth > 0 { "," } else { "" });
-            text(out, url.as_bytes());
-        }
-        out.push(']');
+        let _ = write!(out, r#","{name}":"#);
+        response::array(out, urls, |out, url| text(out, url.as_bytes()));
     }
     out.push('}');
 }
@@ -123,7 +116,7 @@ async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> Handler
     }
     let removed = member_changes::remove(member, principal, id).await;
     removed.map_err(|error| unknown_or_refused(id, error))?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: Request<RequestBody>) -> HandlerResult {
@@ -133,7 +126,7 @@ async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: R
     }
     let updated = member_changes::update(member, principal, id, peer_urls).await;
     updated.map_err(|error| unknown_or_refused(id, error))?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 fn unknown_or_refused(id: u64, error: Status) -> Response {

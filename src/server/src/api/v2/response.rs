@@ -20,11 +20,14 @@ pub fn json(status: u16, body: impl Into<Body>) -> Response {
     response
 }
 
-/// A response without a body and without a type.
-pub fn empty(status: StatusCode) -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    response
+/// Appends a JSON array.
+pub fn array<T>(body: &mut String, items: impl IntoIterator<Item = T>, show: impl Fn(&mut String, T)) {
+    body.push('[');
+    for (nth, item) in items.into_iter().enumerate() {
+        body.push_str(if nth > 0 { "," } else { "" });
+        show(body, item);
+    }
+    body.push(']');
 }
 
 /// An error of the APIs beside the keys.

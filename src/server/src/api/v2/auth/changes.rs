@@ -213,11 +213,10 @@ pub fn enable(users: &V2Users) -> Changed<()> {
 }
 
 pub fn disable(users: &V2Users) -> Changed<()> {
-    if users.is_enabled() {
-        Ok((vec![stored(ENABLED.to_owned(), &false)], ()))
-    } else {
-        refuse(409, "already disabled")
+    if !users.is_enabled() {
+        return refuse(409, "already disabled");
     }
+    Ok((vec![stored(ENABLED.to_owned(), &false)], ()))
 }
 
 #[cfg(test)]
