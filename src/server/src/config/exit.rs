@@ -56,11 +56,7 @@ impl Exit {
     /// A valid setting that can't be accepted.
     #[track_caller]
     pub fn refused(reason: impl fmt::Display) -> Self {
-        let record = Record::new(Level::Warn, "failed to verify flags").field("error", reason.to_string());
-        Self {
-            records: vec![record],
-            ..Self::with_code(1)
-        }
+        Self::fatal(Record::new(Level::Warn, "failed to verify flags").field("error", reason.to_string()))
     }
 
     /// Settings that are valid one by one but prevent the start. The message is etcd's, which calls all of them

@@ -146,42 +146,24 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
             node.kind()
         ))
     };
-    // A number such as 1e3 is accepted as an integer, 5.5 is not.
-    let whole = match node {
-        Node::Int(value) => Some(*value),
-        Node::Float(value) if value.fract() == 0.0 && value.abs() < 9e15 => Some(*value as i128),
-        _ => None,
-    };
+    let invalid =
+        |text: &str, reason: String| Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)));
     let value = match flag.kind {
         Kind::Bool => match node {
             Node::Bool(value) => Value::Bool(*value),
             _ => return Err(wrong("true or false")),
         },
-        Kind::Int => {
-            let value = whole.and_then(|value| i64::try_from(value).ok());
-            Value::Int(value.ok_or_else(|| wrong("an integer"))?)
-        }
-        Kind::Uint => {
-            let value = whole.and_then(|value| u64::try_from(value).ok());
-            Value::Uint(value.ok_or_else(|| wrong("an integer that is not negative"))?)
-        }
+        Kind::Int => Value::Int(whole(node).ok_or_else(|| wrong("an integer"))?),
+        Kind::Uint => Value::Uint(whole(node).ok_or_else(|| wrong("an integer that is not negative"))?),
         Kind::Uint32 => {
-            let value = whole.and_then(|value| u32::try_from(value).ok());
-            Value::Uint(value.ok_or_else(|| wrong("an integer from 0 to 4294967295"))?.into())
+            let value: u32 = whole(node).ok_or_else(|| wrong("an integer from 0 to 4294967295"))?;
+            Value::Uint(value.into())
         }
-        Kind::Size => match (node, whole.and_then(|value| u64::try_from(value).ok())) {
-            (_, Some(value)) => Value::Uint(value),
-            (Node::Text(text), None) => {
-                return flag.kind.parse(text).map_err(|reason| {
-                    Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)))
-                });
-            }
-            _ => return Err(wrong("a number of bytes")),
+        Kind::Size => match node {
+            Node::Text(text) => return flag.kind.parse(text).map_err(|reason| invalid(text, reason)),
+            _ => Value::Uint(whole(node).ok_or_else(|| wrong("a number of bytes"))?),
         },
-        Kind::Duration => {
-            let value = whole.and_then(|value| i64::try_from(value).ok());
-            Value::Duration(value.ok_or_else(|| wrong("an integer, in nanoseconds"))?)
-        }
+        Kind::Duration => Value::Duration(whole(node).ok_or_else(|| wrong("an integer, in nanoseconds"))?),
         Kind::List => {
             let Node::List(items) = node else {
                 return Err(wrong("a list of strings"));
@@ -199,9 +181,7 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
                 return Err(wrong("a string, with commas between URLs"));
             };
             if flag.kind == Kind::Cors || text.is_empty() {
-                return flag.kind.parse(text).map_err(|reason| {
-                    Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)))
-                });
+                return flag.kind.parse(text).map_err(|reason| invalid(text, reason));
             }
             // etcd prints this key under a wrong name. We keep it, because users search for that text.
             let key = if flag.name == "advertise-client-urls" {
@@ -226,4 +206,13 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
         }
     };
     Ok(Some(value))
+}
+
+/// A number such as 1e3 is accepted as an integer, 5.5 is not.
+fn whole<T: TryFrom<i128>>(node: &Node) -> Option<T> {
+    match node {
+        Node::Int(value) => T::try_from(*value).ok(),
+        Node::Float(value) if value.fract() == 0.0 && value.abs() < 9e15 => T::try_from(*value as i128).ok(),
+        _ => None,
+    }
 }

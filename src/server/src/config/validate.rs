@@ -14,14 +14,7 @@ use quorate_types::{Scheme, Url};
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(50_000);
 
 pub(super) fn check(config: &Config, mode: Mode) -> Result<(), Exit> {
-    for urls in [
-        &config.listen_peer_urls,
-        &config.listen_client_urls,
-        &config.listen_client_http_urls,
-        &config.listen_metrics_urls,
-    ] {
-        check_bind(urls)?;
-    }
+    check_bind(config)?;
     if let Some(url) = without_host(&config.initial_advertise_peer_urls) {
         let all = join(&config.initial_advertise_peer_urls);
         return Err(Exit::refused(format_args!(
@@ -47,11 +40,10 @@ pub(super) fn check(config: &Config, mode: Mode) -> Result<(), Exit> {
 }
 
 /// Listen URLs must have an IP address or `localhost`, because the address of any other name may change.
-fn check_bind(urls: &[Url]) -> Result<(), Exit> {
-    let bad = urls
-        .iter()
-        .find(|url| !url.scheme.is_unix() && url.host != "localhost" && url.ip().is_none());
-    match bad {
+fn check_bind(config: &Config) -> Result<(), Exit> {
+    let urls = config.listen_peer_urls.iter().chain(config.client_urls());
+    let is_name = |url: &&Url| !url.scheme.is_unix() && url.host != "localhost" && url.ip().is_none();
+    match urls.chain(&config.listen_metrics_urls).find(is_name) {
         Some(url) => Err(Exit::refused(format_args!("expected IP in URL for binding ({url})"))),
         None => Ok(()),
     }
@@ -137,18 +129,15 @@ fn check_peer_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<()
         if url.scheme != Scheme::Http {
             continue;
         }
-        let ignored = [
-            (
-                !no_certificate,
-                "scheme is HTTP while key and cert files are present; ignoring key and cert files",
-            ),
-            (
-                tls.client_cert_auth && !tls.is_self_signed(),
-                "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert auth for this URL",
-            ),
-        ];
-        for (_, text) in ignored.iter().filter(|(applies, _)| *applies) {
-            notices.push(Record::new(Level::Warn, *text).field("peer-url", url.to_string()));
+        let ignored = |text: &'static str| Record::new(Level::Warn, text).field("peer-url", url.to_string());
+        if !no_certificate {
+            let text = "scheme is HTTP while key and cert files are present; ignoring key and cert files";
+            notices.push(ignored(text));
+        }
+        if tls.client_cert_auth && !tls.is_self_signed() {
+            let text =
+                "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert auth for this URL";
+            notices.push(ignored(text));
         }
     }
     // Check the certificates even without https listeners, because outgoing peer connections use them, too.
@@ -190,18 +179,15 @@ fn check_client_listeners(config: &Config, notices: &mut Vec<Record>) -> Result<
             }
             continue;
         }
-        let ignored = [
-            (
-                !no_certificate,
-                "scheme is http or unix while key and cert files are present; ignoring key and cert files",
-            ),
-            (
-                tls.client_cert_auth && !tls.is_self_signed(),
-                "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for this URL",
-            ),
-        ];
-        for (_, text) in ignored.iter().filter(|(applies, _)| *applies) {
-            notices.push(Record::new(Level::Warn, *text).field("client-url", url.to_string()));
+        let ignored = |text: &'static str| Record::new(Level::Warn, text).field("client-url", url.to_string());
+        if !no_certificate {
+            let text = "scheme is http or unix while key and cert files are present; ignoring key and cert files";
+            notices.push(ignored(text));
+        }
+        if tls.client_cert_auth && !tls.is_self_signed() {
+            let text =
+                "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for this URL";
+            notices.push(ignored(text));
         }
     }
     if no_certificate && config.listen_metrics_urls.iter().any(Url::is_tls) {

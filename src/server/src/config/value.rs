@@ -61,7 +61,7 @@ impl Kind {
             }
             Kind::Duration => Value::Duration(go::parse_duration(text).map_err(|_| "parse error")?),
             Kind::Size => Value::Uint(parse_size(text)?),
-            Kind::Text => Value::Text(text.to_owned()),
+            Kind::Text | Kind::Anything => Value::Text(text.to_owned()),
             // An empty URL list keeps the current value.
             Kind::Urls if text.is_empty() => return Ok(None),
             Kind::Urls => Value::Urls(parse_list(text)?),
@@ -79,7 +79,6 @@ impl Kind {
                 choice(text, &known, || format!("invalid value {text:?}"))?
             }
             Kind::Gates => Value::Gates(Gates::parse(text)?),
-            Kind::Anything => Value::Text(text.to_owned()),
         };
         Ok(Some(value))
     }

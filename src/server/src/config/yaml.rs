@@ -105,14 +105,8 @@ impl Builder {
                 Event::SequenceStart(_, anchor, _) => self.start(Node::List(Vec::new()), line, anchor)?,
                 Event::MappingStart(_, anchor, _) => self.start(Node::Map(Vec::new()), line, anchor)?,
                 Event::SequenceEnd | Event::MappingEnd => {
-                    if let Some(Open {
-                        node,
-                        line,
-                        anchor,
-                        key: _,
-                    }) = self.open.pop()
-                    {
-                        self.add(node, line, anchor)?;
+                    if let Some(open) = self.open.pop() {
+                        self.add(open.node, open.line, open.anchor)?;
                     }
                 }
                 Event::Alias(anchor) => {

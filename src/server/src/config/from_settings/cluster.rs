@@ -60,10 +60,9 @@ pub(super) fn check_discovery(settings: &Settings, config: &Config) -> Result<()
         ));
     }
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
-        Err(Exit::refused("--discovery-endpoints must not contain empty endpoints"))
-    } else {
-        Ok(())
+        return Err(Exit::refused("--discovery-endpoints must not contain empty endpoints"));
     }
+    Ok(())
 }
 
 /// If several are given, [`check_discovery`] refuses them.
