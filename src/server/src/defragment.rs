@@ -106,25 +106,19 @@ fn defragment(member: &Member) -> Result<(), quorate_store::Error> {
         "current-db-size-in-use-bytes" = before.in_use_bytes,
         "starting defragment"
     );
-    match member.store.defragment() {
-        Ok(()) => {
-            let took = begun.elapsed();
-            member.counts.defrag_took.observe(took.as_secs_f64());
-            let after = member.store.sizes();
-            info!(
-                "current-db-size-bytes" = after.total_bytes,
-                "current-db-size-bytes-before" = before.total_bytes,
-                "current-db-size-in-use-bytes" = after.in_use_bytes,
-                ?took,
-                "finished defragment"
-            );
-            Ok(())
-        }
-        Err(error) => {
-            warn!(%error, "failed to defragment");
-            Err(error)
-        }
-    }
+    let done = member.store.defragment();
+    done.inspect_err(|error| warn!(%error, "failed to defragment"))?;
+    let took = begun.elapsed();
+    member.counts.defrag_took.observe(took.as_secs_f64());
+    let after = member.store.sizes();
+    info!(
+        "current-db-size-bytes" = after.total_bytes,
+        "current-db-size-bytes-before" = before.total_bytes,
+        "current-db-size-in-use-bytes" = after.in_use_bytes,
+        ?took,
+        "finished defragment"
+    );
+    Ok(())
 }
 
 #[cfg(test)]

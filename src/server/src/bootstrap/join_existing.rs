@@ -118,17 +118,11 @@ pub fn find_own_member(
         }
     }
     // The caller logs the error that is returned, so it is not logged here.
-    let ends_it = match &found {
-        Some(_) => None,
-        None => Some(refused.pop_first().map_or(Error::NoMemberList, |(_, error)| error)),
-    };
+    let joined = found.ok_or_else(|| refused.pop_first().map_or(Error::NoMemberList, |(_, error)| error));
     for (url, reason) in refused {
         warn!(%url, %reason, "the cluster of this member does not match --initial-cluster");
     }
-    match (found, ends_it) {
-        (Some(joined), _) => Ok(joined),
-        (None, error) => Err(error.unwrap_or(Error::NoMemberList)),
-    }
+    joined
 }
 
 fn read(reply: Reply) -> Result<(Reply, Membership), Failure> {
@@ -251,13 +245,11 @@ fn check_versions(others: &[Url], peers: &dyn Peers) -> Result<(), Error> {
         }
         compatible = true;
     }
-    if compatible {
-        Ok(())
-    } else {
-        Err(Error::Incompatible(
-            "no other member returned its cluster version".to_owned(),
-        ))
+    if !compatible {
+        let reason = "no other member returned its cluster version";
+        return Err(Error::Incompatible(reason.to_owned()));
     }
+    Ok(())
 }
 
 /// Returns the major and minor version of `3.7.1` or `3.7`.

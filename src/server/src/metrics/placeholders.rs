@@ -13,17 +13,12 @@ use quorate_runtime::metrics::{Registry, buckets};
 
 /// Registers these metrics with the value zero.
 pub fn register(registry: &Registry) -> Result<()> {
-    let counters = [
-        ("etcd_debugging_store_expires_total", "v2 keys that expired."),
-        ("etcd_debugging_store_watch_requests_total", "v2 watch requests."),
-        (
-            "etcd_grpc_proxy_events_coalescing_total",
-            "Events that the proxy sent as one.",
-        ),
-    ];
-    for (name, help) in counters {
-        registry.counter(name, help)?;
-    }
+    registry.counter("etcd_debugging_store_expires_total", "v2 keys that expired.")?;
+    registry.counter("etcd_debugging_store_watch_requests_total", "v2 watch requests.")?;
+    registry.counter(
+        "etcd_grpc_proxy_events_coalescing_total",
+        "Events that the proxy sent as one.",
+    )?;
     let gauges = [
         ("etcd_debugging_store_watchers", "v2 watchers."),
         ("etcd_grpc_proxy_cache_hits_total", "Hits in the proxy's cache."),
@@ -37,50 +32,37 @@ pub fn register(registry: &Registry) -> Result<()> {
     for (name, help) in gauges {
         registry.gauge(name, help)?;
     }
-    let histograms: [(&str, &str, &[f64]); 8] = [
-        (
-            "etcd_mvcc_hash_duration_seconds",
-            "Time that a hash of the backend took.",
-            &buckets::HASH_SECONDS,
-        ),
-        (
-            "etcd_snap_db_fsync_duration_seconds",
-            "Sync of a received snapshot.",
-            &buckets::REQUEST_SECONDS,
-        ),
-        (
-            "etcd_snap_fsync_duration_seconds",
-            "Sync of a raft snapshot file.",
-            &buckets::REQUEST_SECONDS,
-        ),
+    registry.histogram(
+        "etcd_mvcc_hash_duration_seconds",
+        "Time that a hash of the backend took.",
+        &buckets::HASH_SECONDS,
+    )?;
+    let histograms = [
+        ("etcd_snap_db_fsync_duration_seconds", "Sync of a received snapshot."),
+        ("etcd_snap_fsync_duration_seconds", "Sync of a raft snapshot file."),
         (
             "etcd_debugging_snap_save_marshalling_duration_seconds",
             "Encoding a raft snapshot.",
-            &buckets::REQUEST_SECONDS,
         ),
         (
             "etcd_debugging_snap_save_total_duration_seconds",
             "Saving a raft snapshot.",
-            &buckets::REQUEST_SECONDS,
         ),
         (
             "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
             "Rebalancing pages in a backend commit.",
-            &buckets::REQUEST_SECONDS,
         ),
         (
             "etcd_debugging_disk_backend_commit_spill_duration_seconds",
             "Spilling pages in a backend commit.",
-            &buckets::REQUEST_SECONDS,
         ),
         (
             "etcd_debugging_disk_backend_commit_write_duration_seconds",
             "Writing pages in a backend commit.",
-            &buckets::REQUEST_SECONDS,
         ),
     ];
-    for (name, help, bounds) in histograms {
-        registry.histogram(name, help, bounds)?;
+    for (name, help) in histograms {
+        registry.histogram(name, help, &buckets::REQUEST_SECONDS)?;
     }
     Ok(())
 }

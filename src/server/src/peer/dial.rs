@@ -12,7 +12,6 @@
 
 mod tcp;
 
-use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -59,14 +58,6 @@ pub struct Dialer {
     /// The address that peers see, with the feature gate `SetMemberLocalAddr`.
     from: Option<IpAddr>,
     timeout: Duration,
-}
-
-impl fmt::Debug for Dialer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Dialer")
-            .field("tls", &self.tls.get().map(|tls| tls.options()))
-            .finish()
-    }
 }
 
 impl Dialer {

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
 /// Number of pieces that are read ahead. The store sets their size in `snapshot_export::PIECE_BYTES`.
@@ -77,7 +78,7 @@ impl SnapshotSender {
         let (_, connection, response, mut stream) = protocol::open_call(io, SNAPSHOT_PATH).await.map_err(lost)?;
         // The task ends when the stream's handles are dropped or the peer closes the connection.
         let driver = tokio::spawn(async move { drop(connection.await) });
-        let _end = AbortOnDrop(driver);
+        let _end = AbortOnDropHandle::new(driver);
 
         let begun = Instant::now();
         let head = pb::SnapshotHead {
@@ -165,9 +166,7 @@ impl SnapshotSender {
             None => Err(PeerError::Lost { to }),
         }
     }
-}
 
-impl SnapshotSender {
     /// Connects to the first peer URL that responds.
     async fn dial(&self) -> Result<Box<dyn PeerStream>, String> {
         let mut reason = "no peer URL is known".to_owned();
@@ -222,14 +221,6 @@ async fn send(peer: &Peer, stream: &mut h2::SendStream<Bytes>, mut bytes: Bytes)
         stream.send_data(now, false).ok()?;
     }
     Some(())
-}
-
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 #[cfg(test)]

@@ -61,10 +61,7 @@ impl<'a> PeerFinder<'a> {
 
     /// For a member that has data, and so founds nothing. Settings that it can't use don't matter then.
     pub fn without_founding(config: &'a Config, sources: &Sources<'a>) -> Self {
-        let fixed = matches!(config.discovery, Discovery::None).then(|| Candidates {
-            contacts: others(config).unwrap_or_default(),
-            ..Candidates::default()
-        });
+        let fixed = matches!(config.discovery, Discovery::None).then(|| unlisted(config).unwrap_or_default());
         Self {
             config,
             sources: *sources,
@@ -108,14 +105,12 @@ impl<'a> PeerFinder<'a> {
                 srv::warn_of(warning);
             }
         }
-        let mut candidates = if is_complete && size.is_some_and(|size| founding::is_complete_list(named, size)) {
-            listed(&settings, &self.sources).map_err(|error| error.to_string())?
+        let candidates = if is_complete && size.is_some_and(|size| founding::is_complete_list(named, size)) {
+            listed(&settings, &self.sources)
         } else {
-            Candidates {
-                contacts: others(&settings).map_err(|error| error.to_string())?,
-                ..Candidates::default()
-            }
+            unlisted(&settings)
         };
+        let mut candidates = candidates.map_err(|error| error.to_string())?;
         if candidates.founders.is_none() {
             let names = if members.is_empty() {
                 "no member".to_owned()
@@ -160,10 +155,7 @@ impl<'a> PeerFinder<'a> {
         let candidates = if is_founder {
             listed(&settings, &self.sources)
         } else {
-            others(&settings).map(|contacts| Candidates {
-                contacts,
-                ..Candidates::default()
-            })
+            unlisted(&settings)
         };
         let mut candidates = candidates.map_err(|error| error.to_string())?;
         candidates.source = format!("token {}", ours.id);
@@ -196,12 +188,7 @@ fn query_founders(
 fn listed(config: &Config, sources: &Sources<'_>) -> Result<Candidates, Error> {
     let founders = match initial_cluster::found(&config.founding(), sources.resolve, sources.resolve_timeout) {
         Ok(founders) => founders,
-        Err(initial_cluster::Error::NotListed(_)) => {
-            return Ok(Candidates {
-                contacts: others(config)?,
-                ..Candidates::default()
-            });
-        }
+        Err(initial_cluster::Error::NotListed(_)) => return unlisted(config),
         Err(error) => return Err(error.into()),
     };
     let contacts = founders.members.iter().filter(|member| member.id != founders.member_id);
@@ -216,9 +203,12 @@ fn listed(config: &Config, sources: &Sources<'_>) -> Result<Candidates, Error> {
 }
 
 /// The members in `--initial-cluster` that this one may query, if it is not a founder.
-fn others(config: &Config) -> Result<Vec<Contact>, Error> {
+fn unlisted(config: &Config) -> Result<Candidates, Error> {
     let others = initial_cluster::others(&config.founding())?;
-    Ok(others.into_iter().map(|urls| contact(None, urls)).collect())
+    Ok(Candidates {
+        contacts: others.into_iter().map(|urls| contact(None, urls)).collect(),
+        ..Candidates::default()
+    })
 }
 
 pub fn contact(founder: Option<u64>, urls: Vec<Url>) -> Contact {

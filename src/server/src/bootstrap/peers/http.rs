@@ -1,7 +1,7 @@
 //! Sends the requests over HTTP/1.1, with a connection for each URL. Time and sizes are limited, and redirects are not
 //! followed.
 
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use crate::peer::dial::Dialer;
 use quorate_types::Url;
 
 /// Sends requests over the network. Its tasks run on `runtime`, because the caller's thread blocks.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct HttpPeers {
     runtime: Handle,
     dialer: Dialer,
@@ -40,21 +40,11 @@ impl Peers for HttpPeers {
             };
             tasks.spawn_on(request, &self.runtime);
         }
-        Box::new(PendingRequests { rx, _tasks: tasks })
-    }
-}
-
-/// Pending requests. Dropping this cancels them.
-struct PendingRequests {
-    rx: Receiver<(Url, Result<Reply, Failure>)>,
-    _tasks: JoinSet<()>,
-}
-
-impl Iterator for PendingRequests {
-    type Item = (Url, Result<Reply, Failure>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.rx.recv().ok()
+        Box::new(std::iter::from_fn(move || {
+            // The iterator owns the tasks, so dropping it cancels the pending requests.
+            let _owned = &tasks;
+            rx.recv().ok()
+        }))
     }
 }
 

@@ -54,13 +54,8 @@ pub(super) async fn connect(
     deadline: Instant,
 ) -> io::Result<TcpStream> {
     let addresses = timeout_at(deadline, names.addresses(host, port)).await;
-    race(
-        addresses.unwrap_or_else(|_| Err(timed_out()))?,
-        from,
-        HEAD_START,
-        deadline,
-    )
-    .await
+    let addresses = addresses.unwrap_or_else(|_| Err(timed_out()))?;
+    race(addresses, from, HEAD_START, deadline).await
 }
 
 async fn open(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
