@@ -525,7 +525,7 @@ async fn the_permissions_are_exactly_those_that_are_used() {
     pass(60).await;
     used.extend(other.api.permissions());
     used.extend(tasks::use_all_permissions().await);
-    let listed = rbac::RULES.iter().flat_map(|rule| {
+    let listed = rbac::rules().flat_map(|rule| {
         let permission = |verb: &&'static str| (rule.group.to_owned(), rule.resource.to_owned(), *verb);
         rule.verbs.iter().map(permission).collect::<Vec<_>>()
     });
