@@ -11,7 +11,7 @@ use crate::crd::QuorateCluster;
 use crate::kubernetes::{self, Namespace, Object};
 use crate::objects::statefulset::{self, LiveFields};
 use crate::objects::{Cluster, config_maps, monitoring, names, network_policy, services};
-use crate::observe::resources;
+use crate::observe::resources::{self, number};
 use crate::ownership::{self, NameConflict};
 
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ pub async fn check(
 /// Whether the StatefulSet was created from the present specification.
 pub fn is_current(owner: &QuorateCluster, set: &StatefulSet) -> bool {
     resources::owner(set) == owner.uid().as_deref()
-        && generation_of(set) == Some(owner.metadata.generation.unwrap_or_default())
+        && number::<i64>(set, names::GENERATION) == Some(owner.metadata.generation.unwrap_or_default())
 }
 
 /// Writes the Services and the list of founders; with `only_missing`, only those that were deleted.
@@ -182,14 +182,6 @@ fn live(owner: &QuorateCluster, set: Option<&StatefulSet>, founders: u32, defaul
 
 pub fn replicas(owner: &QuorateCluster) -> u32 {
     u32::try_from(owner.spec.replicas).unwrap_or_default()
-}
-
-fn number(set: &StatefulSet, annotation: &str) -> Option<u32> {
-    set.annotations().get(annotation)?.parse().ok()
-}
-
-fn generation_of(set: &StatefulSet) -> Option<i64> {
-    set.annotations().get(names::GENERATION)?.parse().ok()
 }
 
 /// The image that the specification names.

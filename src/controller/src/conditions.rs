@@ -18,18 +18,8 @@ pub struct ClusterCondition {
 
 impl From<plan::Condition> for ClusterCondition {
     fn from(condition: plan::Condition) -> Self {
-        let plan::Condition {
-            kind,
-            is_true,
-            reason,
-            message,
-        } = condition;
-        Self {
-            kind: kind.name(),
-            is_true: Some(is_true),
-            reason,
-            message,
-        }
+        let kind = condition.kind.name();
+        Self::new(kind, condition.is_true, condition.reason, condition.message)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Calls to the API of Kubernetes, each with a deadline, and errors that say what a caller can do about them.
 
 use std::fmt::Debug;
-use std::future::Future;
 use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
@@ -107,7 +106,7 @@ impl Namespace {
 
     /// `None` if there is no such object.
     pub async fn get<K: Object>(&self, name: &str) -> Result<Option<K>, Error> {
-        let call = format!("read {} {name}", kind::<K>());
+        let call = format!("read {} {name}", K::kind(&()));
         with_timeout(&call, self.api::<K>().get_opt(name)).await
     }
 
@@ -129,7 +128,7 @@ impl Namespace {
     /// Creates the object. Fails if there is one with this name.
     pub async fn create<K: Object>(&self, object: &K) -> Result<K, Error> {
         let name = object.meta().name.as_deref().unwrap_or_default();
-        let call = format!("create {} {name}", kind::<K>());
+        let call = format!("create {} {name}", K::kind(&()));
         let params = PostParams {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
@@ -139,7 +138,7 @@ impl Namespace {
 
     /// Replaces the object, unless it has changed since it was read.
     pub async fn replace<K: Object>(&self, name: &str, object: &K) -> Result<K, Error> {
-        let call = format!("replace {} {name}", kind::<K>());
+        let call = format!("replace {} {name}", K::kind(&()));
         let params = PostParams {
             field_manager: Some(MANAGER.to_owned()),
             ..PostParams::default()
@@ -150,7 +149,7 @@ impl Namespace {
     /// Creates the object as it is given here, or changes those of its fields that differ. Fields that others set stay.
     pub async fn apply<K: Object>(&self, object: &K) -> Result<K, Error> {
         let name = object.meta().name.as_deref().unwrap_or_default();
-        let call = format!("apply {} {name}", kind::<K>());
+        let call = format!("apply {} {name}", K::kind(&()));
         let params = PatchParams::apply(MANAGER).force();
         with_timeout(&call, self.api::<K>().patch(name, &params, &Patch::Apply(object))).await
     }
@@ -203,7 +202,7 @@ impl Namespace {
     /// Changes some fields. With `metadata.resourceVersion` in the patch, it fails if the object has changed since it
     /// was read.
     pub async fn merge<K: Object>(&self, name: &str, patch: &serde_json::Value) -> Result<K, Error> {
-        let call = format!("change {} {name}", kind::<K>());
+        let call = format!("change {} {name}", K::kind(&()));
         let params = PatchParams {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()
@@ -213,7 +212,7 @@ impl Namespace {
 
     /// Makes the status as it is given here. `status` is a whole object without its specification.
     pub async fn apply_status<K: Object>(&self, name: &str, status: &serde_json::Value) -> Result<K, Error> {
-        let call = format!("change the status of {} {name}", kind::<K>());
+        let call = format!("change the status of {} {name}", K::kind(&()));
         let params = PatchParams::apply(MANAGER).force();
         with_timeout(
             &call,
@@ -225,7 +224,7 @@ impl Namespace {
     /// Deletes the object with this uid, and none that has taken its name since. With a `version`, it fails if the
     /// object has changed.
     pub async fn delete<K: Object>(&self, name: &str, uid: &str, version: Option<String>) -> Result<(), Error> {
-        let call = format!("delete {} {name}", kind::<K>());
+        let call = format!("delete {} {name}", K::kind(&()));
         with_timeout(&call, self.api::<K>().delete(name, &delete_params(uid, version)))
             .await
             .map(drop)
@@ -256,10 +255,6 @@ pub fn or_default<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(T::default()),
         result => result,
     }
-}
-
-fn kind<K: Object>() -> std::borrow::Cow<'static, str> {
-    K::kind(&())
 }
 
 /// Runs one call with the deadline.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
 use kube::ResourceExt as _;
 
 use crate::crd::{ClientMode, Password};
@@ -122,6 +122,10 @@ impl Layout {
     /// The ordinal of an object whose name is `prefix`, the StatefulSet's name and a number, such as `data-kv-3`.
     pub fn ordinal(&self, prefix: &str, object: &str) -> Option<Ordinal> {
         ordinal(prefix, &self.naming.set, object)
+    }
+
+    pub fn claim_ordinal(&self, claim: &PersistentVolumeClaim) -> Option<Ordinal> {
+        self.ordinal("data-", &claim.name_any())
     }
 
     pub fn claim_name(&self, ordinal: Ordinal) -> String {

@@ -108,7 +108,8 @@ impl Metrics {
             .slots
             .values()
             .filter(|slot| matches!(slot.member_state, MemberState::Serving(_)));
-        self.serving.with_label_values(&cluster).set(count(serving.count()));
+        let serving = i64::try_from(serving.count()).unwrap_or(i64::MAX);
+        self.serving.with_label_values(&cluster).set(serving);
         self.desired.with_label_values(&cluster).set(world.desired().into());
     }
 
@@ -138,8 +139,4 @@ impl Metrics {
         }
         self.set_conditions(cluster, &[]);
     }
-}
-
-fn count(number: usize) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -51,7 +51,7 @@ const STEPS: [Step; 12] = [
     scale::down,
     scale::promote,
     rollout::next,
-    scale::up,
+    |cluster| scale::up(cluster.world),
     scale::add,
     disruption_budget::loosen,
     pvc_deletion::delete,

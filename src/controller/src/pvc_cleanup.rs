@@ -20,15 +20,12 @@ pub async fn set_claim_owners(
 ) -> Result<(), Error> {
     let peak = apply::peak_replicas(owner, Some(&resources.set));
     for claim in &mut resources.claims {
-        let name = claim.name_any();
-        let is_requested = resources
-            .layout
-            .ordinal("data-", &name)
-            .is_some_and(|ordinal| ordinal.0 < peak);
+        let ordinal = resources.layout.claim_ordinal(claim);
+        let is_requested = ordinal.is_some_and(|ordinal| ordinal.0 < peak);
         if let Some(owners) = corrected(owner, claim, is_requested) {
             let metadata = json!({ "resourceVersion": claim.resource_version(), "ownerReferences": owners });
             let patch = json!({ "metadata": metadata });
-            *claim = namespace.merge(&name, &patch).await?;
+            *claim = namespace.merge(&claim.name_any(), &patch).await?;
         }
     }
     Ok(())

@@ -24,7 +24,6 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::Client;
 use quorate_types::Backoff;
 use tokio::sync::watch;
@@ -204,10 +203,5 @@ impl Reconciler {
             RoundError::Waiting(_) => delay.min(REQUEUE_IDLE),
             _ => REQUEUE_STALLED.min(delay.saturating_mul(5)),
         })
-    }
-
-    /// The StatefulSet that this cluster has, also one that the user created.
-    async fn read_set(&self) -> Result<Option<StatefulSet>, crate::kubernetes::Error> {
-        self.namespace.get(&self.name).await
     }
 }

@@ -20,8 +20,7 @@ pub async fn maintain(namespace: &Namespace, set: StatefulSet) -> Result<Statefu
     let set = restore_rolling_update(namespace, set).await?;
     // While the controller has raised the number for a quorum, its ownership tells that the user has not changed it
     // since.
-    let is_raised =
-        set.annotations().contains_key(names::WANTED_REPLICAS) && managers(&set, "f:replicas").any(is_controller);
+    let is_raised = set.annotations().contains_key(names::WANTED_REPLICAS) && controller_owns(&set, "f:replicas");
     let fields: &[&str] = if is_raised {
         &[]
     } else {
@@ -71,8 +70,8 @@ async fn restore_rolling_update(namespace: &Namespace, set: StatefulSet) -> Resu
         .spec
         .as_ref()
         .and_then(|spec| spec.update_strategy.as_ref()?.type_.as_deref());
-    let is_ours = managers(&set, "f:updateStrategy").any(is_controller)
-        || set.annotations().contains_key(names::INHERITED_STRATEGY);
+    let is_ours =
+        controller_owns(&set, "f:updateStrategy") || set.annotations().contains_key(names::INHERITED_STRATEGY);
     if strategy != Some("OnDelete") || !is_ours {
         return Ok(set);
     }
@@ -132,8 +131,9 @@ fn is_helm(manager: &str) -> bool {
     manager.contains("helm")
 }
 
-fn is_controller(manager: &str) -> bool {
-    manager == names::MANAGER
+/// Whether the controller was the last to set this field of `spec`. Each change by another client takes it away.
+pub fn controller_owns(set: &StatefulSet, field: &str) -> bool {
+    managers(set, field).any(|manager| manager == names::MANAGER)
 }
 
 /// Fails if the object has changed since it was read.

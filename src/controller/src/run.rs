@@ -133,11 +133,8 @@ async fn serve(arguments: &Arguments) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
     let config = config().await?;
-    let namespace = arguments
-        .lease_namespace
-        .clone()
-        .unwrap_or_else(|| config.default_namespace.clone());
     let own_namespace = config.default_namespace.clone();
+    let namespace = arguments.lease_namespace.as_ref().unwrap_or(&own_namespace);
     let client = Client::try_from(config).context("prepare to talk to Kubernetes")?;
     let listener = TcpListener::bind(arguments.listen).await;
     let listener = listener.with_context(|| format!("listen on {}", arguments.listen))?;
@@ -147,7 +144,7 @@ async fn serve(arguments: &Arguments) -> Result<()> {
     // The pod's name, unless the controller runs elsewhere. Two replicas must not have the same.
     let identity = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME"));
     let identity = identity.unwrap_or_else(|_| format!("process-{}-{:08x}", std::process::id(), rand::random::<u32>()));
-    let mut election = LeaderElection::new(client.clone(), &namespace, &arguments.lease, &identity, health.clone());
+    let mut election = LeaderElection::new(client.clone(), namespace, &arguments.lease, &identity, health.clone());
     let context = Arc::new(Context {
         identity,
         network: Arc::new(TlsNetwork),

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::crd::{BoundVolumes, QuorateCluster};
 use crate::kubernetes::{Error, ErrorKind, Namespace};
 use crate::objects::{flags, names};
-use crate::observe::Resources;
+use crate::observe::resources::{Resources, number};
 
 /// Enlarges the claims. Returns the reason if Kubernetes refuses.
 pub async fn grow(
@@ -19,20 +19,14 @@ pub async fn grow(
 ) -> Result<Option<String>, Error> {
     let wanted = match owner {
         Some(owner) => wanted_bytes(owner),
-        None => resources
-            .set
-            .annotations()
-            .get(names::VOLUME_BYTES)
-            .and_then(|text| text.parse().ok()),
+        None => number(&resources.set, names::VOLUME_BYTES),
     };
     let Some(wanted) = wanted else { return Ok(None) };
     let replicas = resources.set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     for claim in &mut resources.claims {
         let name = claim.name_any();
-        let is_used = resources
-            .layout
-            .ordinal("data-", &name)
-            .is_some_and(|ordinal| ordinal.0 < replicas.unsigned_abs());
+        let ordinal = resources.layout.claim_ordinal(claim);
+        let is_used = ordinal.is_some_and(|ordinal| ordinal.0 < replicas.unsigned_abs());
         let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
         if !is_used || phase != Some("Bound") || requested_bytes(claim).is_none_or(|bytes| bytes >= wanted) {
             continue;

@@ -5,7 +5,6 @@
 //! that has missed something costs time, and no more.
 
 use std::collections::HashMap;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 

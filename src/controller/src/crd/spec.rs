@@ -7,6 +7,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::three;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub enum PullPolicy {
     Always,
@@ -250,8 +252,4 @@ impl Default for Repair {
 
 fn yes() -> bool {
     true
-}
-
-fn three() -> i32 {
-    3
 }

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod as PodObject};
+use k8s_openapi::api::core::v1::{ContainerState, PersistentVolumeClaim, Pod as PodObject};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::MemberId;
 
 use super::lost_volumes::NodeFailures;
 use super::member_status::MemberStatuses;
-use super::resources::{Resources, node_of, pods};
+use super::resources::{Resources, node_of, number, pods};
 use crate::facts::{
     Claim, History, LastEntry, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
     World,
 };
 use crate::members::{MemberList, Report};
 use crate::objects::{config_maps, names};
-use crate::ownership;
+use crate::{ownership, release};
 
 /// How many members may be repaired in an hour by default.
 const REPAIRS_MAX: u32 = 3;
@@ -54,9 +54,8 @@ pub fn world(
                 desired: desired.replicas,
             },
             None => Owner::User {
-                before_raise: annotation(names::WANTED_REPLICAS)
-                    .and_then(|desired| desired.parse().ok())
-                    .filter(|_| owns_replicas(resources)),
+                before_raise: number::<u32>(set, names::WANTED_REPLICAS)
+                    .filter(|_| release::controller_owns(set, "f:replicas")),
             },
         },
         replicas,
@@ -68,7 +67,7 @@ pub fn world(
         deletes_below: desired.map_or(0, |desired| desired.deletes_below),
         history: history(resources, statuses),
         records: Records {
-            cluster: bound_to(resources),
+            cluster: resources.binding.as_ref().and_then(config_maps::bound_to),
             repairs: repairs(annotation(names::REPAIRS), now).into_keys().collect(),
         },
         slots: slots(resources, replicas, statuses, node_failures, &table),
@@ -94,18 +93,7 @@ fn history(resources: &Resources, statuses: &MemberStatuses) -> Option<History> 
 /// Annotation of the StatefulSet. It has one, or the controller would not manage it; a text that is no number counts
 /// as one founder, which founds nothing that others have not agreed to.
 pub fn founders(resources: &Resources) -> u32 {
-    let text = resources.set.annotations().get(names::FOUNDERS);
-    text.and_then(|text| text.parse().ok()).unwrap_or(1).max(1)
-}
-
-/// Whether the controller was the last to set `spec.replicas`. Each change by another client takes the field from it.
-fn owns_replicas(resources: &Resources) -> bool {
-    let mut managers = resources.set.managed_fields().iter();
-    managers.any(|entry| {
-        let fields = entry.fields_v1.as_ref().map(|fields| &fields.0);
-        entry.manager.as_deref() == Some(names::MANAGER)
-            && fields.is_some_and(|fields| fields["f:spec"].get("f:replicas").is_some())
-    })
+    number::<u32>(&resources.set, names::FOUNDERS).unwrap_or(1).max(1)
 }
 
 fn min_available(resources: &Resources, is_owned: bool) -> Option<u32> {
@@ -120,11 +108,6 @@ fn min_available(resources: &Resources, is_owned: bool) -> Option<u32> {
         Some(IntOrString::Int(number)) => u32::try_from(*number).ok(),
         _ => Some(0),
     }
-}
-
-/// The cluster to which pods without data are bound.
-fn bound_to(resources: &Resources) -> Option<ClusterId> {
-    config_maps::bound_to(resources.binding.as_ref()?)
 }
 
 /// A hexadecimal id.
@@ -156,7 +139,7 @@ fn slots(
     };
     let mut slots: BTreeMap<Ordinal, Slot> = BTreeMap::new();
     for claim in &resources.claims {
-        if let Some(ordinal) = resources.layout.ordinal("data-", &claim.name_any()) {
+        if let Some(ordinal) = resources.layout.claim_ordinal(claim) {
             slots.entry(ordinal).or_default().claim = Some(self::claim(resources, claim, node_failures));
         }
     }
@@ -236,7 +219,7 @@ fn pod(resources: &Resources, pod: &PodObject, is_node_ready: Option<bool>) -> P
 }
 
 fn is_stuck(pod: &PodObject) -> bool {
-    let state = member_container(pod).and_then(|container| container.state.as_ref());
+    let state = container_state(pod);
     let reason = state.and_then(|state| state.waiting.as_ref()?.reason.as_deref());
     let has_failed = reason.is_some_and(|reason| !matches!(reason, "ContainerCreating" | "PodInitializing"));
     let has_ended = state.is_some_and(|state| state.terminated.is_some());
@@ -258,24 +241,21 @@ fn is_current(resources: &Resources, pod: &PodObject) -> bool {
         .as_ref()
         .and_then(|spec| spec.update_strategy.as_ref());
     let rolling = strategy.filter(|strategy| strategy.type_.as_deref() == Some("RollingUpdate"));
-    let partition = rolling.map(|strategy| {
-        strategy
-            .rolling_update
-            .as_ref()
-            .map(|update| update.partition.unwrap_or(0))
+    let is_held = rolling.is_some_and(|strategy| {
+        let update = strategy.rolling_update.as_ref();
+        update.is_none_or(|update| update.partition.unwrap_or(0) != 0)
     });
-    let is_held = partition.is_some_and(|partition| partition != Some(0));
     !is_seen || is_held || own.is_none() || own == status.update_revision.as_ref()
 }
 
-fn member_container(pod: &PodObject) -> Option<&ContainerStatus> {
+fn container_state(pod: &PodObject) -> Option<&ContainerState> {
     let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
-    containers.find(|container| container.name == names::APP)
+    let member = containers.find(|container| container.name == names::APP)?;
+    member.state.as_ref()
 }
 
 fn is_running(pod: &PodObject) -> bool {
-    let state = member_container(pod).and_then(|container| container.state.as_ref());
-    state.is_some_and(|state| state.running.is_some())
+    container_state(pod).is_some_and(|state| state.running.is_some())
 }
 
 /// Why the pod does not run, in the words of Kubernetes.
@@ -288,7 +268,7 @@ fn problem(pod: &PodObject) -> Option<Arc<str>> {
         (!words.is_empty()).then(|| words.join(": ").into())
     };
     let status = pod.status.as_ref()?;
-    let state = member_container(pod).and_then(|container| container.state.as_ref());
+    let state = container_state(pod);
     let waiting = state.and_then(|state| state.waiting.as_ref());
     let ended = state.and_then(|state| state.terminated.as_ref());
     let conditions = status.conditions.iter().flatten();
@@ -344,7 +324,7 @@ pub fn unresponsive(resources: &Resources, statuses: &MemberStatuses) -> BTreeSe
     let claimed = resources
         .claims
         .iter()
-        .filter_map(|claim| resources.layout.ordinal("data-", &claim.name_any()));
+        .filter_map(|claim| resources.layout.claim_ordinal(claim));
     let all = claimed.chain(pods(resources).map(|(ordinal, _)| ordinal));
     all.filter(|ordinal| !statuses.reports.contains_key(ordinal)).collect()
 }

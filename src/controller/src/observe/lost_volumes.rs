@@ -92,7 +92,7 @@ pub async fn find(
         Ok::<_, Error>(is_unready.then(|| name.to_owned()))
     });
     let of_slot = |claim: &&PersistentVolumeClaim| {
-        let ordinal = resources.layout.ordinal("data-", &claim.name_any());
+        let ordinal = resources.layout.claim_ordinal(claim);
         ordinal.is_some_and(|ordinal| unresponsive.contains(&ordinal))
     };
     let claims = resources.claims.iter().filter(of_slot).map(|claim| async move {

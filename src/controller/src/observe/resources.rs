@@ -1,5 +1,7 @@
 //! The objects of one cluster in Kubernetes.
 
+use std::str::FromStr;
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -35,7 +37,7 @@ impl Resources {
         let is_own_pod = |pod: &Pod| {
             layout.ordinal("", &pod.name_any()).is_some() && pod.owner_references().iter().any(|owner| owner.uid == uid)
         };
-        let is_own_claim = |claim: &PersistentVolumeClaim| layout.ordinal("data-", &claim.name_any()).is_some();
+        let is_own_claim = |claim: &PersistentVolumeClaim| layout.claim_ordinal(claim).is_some();
         let (pods, claims, budget, binding) = tokio::try_join!(
             namespace.list(&labels, is_own_pod),
             namespace.list(&labels, is_own_claim),
@@ -76,6 +78,11 @@ pub fn owner(set: &StatefulSet) -> Option<&str> {
     let mut owners = set.owner_references().iter();
     let owner = owners.find(|owner| owner.kind == kind && owner.api_version.starts_with("quorate.io/"))?;
     Some(&owner.uid)
+}
+
+/// The number in an annotation, or `None` if it is missing or holds something else.
+pub fn number<T: FromStr>(set: &StatefulSet, annotation: &str) -> Option<T> {
+    set.annotations().get(annotation)?.parse().ok()
 }
 
 /// The labels of the pods and claims.

@@ -53,12 +53,15 @@ pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
     let state = State::of(world);
     let problems = problems(world, &state);
     vec![
-        available(world, &state, &problems),
-        progressing(world, &state, action, &problems),
-        degraded(&problems),
-        even(world),
-        unknown(world),
-        shared_node(world),
+        condition(ConditionType::Available, available(world, &state, &problems)),
+        condition(
+            ConditionType::Progressing,
+            progressing(world, &state, action, &problems),
+        ),
+        condition(ConditionType::Degraded, degraded(&problems)),
+        condition(ConditionType::EvenMembers, even(world)),
+        condition(ConditionType::UnknownMembers, unknown(world)),
+        condition(ConditionType::SharedNode, shared_node(world)),
     ]
 }
 
@@ -73,8 +76,8 @@ fn condition(kind: ConditionType, (is_true, reason, message): Verdict) -> Condit
     }
 }
 
-fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Condition {
-    let verdict = match state {
+fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict {
+    match state {
         State::Running(cluster) => {
             let voters = cluster.voters();
             let serving = voters.clone().filter(|voter| cluster.votes(voter)).count();
@@ -104,8 +107,7 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Conditio
         }
         State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, problems)),
         State::Split(groups) => (false, "SplitBrain", split_brain(world, groups)),
-    };
-    condition(ConditionType::Available, verdict)
+    }
 }
 
 fn has_data(world: &World) -> bool {
@@ -119,8 +121,8 @@ fn has_data(world: &World) -> bool {
     world.table != Membership::Unknown || world.slots.values().any(has_data)
 }
 
-fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, problems: &[Problem]) -> Condition {
-    let verdict = match (action, state) {
+fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, problems: &[Problem]) -> Verdict {
+    match (action, state) {
         _ if world.is_paused => {
             let text = "the cluster is paused, so the controller changes nothing";
             (false, "Paused", text.to_owned())
@@ -146,8 +148,7 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, proble
             "AnotherCluster",
             "changes wait until the pods have their own data".to_owned(),
         ),
-    };
-    condition(ConditionType::Progressing, verdict)
+    }
 }
 
 fn as_desired(cluster: &Cluster<'_>) -> String {
@@ -240,18 +241,17 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
     }
 }
 
-fn degraded(problems: &[Problem]) -> Condition {
-    let verdict = match problems.first() {
+fn degraded(problems: &[Problem]) -> Verdict {
+    match problems.first() {
         Some(first) => (true, first.reason, summary(problems)),
         None => (false, "AllServe", "all members serve".to_owned()),
-    };
-    condition(ConditionType::Degraded, verdict)
+    }
 }
 
-fn even(world: &World) -> Condition {
+fn even(world: &World) -> Verdict {
     let desired = world.desired();
     let is_even = desired > 0 && desired.is_multiple_of(2);
-    let verdict = if is_even {
+    if is_even {
         let text = format!(
             "{desired} members survive the loss of no more members than {} do: scale to {} or {}",
             desired - 1,
@@ -261,16 +261,15 @@ fn even(world: &World) -> Condition {
         (true, "EvenNumber", text)
     } else {
         (false, "OddNumber", format!("{desired} members are wanted"))
-    };
-    condition(ConditionType::EvenMembers, verdict)
+    }
 }
 
-fn unknown(world: &World) -> Condition {
+fn unknown(world: &World) -> Verdict {
     let foreign = world.members().iter().filter(|member| member.ordinal.is_none());
     let foreign: Vec<_> = foreign
         .map(|member| format!("{} {}", member.id, member.label))
         .collect();
-    let verdict = if foreign.is_empty() {
+    if foreign.is_empty() {
         (false, "AllHavePods", "each member has a pod".to_owned())
     } else {
         let text = format!(
@@ -279,11 +278,10 @@ fn unknown(world: &World) -> Condition {
             foreign.join(", ")
         );
         (true, "NoPod", text)
-    };
-    condition(ConditionType::UnknownMembers, verdict)
+    }
 }
 
-fn shared_node(world: &World) -> Condition {
+fn shared_node(world: &World) -> Verdict {
     let voters = world.members().iter().filter(|member| !member.is_learner);
     let count = voters.clone().count();
     let mut nodes: BTreeMap<&str, Vec<Ordinal>> = BTreeMap::new();
@@ -296,7 +294,7 @@ fn shared_node(world: &World) -> Condition {
     let crowded = nodes
         .iter()
         .find(|(_, pods)| pods.len() > 1 && count - pods.len() < majority(count));
-    let verdict = match crowded {
+    match crowded {
         Some((node, pods)) => {
             let text = format!(
                 "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
@@ -309,6 +307,5 @@ fn shared_node(world: &World) -> Condition {
             "Spread",
             "no shared Node is known to endanger the quorum".to_owned(),
         ),
-    };
-    condition(ConditionType::SharedNode, verdict)
+    }
 }

@@ -1,20 +1,15 @@
 //! Without a quorum, the controller removes and deletes nothing that could be needed. It only lets pods start.
 
-use super::Action;
 use super::cluster::majority;
+use super::{Action, scale};
 use crate::facts::{Member, MemberState, Membership, Ordinal, Owner, Pod, Slot, World};
 
 pub(super) fn regain(world: &World) -> Option<Action> {
-    wake(world)
+    // All pods that the user wants start first, because the quorum may need their volumes. This also ends a
+    // hibernation.
+    scale::up(world)
         .or_else(|| replace_stuck(world))
         .or_else(|| restore_replicas(world))
-}
-
-/// Starts all pods that the user wants, because the quorum may need their volumes. This also ends a hibernation.
-fn wake(world: &World) -> Option<Action> {
-    (world.replicas < world.desired())
-        .then(|| super::scale::to(world, world.desired()))
-        .flatten()
 }
 
 /// A pod that can't start from an old template would never see the one that fixes it, because a rolling update waits

@@ -49,8 +49,7 @@ pub(super) fn promote(cluster: &Cluster<'_>) -> Option<Action> {
 }
 
 /// Lets the StatefulSet create the pods of new members.
-pub(super) fn up(cluster: &Cluster<'_>) -> Option<Action> {
-    let world = cluster.world;
+pub(super) fn up(world: &World) -> Option<Action> {
     (world.replicas < world.desired())
         .then(|| to(world, world.desired()))
         .flatten()

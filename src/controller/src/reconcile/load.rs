@@ -35,13 +35,11 @@ impl Reconciler {
     pub(super) async fn load(&mut self) -> Result<Loaded, RoundError> {
         let (owner, set, tasks) = tokio::try_join!(
             self.namespace.get::<QuorateCluster>(&self.name),
-            self.read_set(),
+            self.namespace.get::<StatefulSet>(&self.name),
             tasks::Unfinished::read(&self.namespace, &self.name),
         )?;
-        if !set
-            .as_ref()
-            .is_some_and(|set| set.annotations().contains_key(names::FOUNDERS))
-        {
+        let is_cluster = |set: &StatefulSet| set.annotations().contains_key(names::FOUNDERS);
+        if !set.as_ref().is_some_and(is_cluster) {
             tasks
                 .wait(&self.namespace, "NoCluster", &tasks::no_cluster(&self.name))
                 .await?;
@@ -52,7 +50,7 @@ impl Reconciler {
             (Some(owner), set) => self.maintain_object(owner, set).await?,
             // Kubernetes deletes it, because its QuorateCluster no longer exists.
             (None, Some(set)) if resources::owner(&set).is_some() => return Ok(Loaded::Deleting),
-            (None, Some(set)) if set.annotations().contains_key(names::FOUNDERS) => self.maintain_release(set).await?,
+            (None, Some(set)) if is_cluster(&set) => self.maintain_release(set).await?,
             (None, _) => return Ok(Loaded::Nothing),
         };
         let is_paused = owner
@@ -203,15 +201,11 @@ fn check_sizes(set: &StatefulSet) -> Result<(), RoundError> {
         "spec.replicas of the StatefulSet",
         replicas.map_or(1, i32::unsigned_abs),
     )?;
-    [names::FOUNDERS, names::WANTED_REPLICAS]
-        .into_iter()
-        .try_for_each(|key| {
-            let number = set.annotations().get(key).and_then(|text| text.parse().ok());
-            check_size(
-                &format!("the annotation {key} of the StatefulSet"),
-                number.unwrap_or_default(),
-            )
-        })
+    for key in [names::FOUNDERS, names::WANTED_REPLICAS] {
+        let number = resources::number(set, key).unwrap_or(0);
+        check_size(&format!("the annotation {key} of the StatefulSet"), number)?;
+    }
+    Ok(())
 }
 
 fn check_size(field: &str, number: u32) -> Result<(), RoundError> {

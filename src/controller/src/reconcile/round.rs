@@ -20,15 +20,7 @@ use crate::{apply, secrets, tasks};
 
 impl Reconciler {
     pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
-        let (
-            Objects {
-                owner,
-                resources,
-                tasks,
-                at,
-            },
-            is_fresh,
-        ) = match self.cached() {
+        let (objects, is_fresh) = match self.cached() {
             Some(objects) => (objects, false),
             None => match self.load().await? {
                 Loaded::Nothing => return Ok(Requeue::Never),
@@ -37,22 +29,28 @@ impl Reconciler {
                 Loaded::Cluster(objects) => (*objects, true),
             },
         };
+        let Objects {
+            owner,
+            resources,
+            tasks,
+            ..
+        } = &objects;
         let statuses = self
             .clients
-            .poll(&resources.layout, &assemble::addresses(&resources))
+            .poll(&resources.layout, &assemble::addresses(resources))
             .await;
         let statuses = statuses.map_err(|error| RoundError::Stalled {
             reason: "CertificateFault",
             message: error.to_string(),
         })?;
-        let unresponsive = assemble::unresponsive(&resources, &statuses);
+        let unresponsive = assemble::unresponsive(resources, &statuses);
         let node_failures = if self.context.can_read_nodes {
-            lost_volumes::find(&self.context.client, &resources, &unresponsive, &mut self.missing_nodes).await?
+            lost_volumes::find(&self.context.client, resources, &unresponsive, &mut self.missing_nodes).await?
         } else {
             NodeFailures::default()
         };
-        let desired = owner.as_ref().map(|owner| desired_state(owner, &resources));
-        let world = assemble::world(&resources, desired, &statuses, &node_failures, Timestamp::now());
+        let desired = owner.as_ref().map(|owner| desired_state(owner, resources));
+        let world = assemble::world(resources, desired, &statuses, &node_failures, Timestamp::now());
         let mut action = plan::decide(&world);
         if action.is_some() && !is_fresh {
             // The objects may have changed since they were read.
@@ -64,7 +62,7 @@ impl Reconciler {
         }
         let cluster = tasks::Cluster {
             namespace: &self.namespace,
-            resources: &resources,
+            resources,
             world: &world,
             statuses: &statuses,
         };
@@ -73,7 +71,7 @@ impl Reconciler {
         action.take_if(|action| busy_with.is_some() && !matches!(action, Action::Scale { note: None, .. }));
         match self
             .rotation
-            .advance(&self.namespace, owner.as_ref(), (&resources, &world, &statuses))
+            .advance(&self.namespace, owner.as_ref(), (resources, &world, &statuses))
             .await
         {
             Ok(false) => {}
@@ -87,7 +85,7 @@ impl Reconciler {
             Some(action) => {
                 let executor = Executor {
                     namespace: &self.namespace,
-                    resources: &resources,
+                    resources,
                     world: &world,
                     clients: &self.clients,
                     statuses: &statuses,
@@ -102,10 +100,7 @@ impl Reconciler {
         }
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.world(cluster, &world);
-        self.objects = Some(
-            self.write_status(owner, resources, &world, &statuses, (tasks, at))
-                .await?,
-        );
+        self.objects = Some(self.write_status(objects, &world, &statuses).await?);
         match (action, done) {
             (Some(action), Some(done)) => self.after(&action, &world, done),
             _ if has_tasks => Ok(Requeue::After(REQUEUE_BUSY)),
@@ -180,10 +175,7 @@ impl Reconciler {
         let pod = execute::subject(action, world).map(|ordinal| world.pod_name(ordinal));
         let pod = pod.unwrap_or_default();
         let name = execute::name(action);
-        let outcome = match &done {
-            Ok(()) => "done",
-            Err(_) => "refused",
-        };
+        let outcome = if done.is_ok() { "done" } else { "refused" };
         self.context.metrics.action(name, outcome);
         // The cached objects are stale.
         self.objects = None;

@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
-use tokio::time::Instant;
 use tracing::warn;
 
 use super::{Objects, Reconciler, RoundError};
@@ -18,42 +17,31 @@ use crate::members::Report;
 use crate::objects::names;
 use crate::observe::MemberStatuses;
 use crate::observe::resources::{self, Resources};
-use crate::tasks::Unfinished;
 use crate::{apply, volumes};
 
 impl Reconciler {
     /// Returns the objects as they are afterwards.
     pub(super) async fn write_status(
         &mut self,
-        owner: Option<QuorateCluster>,
-        mut resources: Resources,
+        mut objects: Objects,
         world: &World,
         statuses: &MemberStatuses,
-        (tasks, at): (Unfinished, Instant),
     ) -> Result<Objects, RoundError> {
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.set_conditions(cluster, &self.conditions);
-        let owner = match owner {
+        let about = match objects.owner.take() {
             Some(owner) => {
-                let status = self.status(&owner, &resources, world, statuses);
-                Some(self.write_to_owner(owner, status).await?)
+                let status = self.status(&owner, &objects.resources, world, statuses);
+                let owner = self.write_to_owner(owner, status).await?;
+                objects.owner.insert(owner).object_ref(&())
             }
             None => {
-                resources.set = self.annotate(resources.set).await?;
-                None
+                objects.resources.set = self.annotate(objects.resources.set).await?;
+                objects.resources.set.object_ref(&())
             }
         };
-        let about = match &owner {
-            Some(owner) => owner.object_ref(&()),
-            None => resources.set.object_ref(&()),
-        };
         self.publish(&about).await;
-        Ok(Objects {
-            owner,
-            resources,
-            tasks,
-            at,
-        })
+        Ok(objects)
     }
 
     /// After a round that was not completed: keeps what the status says of the members.
@@ -72,7 +60,7 @@ impl Reconciler {
                 };
                 self.write_to_owner(owner, status).await?.object_ref(&())
             }
-            None => match self.read_set().await? {
+            None => match self.namespace.get::<StatefulSet>(&self.name).await? {
                 Some(set) if resources::owner(&set).is_none() => self.annotate(set).await?.object_ref(&()),
                 _ => return Ok(()),
             },

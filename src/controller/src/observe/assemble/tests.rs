@@ -1,3 +1,4 @@
+use quorate_types::ClusterId;
 use serde_json::{Value, json};
 
 use super::*;
