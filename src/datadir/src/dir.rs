@@ -190,10 +190,9 @@ impl Paths {
 
     pub fn refuse_unfinished_repair(&self) -> Result<(), Error> {
         if self.wal.join(REPAIRING).exists() {
-            Err(Error::UnfinishedRepair { path: self.wal.clone() })
-        } else {
-            Ok(())
+            return Err(Error::UnfinishedRepair { path: self.wal.clone() });
         }
+        Ok(())
     }
 
     pub fn is_log_in_use(&self) -> bool {
@@ -334,7 +333,7 @@ impl DataDir {
 
     /// Whether [`Self::mark_unverified`] was called for this directory, and not [`Self::mark_verified`] since.
     pub fn is_unverified(root: &Path) -> bool {
-        Paths::new(root, None).member.join(UNVERIFIED).exists()
+        Paths::new(root, None).has_marker(UNVERIFIED)
     }
 
     /// Records durably that a read of the store has found corruption. The next start checks the whole file, because it

@@ -104,10 +104,7 @@ pub fn write_to(store: &Store, out: &mut impl Write) -> anyhow::Result<()> {
             }
         },
     })?;
-    match failed {
-        Some(error) => Err(error.into()),
-        None => Ok(()),
-    }
+    failed.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// Writes all versions of all keys, and passes on what is finished.

@@ -207,7 +207,7 @@ fn compare_own_urls(flags: &Flags<'_>, listed: &[Url], addresses: Addresses<'_>)
         let missing = these.iter().filter(|url| !those.contains(url));
         missing.map(Url::to_string).collect::<Vec<_>>()
     };
-    let advertised_text = texts(advertised).join(",");
+    let advertised_text = advertised.iter().map(Url::to_string).collect::<Vec<_>>().join(",");
     let missing = without(listed, advertised);
     if !missing.is_empty() {
         let missing: Vec<_> = missing.iter().map(|url| format!("{}={url}", flags.name)).collect();
@@ -230,8 +230,4 @@ fn compare_own_urls(flags: &Flags<'_>, listed: &[Url], addresses: Addresses<'_>)
         expected,
         difference,
     })
-}
-
-fn texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(Url::to_string).collect()
 }

@@ -81,10 +81,7 @@ impl Fix {
 impl Location {
     /// The paths of a stopped member whose files may be corrupt.
     fn stopped(&self) -> anyhow::Result<Paths> {
-        let shown = self.data_dir.display();
-        if DataDir::is_in_use(&self.data_dir) {
-            bail!("a member is running with {shown}: stop it first");
-        }
+        refuse_running(&self.data_dir)?;
         let paths = Paths::new(&self.data_dir, self.wal_dir.as_deref());
         paths.check()?;
         if paths.is_log_in_use() {
@@ -94,10 +91,17 @@ impl Location {
             );
         }
         if matches!(inspect(&self.data_dir, self.wal_dir.as_deref()), Ok(Contents::Empty)) {
-            bail!("{shown} has no data of a member");
+            bail!("{} has no data of a member", self.data_dir.display());
         }
         Ok(paths)
     }
+}
+
+pub(crate) fn refuse_running(data_dir: &Path) -> anyhow::Result<()> {
+    if DataDir::is_in_use(data_dir) {
+        bail!("a member is running with {}: stop it first", data_dir.display());
+    }
+    Ok(())
 }
 
 /// The files and directories that a member or these commands create. Its directories may hold others.
@@ -144,7 +148,7 @@ fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     [to, from].into_iter().filter_map(Path::parent).try_for_each(sync_dir)
 }
 
-fn sync_dir(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> anyhow::Result<()> {
     File::open(dir)
         .and_then(|dir| dir.sync_all())
         .with_context(|| format!("sync {}", dir.display()))
@@ -164,12 +168,7 @@ fn open_on_overlay(file: Overlay, check_all: bool) -> Result<(Store, Applier), q
 /// The hash of all keys up to a revision, or of all there are, as the members compute it. Includes what the store has,
 /// but not the rest of the log.
 pub fn hash(location: &Location, revision: i64) -> anyhow::Result<HashKv> {
-    if DataDir::is_in_use(&location.data_dir) {
-        bail!(
-            "a member is running with {}: stop it first",
-            location.data_dir.display()
-        );
-    }
+    refuse_running(&location.data_dir)?;
     let (path, _) = DataDir::files(&location.data_dir, location.wal_dir.as_deref());
     let (store, _applier) = open_on_overlay(Overlay::open(&path)?, false)?;
     Ok(store.hash_now(revision)?)

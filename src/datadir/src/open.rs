@@ -86,10 +86,9 @@ pub(crate) fn check_store_exists(path: &Path, record: &Record) -> Result<(), Mis
     // Earlier releases did not record a restore. But it leaves the store's reserve file, and no log.
     let is_restored = record.history.is_restored() || !record.log_made && path.with_extension("redb.reserve").exists();
     if is_restored && matches!(path.try_exists(), Ok(false)) {
-        Err(Mismatch::StoreLost { store: path.to_owned() })
-    } else {
-        Ok(())
+        return Err(Mismatch::StoreLost { store: path.to_owned() });
     }
+    Ok(())
 }
 
 /// Checks that the store belongs to this identity.

@@ -43,7 +43,7 @@ use crate::dir::RESTORING;
 use crate::initial_cluster::{self, InitialCluster};
 use crate::owner::{self, Owner};
 use crate::scratch::Scratch;
-use crate::{DataDir, History, InitialMembers, Record, export};
+use crate::{DataDir, History, InitialMembers, Record, export, offline};
 
 use self::database::Database;
 use self::etcd_member::EtcdMember;
@@ -188,7 +188,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     let mut warnings = source.etcd.as_ref().map_or_else(Vec::new, |etcd| etcd.warnings.clone());
     let settings = &settings.inherit(&source.database.cluster, &mut warnings);
     if settings.without_auth {
-        source.database.switch_auth_off();
+        database::switch_auth_off(&mut source.database.system_tables);
     }
     if settings.only_v2 {
         source.database.forget_v3();
@@ -207,11 +207,7 @@ pub fn hash_of(file: &Path, revision: i64) -> anyhow::Result<HashKv> {
     let mut restorer = store.begin_restore(FIRST_ENTRY, database.revision, database.compacted)?;
     database.copy(&mut restorer)?;
     let system_tables = std::mem::take(&mut database.system_tables);
-    applier.install(restorer.finish(
-        ClusterInit::default(),
-        founding_membership(BTreeSet::new()),
-        system_tables,
-    )?)?;
+    applier.install(finish(restorer, ClusterInit::default(), system_tables)?)?;
     Ok(store.hash_now(revision)?)
 }
 
@@ -442,7 +438,6 @@ fn write_member(
     let renamed = fs::rename(target.join("member"), data_dir.join("member"));
     renamed.with_context(|| format!("rename {}", target.join("member").display()))?;
     fs::remove_dir_all(&target).with_context(|| format!("remove {}", target.display()))?;
-    let synced = fs::File::open(data_dir).and_then(|dir| dir.sync_all());
-    synced.with_context(|| format!("sync {}", data_dir.display()))?;
+    offline::sync_dir(data_dir)?;
     Ok(filled)
 }

@@ -66,13 +66,12 @@ impl StreamCheck {
     pub fn finish(self) -> Result<(), HashError> {
         let found = self.checksum.finish();
         if found.as_ref() == self.tail {
-            Ok(())
-        } else {
-            Err(HashError::Different {
-                expected: format_like_go(&self.tail),
-                found: format_like_go(found.as_ref()),
-            })
+            return Ok(());
         }
+        Err(HashError::Different {
+            expected: format_like_go(&self.tail),
+            found: format_like_go(found.as_ref()),
+        })
     }
 }
 

@@ -39,16 +39,11 @@ pub struct Boot {
 /// Counts this start durably. `expected`: the member was started before, so the file
 /// must exist.
 pub(super) fn count(path: &Path, expected: bool) -> Result<Boot, Error> {
-    let corrupt = |reason: &str| Error::Corrupt {
-        path: path.to_path_buf(),
-        reason: reason.to_owned(),
-    };
+    let corrupt = |reason: &str| Error::corrupt(path, reason);
     let content = match fs::read(path) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound && !expected => {
-            let mut content = vec![0; FILE];
-            put(&mut content, 1);
-            atomic_file::replace(path, &content).map_err(Error::io("write", path))?;
+            create(path, 1)?;
             return Ok(Boot { number: 1, previous: 0 });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(corrupt("it is missing")),
@@ -79,8 +74,13 @@ pub(super) fn is_readable(path: &Path) -> bool {
 /// they grow faster than a member can restart.
 pub(super) fn recreate(path: &Path) -> Result<(), Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    create(path, u64::try_from(now.as_micros()).unwrap_or(u64::MAX))
+}
+
+fn create(path: &Path, boot: u64) -> Result<(), Error> {
     let mut content = vec![0; FILE];
-    put(&mut content, u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
+    let record = record(boot);
+    content[at(boot)..][..record.len()].copy_from_slice(record.as_bytes());
     atomic_file::replace(path, &content).map_err(Error::io("write", path))
 }
 
@@ -95,11 +95,6 @@ fn record(boot: u64) -> String {
 
 fn at(boot: u64) -> usize {
     if boot.is_multiple_of(2) { 0 } else { SLOT }
-}
-
-fn put(content: &mut [u8], boot: u64) {
-    let record = record(boot);
-    content[at(boot)..][..record.len()].copy_from_slice(record.as_bytes());
 }
 
 fn parse(slot: &[u8]) -> Option<u64> {

@@ -45,11 +45,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
     let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
-    let corrupt = |reason: String| Error::Corrupt {
-        path: path.to_path_buf(),
-        reason,
-    };
-    let file: PromiseFile = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
+    let file: PromiseFile = serde_json::from_slice(&raw).map_err(|error| Error::corrupt(path, error))?;
     if file.format > FORMAT {
         return Err(Error::Newer {
             path: path.to_path_buf(),
@@ -57,7 +53,8 @@ pub(super) fn read(path: &Path) -> Result<Option<Promise>, Error> {
             known: FORMAT,
         });
     }
-    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| corrupt(format!("{text:?}: {error}")));
+    let hex =
+        |text: &str| u64::from_str_radix(text, 16).map_err(|error| Error::corrupt(path, format!("{text:?}: {error}")));
     Ok(Some(Promise {
         incarnation: hex(&file.incarnation)?,
         list: file.founders,

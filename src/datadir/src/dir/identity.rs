@@ -136,11 +136,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
     let Some(raw) = atomic_file::read(path)? else {
         return Ok(None);
     };
-    let corrupt = |reason: String| Error::Corrupt {
-        path: path.to_path_buf(),
-        reason,
-    };
-    let Versioned { format } = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
+    let Versioned { format } = serde_json::from_slice(&raw).map_err(|error| Error::corrupt(path, error))?;
     if format > FORMAT {
         return Err(Error::Newer {
             path: path.to_path_buf(),
@@ -160,8 +156,9 @@ pub(super) fn read(path: &Path) -> Result<Option<Record>, Error> {
         base,
         forked_from,
         forcing,
-    } = serde_json::from_slice(&raw).map_err(|error| corrupt(error.to_string()))?;
-    let hex = |text: &str| u64::from_str_radix(text, 16).map_err(|error| corrupt(format!("{text:?}: {error}")));
+    } = serde_json::from_slice(&raw).map_err(|error| Error::corrupt(path, error))?;
+    let hex =
+        |text: &str| u64::from_str_radix(text, 16).map_err(|error| Error::corrupt(path, format!("{text:?}: {error}")));
     let mut founded_with = BTreeMap::new();
     for member in &members {
         if let Some(incarnation) = &member.incarnation {

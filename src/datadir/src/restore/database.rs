@@ -15,12 +15,11 @@ use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::quorate::{Table, TableRecord};
 
-fn is_auth_on((bucket, key, value): &(Bytes, Bytes, Bytes)) -> bool {
-    schema::is_auth_on(bucket, key, value)
-}
-
+/// From now on users do not have to log in.
 pub fn switch_auth_off(tables: &mut SystemTables) {
-    tables.auth.retain(|entry| !is_auth_on(entry));
+    tables
+        .auth
+        .retain(|(bucket, key, value)| !schema::is_auth_on(bucket, key, value));
     tables.v2_users.retain(|record| record.name != ENABLED);
 }
 
@@ -182,11 +181,6 @@ impl Database {
         self.system_tables
             .set_v2(&keys, &users)
             .context("its v2 keys are corrupt")
-    }
-
-    /// From now on users do not have to log in.
-    pub fn switch_auth_off(&mut self) {
-        switch_auth_off(&mut self.system_tables);
     }
 
     /// Leaves out keys, leases, users and roles of the v3 API.

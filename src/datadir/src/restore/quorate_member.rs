@@ -14,12 +14,10 @@ use crate::dir::{entries, is_log_file};
 use crate::export::write_to;
 use crate::open::{self, Files};
 use crate::scratch::Scratch;
-use crate::{Contents, DataDir, Record, inspect};
+use crate::{Contents, DataDir, Record, inspect, offline};
 
 pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::Result<Source> {
-    if DataDir::is_in_use(data_dir) {
-        bail!("a member is running with {}: stop it first", data_dir.display());
-    }
+    offline::refuse_running(data_dir)?;
     let record = match inspect(data_dir, wal_dir)? {
         Contents::Empty => bail!("{} has no data of a member", data_dir.display()),
         Contents::Quarantined(_) => bail!(
