@@ -30,7 +30,6 @@ mod connection;
 mod connection_limit;
 mod stale_connections;
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -208,11 +207,8 @@ impl Service<NoApi> {
     pub fn peer(members: Arc<dyn Http2Port>, http: HttpService, tls: Option<Arc<ServerTls>>) -> Self {
         Self {
             port_kind: PortKind::Peer,
-            rpc: None,
-            http: Some(http),
             http2: Some(members),
-            tls,
-            gate: Gate::open(),
+            ..Self::client_http(http, tls, Gate::open())
         }
     }
 
@@ -220,11 +216,7 @@ impl Service<NoApi> {
     pub fn metrics(http: HttpService, tls: Option<Arc<ServerTls>>) -> Self {
         Self {
             port_kind: PortKind::Metrics,
-            rpc: None,
-            http: Some(http),
-            http2: None,
-            tls,
-            gate: Gate::open(),
+            ..Self::client_http(http, tls, Gate::open())
         }
     }
 }

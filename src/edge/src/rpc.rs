@@ -54,7 +54,6 @@ mod trailers;
 mod unary;
 mod write_coalescing;
 
-use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -61,20 +61,7 @@ pub fn without_needless_escapes(uri: &Uri) -> Option<Uri> {
     if !path.contains('%') {
         return None;
     }
-    let mut plain = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        match escaped(rest).filter(|byte| is_unreserved(*byte)) {
-            Some(byte) => {
-                plain.push(byte);
-                rest = &rest[3..];
-            }
-            None => {
-                plain.push(*first);
-                rest = after;
-            }
-        }
-    }
+    let mut plain = unescape(path, is_unreserved);
     if plain.len() == path.len() {
         return None;
     }
@@ -119,14 +106,19 @@ fn valid(path: &str) -> Cow<'_, str> {
     if path.bytes().all(is_valid) {
         return Cow::Borrowed(path);
     }
+    Cow::Owned(escape(&unescape(path, |_| true)))
+}
+
+/// Decodes the escapes of the bytes that `is_wanted` accepts, and keeps all else.
+fn unescape(path: &str, is_wanted: impl Fn(u8) -> bool) -> Vec<u8> {
     let mut raw = Vec::with_capacity(path.len());
     let mut rest = path.as_bytes();
     while let Some((first, after)) = rest.split_first() {
-        let byte = escaped(rest);
+        let byte = escaped(rest).filter(|byte| is_wanted(*byte));
         raw.push(byte.unwrap_or(*first));
         rest = if byte.is_some() { &rest[3..] } else { after };
     }
-    Cow::Owned(escape(&raw))
+    raw
 }
 
 fn escape(path: &[u8]) -> String {

@@ -10,7 +10,6 @@
 #[cfg(any(test, feature = "testing"))]
 pub mod properties;
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

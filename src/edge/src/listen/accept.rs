@@ -68,10 +68,8 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                 // At most one accepted connection waits here. The others wait in the kernel's queue.
                 let admit = async {
                     let admitted = listener.admit().await;
-                    (
-                        admitted,
-                        listener.slots.enter(address.map(|address| address.ip())).await,
-                    )
+                    let slot = listener.slots.enter(address.map(|address| address.ip())).await;
+                    (admitted, slot)
                 };
                 let (admitted, slot) = tokio::select! {
                     biased;

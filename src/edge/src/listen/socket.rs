@@ -114,36 +114,25 @@ impl Drop for SocketFile {
 /// Binds each address once. `http` and `https` URLs with the same address share it. Must be called within a tokio
 /// runtime.
 pub fn bind(urls: &[ListenUrl], options: SocketOptions) -> Result<Vec<Binding>, BindError> {
-    let mut bind_addresses: Vec<(&BindAddress, bool, bool)> = Vec::new();
-    for url in urls {
-        let tls = url.scheme().is_tls();
-        match bind_addresses
-            .iter_mut()
-            .find(|(bind_address, ..)| *bind_address == url.bind_address())
-        {
-            Some(entry) => {
-                entry.1 |= !tls;
-                entry.2 |= tls;
-            }
-            None => bind_addresses.push((url.bind_address(), !tls, tls)),
+    let all: Vec<_> = urls.iter().map(ListenUrl::bind_address).collect();
+    let mut bindings = Vec::new();
+    for (at, &address) in all.iter().enumerate() {
+        if all[..at].contains(&address) {
+            continue;
         }
+        let listener = match address {
+            BindAddress::Tcp { host, port } => Listener::Tcp(bind_tcp(host, *port, &all, options)?),
+            BindAddress::File(path) => bind_unix(path)?,
+        };
+        let sharing = || urls.iter().filter(move |url| url.bind_address() == address);
+        bindings.push(Binding {
+            address: address.to_string(),
+            plaintext: sharing().any(|url| !url.scheme().is_tls()),
+            tls: sharing().any(|url| url.scheme().is_tls()),
+            listener,
+        });
     }
-    let all: Vec<&BindAddress> = bind_addresses.iter().map(|(bind_address, ..)| *bind_address).collect();
-    bind_addresses
-        .into_iter()
-        .map(|(bind_address, plaintext, tls)| {
-            let listener = match bind_address {
-                BindAddress::Tcp { host, port } => Listener::Tcp(bind_tcp(host, *port, &all, options)?),
-                BindAddress::File(path) => bind_unix(path)?,
-            };
-            Ok(Binding {
-                address: bind_address.to_string(),
-                plaintext,
-                tls,
-                listener,
-            })
-        })
-        .collect()
+    Ok(bindings)
 }
 
 /// Binds as Go's `net.Listen` does for etcd, with one exception. `0.0.0.0` means all addresses of both families, unless

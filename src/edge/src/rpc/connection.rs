@@ -8,7 +8,6 @@
 //! of replies wait for the client, no further calls start. Their requests stay in HTTP/2's queue, where flow control
 //! bounds the messages but not the headers. When those headers take too much memory, the calls are refused.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,6 @@
 //! Keepalive in both directions. Our pings detect clients that vanished without closing the connection. Clients that
 //! ping too often are disconnected, by the rules and with the text of Go's server.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};

@@ -1,7 +1,6 @@
 //! Calls that another transport carries, such as the JSON gateway. They have the same handlers, limits and metrics as
 //! gRPC calls.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -1,6 +1,5 @@
 //! Serves requests that are not gRPC on HTTP/2 connections with TLS.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -1,6 +1,5 @@
 //! The responses of unary handlers.
 
-use std::future::Future;
 use std::pin::Pin;
 
 use bytes::Bytes;

@@ -2,7 +2,6 @@
 //! readable, so compaction waits for it. A client that takes one piece every few minutes must not delay compaction for
 //! days.
 
-use std::future::Future;
 use std::time::Duration;
 
 use quorate_types::{Code, Status};

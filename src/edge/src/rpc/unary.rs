@@ -1,7 +1,6 @@
 //! Serves one unary call, from its request message to its trailers. It runs as a future inside the connection's task,
 //! so a call that finishes without waiting needs no extra task and no wake-up.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

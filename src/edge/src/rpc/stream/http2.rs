@@ -4,7 +4,6 @@
 //! sending half. HTTP/2 keeps only one waker per stream for both events, capacity and reset, so it wakes only the one
 //! that polled last. [`SendHalf`] then wakes the other.
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
