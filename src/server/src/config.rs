@@ -329,12 +329,6 @@ pub enum MetricsLevel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-impl fmt::Display for ByteSize {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
 /// The TLS files and the rules for certificates, for client connections or for peer connections. It holds file names,
 /// never their content. Fields that only peers use are empty for clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::pause_detection;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::{Reservation, Store};
-use quorate_types::proto::etcdserverpb::ResponseHeader;
-use quorate_types::proto::quorate::ClusterInit;
+use quorate_types::proto::etcdserverpb::{AlarmType, ResponseHeader};
+use quorate_types::proto::quorate::{AlarmSet, ClusterInit};
 use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
 
 use quorate_store::command::{Command, Op, Outcome, Principal};
@@ -42,10 +42,9 @@ fn refused(error: ProposeError) -> Error {
 /// Refuses a request that may have waited through a long pause of this process. [`Member::propose`] checks again.
 pub fn refuse_if_stale() -> Result<(), Error> {
     if pause_detection::is_stale() {
-        Err(Error::Timeout)
-    } else {
-        Ok(())
+        return Err(Error::Timeout);
     }
+    Ok(())
 }
 
 /// Memory that a pending command takes besides its own bytes: its call, its waiter and its place in a batch.
@@ -188,6 +187,16 @@ impl Member {
                 return Ok(outcome);
             }
         }
+    }
+
+    /// Raises or disarms an alarm on this member's own behalf.
+    pub async fn set_alarm(&self, member_id: u64, alarm: AlarmType, active: bool) -> Result<Outcome, Status> {
+        let set = AlarmSet {
+            member_id,
+            alarm: alarm as i32,
+            active,
+        };
+        self.propose_own(&Command::AlarmSet(set)).await
     }
 
     /// Sends a command through the log and waits until this member has applied it. The principal comes from

@@ -9,9 +9,7 @@ pub mod memory;
 pub mod prefixes;
 
 use crate::member::Member;
-use quorate_store::command::Command;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
-use quorate_types::proto::quorate::AlarmSet;
 use quorate_types::{Error, Status};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,12 +52,7 @@ impl Member {
         );
         let member = self.clone();
         tokio::spawn(async move {
-            let alarm = AlarmSet {
-                member_id: member.id.0,
-                alarm: AlarmType::Nospace as i32,
-                active: true,
-            };
-            let _ = member.propose_own(&Command::AlarmSet(alarm)).await;
+            let _ = member.set_alarm(member.id.0, AlarmType::Nospace, true).await;
             member.raising_nospace.store(false, Ordering::Release);
         });
     }
@@ -89,12 +82,7 @@ fn has_room(in_use: u64, quota: Option<u64>) -> bool {
 }
 
 async fn disarm(member: &Arc<Member>, of: u64) {
-    let alarm = AlarmSet {
-        member_id: of,
-        alarm: AlarmType::Nospace as i32,
-        active: false,
-    };
-    match member.propose_own(&Command::AlarmSet(alarm)).await {
+    match member.set_alarm(of, AlarmType::Nospace, false).await {
         Ok(_) => info!(
             "member-id" = format_args!("{of:x}"),
             "current-db-size-in-use-bytes" = member.store.quota_used_bytes(),

@@ -118,6 +118,12 @@ fn cluster_id(text: &str) -> Option<ClusterId> {
     (is_hex && id != 0).then_some(ClusterId(id))
 }
 
+/// A member's id, and those of its peer URLs that are valid.
+pub fn id_and_urls(member: &Member) -> (u64, Vec<Url>) {
+    let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
+    (member.id, urls.collect())
+}
+
 /// The response to `/version`.
 #[derive(Deserialize)]
 pub(super) struct Versions {

@@ -9,10 +9,8 @@ use super::{Comparison, Digest, compare, is_comparable, is_raised, lacks_revisio
 use crate::member::Member;
 use futures_util::future::join_all;
 use quorate_store::HashKv;
-use quorate_store::command::Command;
 use quorate_types::MemberId;
 use quorate_types::proto::etcdserverpb::AlarmType;
-use quorate_types::proto::quorate::AlarmSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -142,12 +140,7 @@ async fn raise(member: &Arc<Member>, verdict: &Verdict) {
             continue;
         }
         error!("member-id" = %MemberId(id), "data differ from the other members'; raising the CORRUPT alarm");
-        let alarm = AlarmSet {
-            member_id: id,
-            alarm: AlarmType::Corrupt as i32,
-            active: true,
-        };
-        if let Err(error) = member.propose_own(&Command::AlarmSet(alarm)).await {
+        if let Err(error) = member.set_alarm(id, AlarmType::Corrupt, true).await {
             warn!(error = %error.message, "could not raise the CORRUPT alarm");
         }
     }

@@ -5,7 +5,7 @@ use super::requests::{Requests, Slow};
 use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
 use quorate_runtime::metrics::{Registry, buckets};
 use quorate_store::event::{EventBatch, EventKind};
-use quorate_types::Status;
+use quorate_types::{Code, Status};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,15 +168,18 @@ impl Counts {
     }
 
     /// Counts a stream that broke while receiving, unless the client ended it.
-    pub fn receive_failed(&self, api: StreamApi) {
-        self.stream_failed("receive", api);
+    pub fn receive_failed(&self, api: StreamApi, error: &Status) {
+        self.stream_failed("receive", api, error);
     }
 
-    pub fn send_failed(&self, api: StreamApi) {
-        self.stream_failed("send", api);
+    pub fn send_failed(&self, api: StreamApi, error: &Status) {
+        self.stream_failed("send", api, error);
     }
 
-    fn stream_failed(&self, kind: &str, api: StreamApi) {
+    fn stream_failed(&self, kind: &str, api: StreamApi, error: &Status) {
+        if error.code == Code::Canceled {
+            return;
+        }
         let api = match api {
             StreamApi::Watch => "watch",
             StreamApi::LeaseKeepAlive => "lease-keepalive",

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 /// A connection is given up after this many election timeouts without a response, but not before [`IDLE_TIMEOUT_MIN`].
@@ -40,18 +40,13 @@ pub struct Links {
 }
 
 struct Peer {
+    /// First, so that the lanes are aborted before their channels close.
+    _lanes: [AbortOnDropHandle<()>; 2],
     metrics: Arc<counted::Peer>,
     control: Arc<CallSender>,
     log: Arc<CallSender>,
     up_since: Arc<Mutex<Option<Instant>>>,
     urls: watch::Sender<Vec<Url>>,
-    lanes: [JoinHandle<()>; 2],
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        self.lanes.iter().for_each(JoinHandle::abort);
-    }
 }
 
 impl Links {
@@ -98,12 +93,12 @@ impl Links {
         let (control, control_task) = lane(peer::Lane::Control, up_since.clone());
         let (log, log_task) = lane(peer::Lane::Log, Arc::default());
         Peer {
+            _lanes: [control_task, log_task].map(AbortOnDropHandle::new),
             metrics,
             control,
             log,
             up_since,
             urls,
-            lanes: [control_task, log_task],
         }
     }
 

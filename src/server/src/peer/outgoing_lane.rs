@@ -61,14 +61,13 @@ impl Default for CallSender {
 impl CallSender {
     /// Returns false if there is no connection. The caller has then received an error.
     pub fn call(&self, to: u64, call: Call) -> bool {
-        let unsent = match &*self.open.lock() {
+        let (call, reason) = match &*self.open.lock() {
             Ok(calls) => match calls.send(call) {
                 Ok(()) => return true,
                 Err(mpsc::error::SendError(call)) => (call, "the connection was closed".to_owned()),
             },
             Err(reason) => (call, reason.clone()),
         };
-        let (call, reason) = unsent;
         call.refuse(to, reason);
         false
     }

@@ -4,14 +4,14 @@
 //! for it until the timeout.
 
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The current transfer: the term of its leader, and a token that cancels it.
 #[derive(Default)]
 pub struct SnapshotSlot(Mutex<Option<(u64, CancellationToken)>>);
 
 /// Holds the slot until a newer transfer takes it.
-pub(super) struct SlotGuard(CancellationToken);
+pub(super) struct SlotGuard(DropGuard);
 
 impl SnapshotSlot {
     /// Replaces the current transfer, unless that comes from the leader of a later term.
@@ -25,23 +25,17 @@ impl SnapshotSlot {
             guard.cancel();
         }
         *current = Some((term, token.clone()));
-        Some(SlotGuard(token))
+        Some(SlotGuard(token.drop_guard()))
     }
 }
 
 impl SlotGuard {
     pub(super) async fn cancelled(&mut self) {
-        self.0.cancelled().await;
+        self.0.token().cancelled().await;
     }
 
     pub(super) fn was_replaced(&self) -> bool {
-        self.0.is_cancelled()
-    }
-}
-
-impl Drop for SlotGuard {
-    fn drop(&mut self) {
-        self.0.cancel();
+        self.0.token().is_cancelled()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::api::v3;
 use crate::bootstrap::Prepared;
+use crate::bootstrap::peers::id_and_urls;
 use crate::config::{ByteSize, ClusterState, Config};
 use crate::member::{Member, Monitoring};
 use crate::metrics::operation_counts::Counts;
@@ -35,7 +36,6 @@ use quorate_store::event::EventBatch;
 use quorate_store::tables::v2::event::Change;
 use quorate_store::watch::Hub;
 use quorate_store::{EventSink, Store};
-use quorate_types::Url;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate::ClusterInit;
 use quorate_types::{ClusterId, MemberId};
@@ -289,11 +289,7 @@ fn peer_urls(store: Store, initial_members: Vec<pb::Member>, handshake: Arc<Hand
             Some(_) => store.members_and_leaving(counted),
             None => initial_members.clone(),
         };
-        let urls = |member: pb::Member| {
-            let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
-            (member.id, urls.collect())
-        };
-        members.into_iter().map(urls).collect::<BTreeMap<_, _>>()
+        members.iter().map(id_and_urls).collect::<BTreeMap<_, _>>()
     })
 }
 

@@ -151,10 +151,8 @@ impl StreamedBody {
     /// sent.
     pub fn message(self) -> Response {
         let parts = stream::unfold(self, |mut produced| async {
-            match produced.next().await? {
-                Ok(text) => Some((Ok(text), produced)),
-                Err(status) => Some((Err(io::Error::other(status)), produced)),
-            }
+            let part = produced.next().await?;
+            Some((part.map_err(io::Error::other), produced))
         });
         json(Body::from_stream(parts))
     }

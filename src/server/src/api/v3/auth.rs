@@ -302,9 +302,8 @@ async fn change(
 /// Waits until this member can show users and roles as they are.
 async fn linearize_auth(member: &Arc<Member>) -> Result<(), Status> {
     member.linearize().await?;
-    if member.node.can_reach_level(AUTH_KNOWN) {
-        Ok(())
-    } else {
-        Err(Error::NotCapable.into())
+    if !member.node.can_reach_level(AUTH_KNOWN) {
+        return Err(Error::NotCapable.into());
     }
+    Ok(())
 }

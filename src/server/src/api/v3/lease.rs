@@ -17,7 +17,7 @@ use quorate_store::validate;
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::proto::quorate as wire;
-use quorate_types::{Code, Error, LeaseId, Status};
+use quorate_types::{Error, LeaseId, Status};
 use rand::RngExt;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -153,7 +153,6 @@ async fn renew_all(
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
     let counts = &member.counts;
-    let broken = |error: &Status| error.code != Code::Canceled;
     let mut waiting = VecDeque::new();
     let mut arrival = member.node.barrier().arrival();
     loop {
@@ -162,11 +161,7 @@ async fn renew_all(
             arrival = member.node.barrier().arrival();
             continue;
         };
-        let received = received.inspect_err(|error| {
-            if broken(error) {
-                counts.receive_failed(StreamApi::LeaseKeepAlive);
-            }
-        });
+        let received = received.inspect_err(|error| counts.receive_failed(StreamApi::LeaseKeepAlive, error));
         let Some(message) = received? else { return Ok(()) };
         let request: pb::LeaseKeepAliveRequest =
             decode_streamed(member, caller, Method::LeaseKeepAlive, message).await?;
@@ -191,11 +186,7 @@ async fn renew_all(
             ttl: renewed.unwrap_or(0),
         };
         let sent = outgoing.send(response.encode_to_vec()).await;
-        sent.inspect_err(|error| {
-            if broken(error) {
-                counts.send_failed(StreamApi::LeaseKeepAlive);
-            }
-        })?;
+        sent.inspect_err(|error| counts.send_failed(StreamApi::LeaseKeepAlive, error))?;
     }
 }
 

@@ -68,11 +68,8 @@ async fn requests(
 ) -> Result<(), Status> {
     loop {
         poll_fn(|cx| stream.lock().poll_ready(cx)).await;
-        let received = incoming.message().await.inspect_err(|error| {
-            if is_broken(error) {
-                member.counts.receive_failed(StreamApi::Watch);
-            }
-        });
+        let received = incoming.message().await;
+        let received = received.inspect_err(|error| member.counts.receive_failed(StreamApi::Watch, error));
         let Some(message) = received? else {
             return std::future::pending().await;
         };
@@ -135,14 +132,8 @@ async fn responses(
             .activity
             .sent(caller, Method::Watch, prefix.get().map(AsRef::as_ref), segments.len());
         let begun = Instant::now();
-        outgoing
-            .send_framed(segments.take(), ready.count)
-            .await
-            .inspect_err(|error| {
-                if is_broken(error) {
-                    member.counts.send_failed(StreamApi::Watch);
-                }
-            })?;
+        let sent = outgoing.send_framed(segments.take(), ready.count).await;
+        sent.inspect_err(|error| member.counts.send_failed(StreamApi::Watch, error))?;
         member.counts.watch_response(ready.watch_response(), begun.elapsed());
         if ready.needs_login {
             return Err(login_required());
@@ -155,11 +146,6 @@ fn login_required() -> Status {
         Code::Unavailable,
         "etcdserver: authentication was enabled after this watch began; log in and watch again",
     )
-}
-
-/// Whether the stream failed for another reason than a cancellation by the client.
-fn is_broken(error: &Status) -> bool {
-    error.code != Code::Canceled
 }
 
 /// Counts the contents of responses that are sent together.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use quorate_raft::founding::Probe;
-use quorate_types::proto::etcdserverpb::Member;
 use quorate_types::{ClusterId, MemberId, Url};
 use tracing::error;
 
+use super::super::peers::id_and_urls;
 use super::super::startup_status::{Stage, StartupStatus};
 use super::super::{Error, Sources};
 use super::peer_status::{Hex, PeerStatus, Table};
@@ -34,7 +34,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
     (sources.publish_peer_status)(record.as_ref().map(own_peer_status));
     (sources.publish_startup_status)(startup_status(own, vec![cause.to_owned()]));
     let listed = record.iter().flat_map(|record| record.origin.members());
-    let mut members: BTreeMap<u64, Vec<Url>> = listed.map(peer_urls).collect();
+    let mut members: BTreeMap<u64, Vec<Url>> = listed.map(id_and_urls).collect();
     let mut finder = PeerFinder::without_founding(config, sources);
     let mut waiting = WaitLog::new();
     loop {
@@ -79,7 +79,7 @@ pub fn wait(config: &Config, sources: &Sources<'_>, cause: &str) -> Result<(), E
             members = newest
                 .members
                 .iter()
-                .map(|listed| peer_urls(&listed.member()))
+                .map(|listed| id_and_urls(&listed.member()))
                 .collect();
         }
         waiting.pause();
@@ -148,11 +148,6 @@ fn find(config: &Config, sources: &Sources<'_>, tables: &[Table]) -> Option<OwnR
         Row::Missing => None,
     };
     tables.iter().filter(may_be_ours).find_map(own)
-}
-
-fn peer_urls(member: &Member) -> (u64, Vec<Url>) {
-    let urls = member.peer_ur_ls.iter().filter_map(|url| Url::parse(url).ok());
-    (member.id, urls.collect())
 }
 
 #[cfg(test)]
