@@ -340,6 +340,14 @@ fn bytes(word: &OsStr) -> Vec<u8> {
     std::os::unix::ffi::OsStrExt::as_bytes(word).to_vec()
 }
 
+/// The text of the only argument. `wrong_count` is the error for none or several.
+fn one(words: &[OsString], wrong_count: &str) -> Result<String, Failure> {
+    match words {
+        [word] => Ok(text(word)),
+        _ => Err(Failure::args(wrong_count)),
+    }
+}
+
 /// The text of an argument that is no key.
 fn text(word: &OsStr) -> String {
     word.to_string_lossy().into_owned()

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::key_range::prefix_end;
@@ -11,7 +11,7 @@ use quorate_types::proto::authpb::{Permission, UserAddOptions};
 use quorate_types::proto::etcdserverpb::*;
 
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, bytes, text};
+use super::{Session, kv, one, text};
 use crate::common::json::{Object, text as quoted_text};
 use crate::common::{CommandResult, Failure, prompt_password};
 
@@ -85,31 +85,26 @@ pub enum Role {
     GrantPermission {
         #[arg(value_name = "ROLE TYPE KEY [RANGE_END]")]
         words: Vec<OsString>,
-        /// All keys that begin with KEY
-        #[arg(long)]
-        prefix: bool,
-        /// KEY and all keys after it
-        #[arg(long)]
-        from_key: bool,
+        #[command(flatten)]
+        range: RangeFlags,
     },
     /// Take this back
     RevokePermission {
         #[arg(value_name = "ROLE KEY [RANGE_END]")]
         words: Vec<OsString>,
-        /// All keys that begin with KEY
-        #[arg(long)]
-        prefix: bool,
-        /// KEY and all keys after it
-        #[arg(long)]
-        from_key: bool,
+        #[command(flatten)]
+        range: RangeFlags,
     },
 }
 
-fn one(words: &[OsString], missing: &str) -> Result<String, Failure> {
-    match words {
-        [word] => Ok(text(word)),
-        _ => Err(Failure::args(missing)),
-    }
+#[derive(Debug, Args)]
+pub struct RangeFlags {
+    /// All keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
+    /// KEY and all keys after it
+    #[arg(long)]
+    from_key: bool,
 }
 
 fn two(words: &[OsString], missing: &str) -> Result<[String; 2], Failure> {
@@ -166,11 +161,10 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if password.is_empty() {
         return Err(Failure::args("empty password"));
     }
-    if prompt_password(&format!("Type password of {name} again for confirmation: "))? == password {
-        Ok(password)
-    } else {
-        Err(Failure::args("given passwords are different"))
+    if prompt_password(&format!("Type password of {name} again for confirmation: "))? != password {
+        return Err(Failure::args("given passwords are different"));
     }
+    Ok(password)
 }
 
 impl User {
@@ -254,24 +248,17 @@ impl User {
 }
 
 /// The keys of a permission: `key` and `range_end`.
-fn keys(words: &[OsString], prefix: bool, from_key: bool) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+fn keys(words: &[OsString], RangeFlags { prefix, from_key }: RangeFlags) -> Result<(Vec<u8>, Vec<u8>), Failure> {
     if prefix && from_key {
         return Err(Failure::args("--from-key and --prefix flags are mutually exclusive"));
     }
-    let key = bytes(&words[0]);
-    Ok(match words.get(1) {
+    match words.get(1) {
         // An empty key names the lowest one, and with a flag all.
-        _ if key.is_empty() => (vec![0], if prefix || from_key { vec![0] } else { Vec::new() }),
-        Some(_) if prefix => return Err(Failure::args("unexpected endkey argument with --prefix flag")),
-        Some(_) if from_key => return Err(Failure::args("unexpected endkey argument with --from-key flag")),
-        Some(end) => (key, bytes(end)),
-        None if prefix => {
-            let end = prefix_end(&key);
-            (key, end)
-        }
-        None if from_key => (key, vec![0]),
-        None => (key, Vec::new()),
-    })
+        _ if words[0].is_empty() => Ok((vec![0], if prefix || from_key { vec![0] } else { Vec::new() })),
+        Some(_) if prefix => Err(Failure::args("unexpected endkey argument with --prefix flag")),
+        Some(_) if from_key => Err(Failure::args("unexpected endkey argument with --from-key flag")),
+        _ => kv::range(words, prefix, from_key),
+    }
 }
 
 impl Role {
@@ -295,17 +282,12 @@ impl Role {
                 let response = session.send(AuthRoleListRequest {}).await?;
                 session.printer.show(&response, session.out)
             }
-            Self::GrantPermission {
-                words,
-                prefix,
-                from_key,
-            } => {
-                let [name, kind, rest @ ..] = &words[..] else {
-                    return Err(Failure::args(GRANT));
+            Self::GrantPermission { words, range } => {
+                let missing =
+                    "role grant command requires role name, permission type, and key [endkey] as its argument";
+                let [name, kind, _key, ..] = &words[..] else {
+                    return Err(Failure::args(missing));
                 };
-                if rest.is_empty() {
-                    return Err(Failure::args(GRANT));
-                }
                 let kind = text(kind);
                 let perm_type = match &kind.to_uppercase()[..] {
                     "READ" => Type::Read,
@@ -313,7 +295,7 @@ impl Role {
                     "READWRITE" => Type::Readwrite,
                     _ => return Err(Failure::args(format!("invalid permission type: {kind}"))),
                 };
-                let (key, range_end) = keys(rest, prefix, from_key)?;
+                let (key, range_end) = keys(&words[2..], range)?;
                 let name = text(name);
                 let request = AuthRoleGrantPermissionRequest {
                     name: name.clone(),
@@ -326,20 +308,13 @@ impl Role {
                 let response = session.send(request).await?;
                 session.print_result(&format!("Role {name} updated"), &response)
             }
-            Self::RevokePermission {
-                words,
-                prefix,
-                from_key,
-            } => {
+            Self::RevokePermission { words, range } => {
                 let missing = "role revoke-permission command requires role name and key [endkey] as its argument";
-                let [role, rest @ ..] = &words[..] else {
+                let [role, key, ..] = &words[..] else {
                     return Err(Failure::args(missing));
                 };
-                let shown = rest
-                    .first()
-                    .map(|key| text(key))
-                    .ok_or_else(|| Failure::args(missing))?;
-                let (key, range_end) = keys(rest, prefix, from_key)?;
+                let shown = text(key);
+                let (key, range_end) = keys(&words[1..], range)?;
                 let role = text(role);
                 let line = match &range_end[..] {
                     b"" => format!("Permission of key {shown} is revoked from role {role}"),
@@ -360,8 +335,6 @@ impl Role {
         }
     }
 }
-
-const GRANT: &str = "role grant command requires role name, permission type, and key [endkey] as its argument";
 
 async fn show_role(session: &mut Session<'_>, role: String) -> CommandResult {
     let response = session.send(AuthRoleGetRequest { role: role.clone() }).await?;

@@ -180,14 +180,11 @@ async fn require_empty_prefix(client: &Client, prefix: &str) -> CommandResult {
         limit: 1,
         ..RangeRequest::prefix(prefix)
     };
-    if client.send(request).await?.kvs.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::new(
-            BAD_INPUT,
-            format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first"),
-        ))
+    if !client.send(request).await?.kvs.is_empty() {
+        let text = format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first");
+        return Err(Failure::new(BAD_INPUT, text));
     }
+    Ok(())
 }
 
 impl CleanupFlags {
@@ -255,11 +252,10 @@ impl Perf {
         for line in lines {
             writeln!(session.out, "{line}")?;
         }
-        if is_good {
-            Ok(())
-        } else {
-            Err(Failure::already_printed(FAILED))
+        if !is_good {
+            return Err(Failure::already_printed(FAILED));
         }
+        Ok(())
     }
 }
 

@@ -86,12 +86,10 @@ async fn observe(session: Session<'_>, name: &[u8]) -> CommandResult {
     };
     loop {
         let oldest = RangeRequest {
-            key: queue.clone().into(),
-            range_end: prefix_end(&queue).into(),
             limit: 1,
             sort_order: SortOrder::Ascend as i32,
             sort_target: SortTarget::Create as i32,
-            ..Default::default()
+            ..RangeRequest::prefix(&queue)
         };
         let response = client.send(oldest).await?;
         let revision = response.header.unwrap_or_default().revision;

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::go::GoDuration;
-use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::Session;
@@ -49,21 +48,13 @@ pub async fn endpoints(session: &Session<'_>, cluster: bool) -> Result<Vec<Strin
     if !cluster {
         return session.global.endpoints().await;
     }
-    let members = session
-        .send(MemberListRequest { linearizable: true })
-        .await
-        .map_err(|failure| {
-            let text = format!(
-                "failed to fetch endpoints from etcd cluster member list: {}",
-                failure.text
-            );
-            Failure::new(FAILED, text)
-        })?;
-    Ok(members
-        .members
-        .into_iter()
-        .flat_map(|member| member.client_ur_ls)
-        .collect())
+    let listed = session.send(MemberListRequest { linearizable: true }).await;
+    let listed = listed.map_err(|why| {
+        let text = format!("failed to fetch endpoints from etcd cluster member list: {why}");
+        Failure::new(FAILED, text)
+    })?;
+    let members = listed.members.into_iter();
+    Ok(members.flat_map(|member| member.client_ur_ls).collect())
 }
 
 impl Endpoint {
@@ -116,10 +107,9 @@ async fn health(session: Session<'_>, endpoints: Vec<String>) -> CommandResult {
         .printer
         .show_list(&List(all), Some((&heads, rows)), session.out)?;
     if is_unhealthy {
-        Err(Failure::new(FAILED, "unhealthy cluster"))
-    } else {
-        Ok(())
+        return Err(Failure::new(FAILED, "unhealthy cluster"));
     }
+    Ok(())
 }
 
 /// Checks the health of an endpoint. A missing permission is no failure, because the quorum has responded.
@@ -133,24 +123,14 @@ async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), Strin
         Err(status) if !status.is(Error::PermissionDenied) => return Err(status.message().to_owned()),
         _ => {}
     }
-    let list = AlarmRequest {
-        action: AlarmAction::Get as i32,
-        ..Default::default()
-    };
-    let alarms = client
-        .send(list)
-        .await
-        .map_err(|_| "Unable to fetch the alarm list".to_owned())?;
-    let names: String = alarms
-        .alarms
-        .iter()
-        .map(|alarm| format!("{} ", alarm_name(alarm.alarm)))
-        .collect();
-    if names.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("Active Alarm(s): {names}"))
+    // The default action lists the alarms.
+    let listed = client.send(AlarmRequest::default()).await;
+    let alarms = listed.map_err(|_| "Unable to fetch the alarm list".to_owned())?.alarms;
+    if !alarms.is_empty() {
+        let names: Vec<_> = alarms.iter().map(|alarm| alarm_name(alarm.alarm)).collect();
+        return Err(format!("Active Alarm(s): {} ", names.join(" ")));
     }
+    Ok(())
 }
 
 /// The responses of several endpoints.
@@ -202,12 +182,9 @@ async fn query_each<C: quorate_client::Call>(
         match client.send(request.clone()).await {
             Ok(response) => responses.push((endpoint, response)),
             Err(status) => {
-                writeln!(
-                    session.err,
-                    "Failed to get the {what} of endpoint {endpoint} ({})",
-                    status.message()
-                )?;
-                failed = Some(status.message().to_owned());
+                let why = status.message();
+                writeln!(session.err, "Failed to get the {what} of endpoint {endpoint} ({why})")?;
+                failed = Some(why.to_owned());
             }
         }
     }

@@ -13,7 +13,7 @@ use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, bytes, text};
+use super::{Session, bytes, one};
 use crate::common::json::{self, Object};
 use crate::common::{BAD_FEATURE, CommandResult, FAILED, Failure};
 
@@ -125,7 +125,7 @@ pub fn is_serializable(consistency: &str) -> Result<bool, Failure> {
 }
 
 /// The fields `key` and `range_end` of a request.
-fn range(keys: &[OsString], prefix: bool, from_key: bool) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+pub fn range(keys: &[OsString], prefix: bool, from_key: bool) -> Result<(Vec<u8>, Vec<u8>), Failure> {
     let key = bytes(&keys[0]);
     if keys.len() > 1 && (prefix || from_key) {
         return Err(Failure::args(TOO_MANY_ARGUMENTS));
@@ -276,7 +276,7 @@ impl Put {
 
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request(false)?;
-        let response = session.global.client().await?.send(request).await?;
+        let response = session.send(request).await?;
         session.printer.show(&response, session.out)
     }
 }
@@ -310,28 +310,23 @@ impl Del {
             )?;
             tokio::time::sleep(WARNING_TIME).await;
         }
-        let response = session.global.client().await?.send(request).await?;
+        let response = session.send(request).await?;
         session.printer.show(&response, session.out)
     }
 }
 
 impl Compaction {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
-        let [revision] = &self.revision[..] else {
-            return Err(Failure::args("compaction command needs 1 argument"));
-        };
-        let revision = text(revision);
+        let revision = one(&self.revision, "compaction command needs 1 argument")?;
         let revision = go::parse_int(&revision).map_err(|error| {
-            Failure::new(
-                FAILED,
-                format!("strconv.ParseInt: parsing {revision:?}: {}", error.text()),
-            )
+            let text = format!("strconv.ParseInt: parsing {revision:?}: {}", error.text());
+            Failure::new(FAILED, text)
         })?;
         let request = CompactionRequest {
             revision,
             physical: self.physical,
         };
-        session.global.client().await?.send(request).await?;
+        session.send(request).await?;
         Ok(writeln!(session.out, "compacted revision {revision}")?)
     }
 }

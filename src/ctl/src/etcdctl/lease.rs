@@ -4,12 +4,12 @@ use std::ffi::OsString;
 
 use clap::Subcommand;
 use prost::Message;
-use quorate_client::StatusExt;
+use quorate_client::{Status, StatusExt};
 use quorate_types::go;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::output::{Format, Printer, Show, Text, quoted};
-use super::{Session, text};
+use super::output::{Format, Show, Text, quoted};
+use super::{Session, one};
 use crate::common::json::{self, Object};
 use crate::common::{BAD_CONNECTION, CommandResult, Dialect, FAILED, Failure};
 
@@ -42,25 +42,17 @@ pub enum Lease {
 
 /// Reads the hexadecimal id of a lease. The error is Go's.
 pub fn id(text: &str) -> Result<i64, String> {
-    let (digits, sign) = match text.strip_prefix('-') {
-        Some(digits) => (digits, -1),
-        None => (text.strip_prefix('+').unwrap_or(text), 1),
-    };
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let wrong = |why| format!("strconv.ParseInt: parsing {text:?}: {why}");
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(wrong("invalid syntax"));
     }
-    let number = i128::from_str_radix(digits, 16)
-        .ok()
-        .and_then(|number| i64::try_from(number * sign).ok());
-    number.ok_or_else(|| wrong("value out of range"))
+    i64::from_str_radix(text, 16).map_err(|_| wrong("value out of range"))
 }
 
 fn id_argument(words: &[OsString], missing: &str) -> Result<i64, Failure> {
-    let [word] = words else {
-        return Err(Failure::args(missing));
-    };
-    id(&text(word)).map_err(|error| Failure::args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
+    let word = one(words, missing)?;
+    id(&word).map_err(|error| Failure::args(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }
 
 fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
@@ -73,69 +65,50 @@ fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
 }
 
 impl Lease {
-    pub async fn run(self, session: Session<'_>) -> CommandResult {
-        let Session {
-            printer,
-            global,
-            dialect,
-            out,
-            ..
-        } = session;
-        let connection = |status: quorate_client::Status| Failure::new(BAD_CONNECTION, status.message());
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
+        let connection = |status: Status| Failure::new(BAD_CONNECTION, status.message());
+        let failed =
+            |verb: &str, status: Status| Failure::new(FAILED, format!("failed to {verb} lease ({})", status.message()));
         match self {
             Self::Grant { ttl } => {
-                let [ttl] = &ttl[..] else {
-                    return Err(Failure::args("lease grant command needs TTL argument"));
-                };
-                let seconds = ttl_secs(&text(ttl), dialect).map_err(Failure::args)?;
-                let granted = global
-                    .client()
-                    .await?
-                    .send(LeaseGrantRequest { ttl: seconds, id: 0 })
-                    .await;
-                let failed = |status: quorate_client::Status| format!("failed to grant lease ({})", status.message());
-                printer.show(&granted.map_err(|status| Failure::new(FAILED, failed(status)))?, out)
+                let ttl = one(&ttl, "lease grant command needs TTL argument")?;
+                let ttl = ttl_secs(&ttl, session.dialect).map_err(Failure::args)?;
+                let granted = session.client().await?.send(LeaseGrantRequest { ttl, id: 0 }).await;
+                let granted = granted.map_err(|status| failed("grant", status))?;
+                session.printer.show(&granted, session.out)
             }
             Self::Revoke { id } => {
                 let id = id_argument(&id, "lease revoke command needs 1 argument")?;
-                let revoked = global.client().await?.send(LeaseRevokeRequest { id }).await;
-                let failed = |status: quorate_client::Status| format!("failed to revoke lease ({})", status.message());
-                let revoked = revoked.map_err(|status| Failure::new(FAILED, failed(status)))?;
-                match printer.format {
-                    Format::Simple => Ok(writeln!(out, "lease {id:016x} revoked")?),
-                    _ => printer.show(&revoked, out),
-                }
+                let revoked = session.client().await?.send(LeaseRevokeRequest { id }).await;
+                let revoked = revoked.map_err(|status| failed("revoke", status))?;
+                session.print_result(&format!("lease {id:016x} revoked"), &revoked)
             }
             Self::Timetolive { id, keys } => {
                 let id = id_argument(&id, "lease timetolive command needs lease ID as argument")?;
-                let response = global.client().await?.send(LeaseTimeToLiveRequest { id, keys }).await;
+                let response = session.client().await?.send(LeaseTimeToLiveRequest { id, keys }).await;
                 let response = response.map_err(connection)?;
-                printer.show_list(&TimeToLive { response, keys }, None, out)
+                session
+                    .printer
+                    .show_list(&TimeToLive { response, keys }, None, session.out)
             }
             Self::List => {
-                let response = global.client().await?.send(LeaseLeasesRequest {}).await;
-                printer.show(&response.map_err(connection)?, out)
+                let response = session.client().await?.send(LeaseLeasesRequest {}).await;
+                session.printer.show(&response.map_err(connection)?, session.out)
             }
             Self::KeepAlive { id, once } => {
                 let id = id_argument(&id, "lease keep-alive command needs lease ID as argument")?;
-                keep_alive(id, once, &global.client().await?, printer, out).await
+                keep_alive(session, id, once).await
             }
         }
     }
 }
 
-async fn keep_alive(
-    id: i64,
-    once: bool,
-    client: &quorate_client::Client,
-    printer: Printer,
-    out: &mut dyn std::io::Write,
-) -> CommandResult {
-    let mut renewal = client.keep_alive(id);
+async fn keep_alive(session: Session<'_>, id: i64, once: bool) -> CommandResult {
+    let mut renewal = session.client().await?.keep_alive(id);
     let mut is_first = true;
     while let Some(response) = renewal.next().await {
         match response {
-            Ok(response) => printer.show(&response, out)?,
+            Ok(response) => session.printer.show(&response, session.out)?,
             Err(status) if once || is_first && status.is_unreachable() => {
                 return Err(Failure::new(BAD_CONNECTION, status.message()));
             }
@@ -146,8 +119,8 @@ async fn keep_alive(
             return Ok(());
         }
     }
-    match printer.format {
-        Format::Simple => Ok(writeln!(out, "lease {id:016x} expired or revoked.")?),
+    match session.printer.format {
+        Format::Simple => Ok(writeln!(session.out, "lease {id:016x} expired or revoked.")?),
         _ => Ok(()),
     }
 }

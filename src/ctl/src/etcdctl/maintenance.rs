@@ -12,7 +12,7 @@ use quorate_types::proto::etcdserverpb::*;
 use super::endpoint::endpoints;
 use super::member::{id, resolve};
 use super::output::{Show, Text};
-use super::{Session, text};
+use super::{Session, one, text};
 use crate::common::json::Object;
 use crate::common::{CommandResult, Dialect, FAILED, Failure, alarm_name};
 
@@ -57,11 +57,8 @@ impl Alarm {
         if !words.is_empty() {
             return Err(Failure::args(format!("alarm {name} command accepts no arguments")));
         }
-        let list = AlarmRequest {
-            action: AlarmAction::Get as i32,
-            ..Default::default()
-        };
-        let mut response = session.send(list).await?;
+        // The default action lists the alarms.
+        let mut response = session.send(AlarmRequest::default()).await?;
         if action == AlarmAction::Deactivate {
             // Each alarm is disarmed by itself. As in etcdctl, the response shows all of them, and has no header.
             for alarm in std::mem::take(&mut response).alarms {
@@ -130,24 +127,20 @@ impl Defrag {
                 }
             }
         }
-        match failures {
-            0 => Ok(()),
-            failures => Err(Failure::new(
-                FAILED,
-                format!("{failures} endpoints were not defragmented"),
-            )),
+        if failures > 0 {
+            let text = format!("{failures} endpoints were not defragmented");
+            return Err(Failure::new(FAILED, text));
         }
+        Ok(())
     }
 }
 
 impl MoveLeader {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
-        let [word] = &self.id[..] else {
-            return Err(Failure::args("move-leader command needs 1 argument"));
-        };
+        let word = one(&self.id, "move-leader command needs 1 argument")?;
         let target_id = match session.dialect {
-            Dialect::Etcdctl => id(&text(word)).map_err(Failure::args)?,
-            Dialect::Quoratectl => resolve(&session, &text(word)).await?,
+            Dialect::Etcdctl => id(&word).map_err(Failure::args)?,
+            Dialect::Quoratectl => resolve(&session, &word).await?,
         };
         let endpoints = session.global.endpoints().await?;
         for endpoint in &endpoints {

@@ -8,7 +8,7 @@ use quorate_types::proto::etcdserverpb::*;
 
 use super::kv::is_serializable;
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, text};
+use super::{Session, one, text};
 use crate::common::json::{Object, array, text as quoted_text};
 use crate::common::{CommandResult, Dialect, FAILED, Failure};
 
@@ -98,25 +98,21 @@ fn find(members: &[MemberInfo], word: &str) -> Result<u64, String> {
 }
 
 async fn member_id(session: &Session<'_>, words: &[OsString]) -> Result<u64, Failure> {
-    let [word] = words else {
-        return Err(Failure::args("member ID is not provided"));
-    };
+    let word = one(words, "member ID is not provided")?;
     if session.dialect == Dialect::Quoratectl {
-        return resolve(session, &text(word)).await;
+        return resolve(session, &word).await;
     }
-    id(&text(word)).map_err(|error| Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex")))
+    id(&word).map_err(|error| Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex")))
 }
 
 fn urls(list: &str) -> Result<Vec<String>, Failure> {
-    match list {
-        "" => Err(Failure::args("member peer urls not provided")),
-        list => {
-            let checked = list.split(',').map(|url| Url::parse(url).map(|_| url.to_owned()));
-            checked
-                .collect::<Result<_, _>>()
-                .map_err(|error| Failure::new(FAILED, error))
-        }
+    if list.is_empty() {
+        return Err(Failure::args("member peer urls not provided"));
     }
+    for url in list.split(',') {
+        Url::parse(url).map_err(|error| Failure::new(FAILED, error))?;
+    }
+    Ok(list.split(',').map(str::to_owned).collect())
 }
 
 impl Member {
@@ -230,7 +226,7 @@ fn member(member: &MemberInfo, hex: bool) -> String {
 /// With `--hex`, ids are texts, and nothing is left out.
 fn members(header: Option<ResponseHeader>, added: Option<&MemberInfo>, all: &[MemberInfo], hex: bool) -> String {
     let added = added.map(|added| member(added, hex));
-    let all = all.iter().map(|one| member(one, hex));
+    let all = all.iter().map(|info| member(info, hex));
     if !hex {
         return Object::default()
             .header(header)
@@ -258,14 +254,12 @@ impl Show for MemberListResponse {
         for member in &self.members {
             text.id("ID", member.id);
             text.field("Name", quoted(member.name.as_bytes()));
-            member
-                .peer_ur_ls
-                .iter()
-                .for_each(|url| text.field("PeerURL", quoted(url.as_bytes())));
-            member
-                .client_ur_ls
-                .iter()
-                .for_each(|url| text.field("ClientURL", quoted(url.as_bytes())));
+            for url in &member.peer_ur_ls {
+                text.field("PeerURL", quoted(url.as_bytes()));
+            }
+            for url in &member.client_ur_ls {
+                text.field("ClientURL", quoted(url.as_bytes()));
+            }
             text.field("IsLearner", member.is_learner);
             text.line("");
         }

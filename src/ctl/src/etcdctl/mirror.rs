@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Session, text};
+use super::{Session, one};
 use crate::common::{CommandResult, FAILED, Failure, GlobalFlags, prompt_password};
 use crate::key_copier::Copier;
 
@@ -54,9 +54,7 @@ pub struct MakeMirror {
 
 impl MakeMirror {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
-        let [destination] = &self.destination[..] else {
-            return Err(Failure::args("make-mirror takes one destination argument"));
-        };
+        let destination = one(&self.destination, "make-mirror takes one destination argument")?;
         if self.no_dest_prefix && !self.dest_prefix.is_empty() {
             let text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";
             return Err(Failure::args(text));
@@ -85,7 +83,7 @@ impl MakeMirror {
         };
         let copy = Copier {
             from: session.global.client().await?,
-            to: dest_flags.client_for(vec![text(destination)])?,
+            to: dest_flags.client_for(vec![destination])?,
             prefix: self.prefix.clone().into_bytes(),
             new_prefix: new_prefix.to_owned().into_bytes(),
             ops_max: self.max_txn_ops.max(1),

@@ -15,7 +15,6 @@ use std::io::{BufRead, Read};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use quorate_types::encoding::decode;
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
 
@@ -56,13 +55,17 @@ impl Txn {
             return Err(Failure::args("txn command does not accept argument"));
         }
         let client = session.global.client().await?;
-        let mut input = Input::Unread;
+        // Opening waits for the first bytes, so the first title must come before it.
+        let mut input: Option<Box<dyn BufRead>> = None;
         let mut part = |title: &str| -> Result<Vec<String>, Failure> {
             if self.interactive {
                 writeln!(session.out, "{title}")?;
                 session.out.flush()?;
             }
-            lines(input.reader()?)
+            match &mut input {
+                None => lines(input.insert(open_input()?)),
+                Some(input) => lines(input),
+            }
         };
         let compare = part("compares:")?
             .iter()
@@ -84,31 +87,14 @@ impl Txn {
 }
 
 /// The standard input. Some editors save scripts as UTF-16, which shows only when the first bytes are there.
-enum Input {
-    Unread,
-    Utf8(std::io::StdinLock<'static>),
-    Utf16(std::io::Cursor<String>),
-}
-
-impl Input {
-    fn reader(&mut self) -> Result<&mut dyn BufRead, Failure> {
-        if let Self::Unread = self {
-            let mut stdin = std::io::stdin().lock();
-            *self = match stdin.fill_buf()? {
-                [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-                    let mut bytes = Vec::new();
-                    stdin.read_to_end(&mut bytes)?;
-                    Self::Utf16(std::io::Cursor::new(decode(&bytes).map_err(bad_input)?))
-                }
-                _ => Self::Utf8(stdin),
-            };
-        }
-        Ok(match self {
-            Self::Utf16(text) => text,
-            Self::Utf8(stdin) => stdin,
-            Self::Unread => return Err(bad_input("EOF")),
-        })
+fn open_input() -> Result<Box<dyn BufRead>, Failure> {
+    let mut stdin = std::io::stdin().lock();
+    if !matches!(stdin.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Ok(Box::new(stdin));
     }
+    let mut bytes = Vec::new();
+    stdin.read_to_end(&mut bytes)?;
+    Ok(Box::new(std::io::Cursor::new(decode(&bytes).map_err(bad_input)?)))
 }
 
 fn bad_input(text: impl Into<String>) -> Failure {
@@ -135,6 +121,8 @@ fn lines(input: &mut dyn BufRead) -> Result<Vec<String>, Failure> {
 /// Reads a condition such as `mod("key") > "0"`.
 fn condition(line: &str) -> Result<Compare, Failure> {
     let malformed = || bad_input(format!("malformed comparison: {line}"));
+    let unknown = |what: &str, word: &str| bad_input(format!("malformed comparison: {line} (unknown {what} {word})"));
+    let invalid = || bad_input(format!("invalid txn compare request: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
     let (key, rest) = unquoted(rest).ok_or_else(malformed)?;
     let rest = rest.strip_prefix(')').ok_or_else(malformed)?;
@@ -148,33 +136,20 @@ fn condition(line: &str) -> Result<Compare, Failure> {
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        _ => {
-            return Err(bad_input(format!(
-                "malformed comparison: {line} (unknown operator {sign})"
-            )));
-        }
+        _ => return Err(unknown("operator", sign)),
     };
-    let number = || {
-        let value = std::str::from_utf8(&value).ok().and_then(|value| value.parse().ok());
-        value.ok_or_else(|| bad_input(format!("invalid txn compare request: {line}")))
-    };
+    let text = std::str::from_utf8(&value).ok();
+    let number = || text.and_then(|text| text.parse::<i64>().ok()).ok_or_else(invalid);
     let (target, value) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.clone().into())),
         "lease" => {
-            let lease = std::str::from_utf8(&value)
-                .ok()
-                .and_then(|value| super::lease::id(value).ok());
-            let lease = lease.ok_or_else(|| bad_input(format!("invalid txn compare request: {line}")))?;
+            let lease = text.and_then(|text| super::lease::id(text).ok()).ok_or_else(invalid)?;
             (CompareTarget::Lease, TargetUnion::Lease(lease))
         }
-        _ => {
-            return Err(bad_input(format!(
-                "malformed comparison: {line} (unknown target {target})"
-            )));
-        }
+        _ => return Err(unknown("target", target)),
     };
     Ok(Compare {
         result: result as i32,
@@ -195,12 +170,11 @@ fn request(line: &str) -> Result<RequestOp, Failure> {
     let words = std::iter::once(OsString::new()).chain(words).collect::<Vec<_>>();
     let words = bool_flags::resolve(&words, &Line::command()).map_err(bad_input)?;
     let parsed = Line::try_parse_from(&words[1..]).map_err(|_| bad_input(format!("invalid txn request: {line}")))?;
-    let request = match parsed.request {
-        Op::Get(get) => Request::RequestRange(get.request()?),
-        Op::Put(put) => Request::RequestPut(put.request(true)?),
-        Op::Del(del) => Request::RequestDeleteRange(del.request()?),
-    };
-    Ok(RequestOp { request: Some(request) })
+    Ok(match parsed.request {
+        Op::Get(get) => get.request()?.into(),
+        Op::Put(put) => put.request(true)?.into(),
+        Op::Del(del) => del.request()?.into(),
+    })
 }
 
 /// Splits a line into words. Those in single quotes stand as they are, those in double quotes have Go's escapes.
@@ -270,17 +244,23 @@ fn escape<'t>(rest: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
     rest.get(begin + digits..)
 }
 
+/// The response to one request of a transaction, and its name in JSON.
+fn inner_response(response: &ResponseOp) -> Option<(&'static str, &dyn Show)> {
+    match response.response.as_ref()? {
+        Response::ResponseRange(inner) => Some(("response_range", inner)),
+        Response::ResponsePut(inner) => Some(("response_put", inner)),
+        Response::ResponseDeleteRange(inner) => Some(("response_delete_range", inner)),
+        Response::ResponseTxn(inner) => Some(("response_txn", inner)),
+    }
+}
+
 impl Show for TxnResponse {
     fn simple(&self, text: &mut Text) {
         text.line(if self.succeeded { "SUCCESS" } else { "FAILURE" });
         for response in &self.responses {
             text.line("");
-            match &response.response {
-                Some(Response::ResponseRange(inner)) => inner.simple(text),
-                Some(Response::ResponsePut(inner)) => inner.simple(text),
-                Some(Response::ResponseDeleteRange(inner)) => inner.simple(text),
-                Some(Response::ResponseTxn(inner)) => inner.simple(text),
-                None => {}
+            if let Some((_, inner)) = inner_response(response) {
+                inner.simple(text);
             }
         }
     }
@@ -288,26 +268,17 @@ impl Show for TxnResponse {
     fn fields(&self, text: &mut Text) -> bool {
         text.header(self.header);
         text.field("Succeeded", self.succeeded);
-        self.responses.iter().all(|response| match &response.response {
-            Some(Response::ResponseRange(inner)) => inner.fields(text),
-            Some(Response::ResponsePut(inner)) => inner.fields(text),
-            Some(Response::ResponseDeleteRange(inner)) => inner.fields(text),
-            Some(Response::ResponseTxn(inner)) => inner.fields(text),
-            None => true,
-        })
+        let mut parts = self.responses.iter().filter_map(inner_response);
+        parts.all(|(_, inner)| inner.fields(text))
     }
 
     fn json(&self, hex: bool) -> String {
         let responses = self.responses.iter().map(|response| {
-            let (name, json) = match &response.response {
-                Some(Response::ResponseRange(inner)) => ("response_range", inner.json(hex)),
-                Some(Response::ResponsePut(inner)) => ("response_put", inner.json(hex)),
-                Some(Response::ResponseDeleteRange(inner)) => ("response_delete_range", inner.json(hex)),
-                Some(Response::ResponseTxn(inner)) => ("response_txn", inner.json(hex)),
-                None => return r#"{"Response":{}}"#.to_owned(),
+            let json = match inner_response(response) {
+                Some((name, inner)) => Object::default().raw(name, inner.json(hex)),
+                None => Object::default(),
             };
-            let json = Object::default().raw(name, json).end();
-            Object::default().raw("Response", json).end()
+            Object::default().raw("Response", json.end()).end()
         });
         Object::default()
             .header(self.header)
@@ -319,6 +290,8 @@ impl Show for TxnResponse {
 
 #[cfg(test)]
 mod tests {
+    use quorate_types::proto::etcdserverpb::request_op::Request;
+
     use super::*;
 
     #[test]

@@ -1,17 +1,17 @@
 //! `watch`: shows changes, or runs a program for each.
 
 use std::ffi::OsString;
-use std::io::{BufRead, Write};
+use std::io::BufRead;
 use std::process::{Command, Stdio};
 
 use clap::{Args, CommandFactory, Parser};
-use quorate_client::{Client, Status};
+use quorate_client::Status;
 use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use quorate_types::proto::mvccpb::event::EventType;
 use tokio::sync::{broadcast, mpsc};
 
-use super::output::{Printer, Show, Text, quoted};
+use super::output::{Show, Text, quoted};
 use super::{Session, bytes};
 use crate::bool_flags;
 use crate::common::json::{self, Object};
@@ -96,25 +96,18 @@ impl Watch {
         })
     }
 
-    pub async fn run(self, session: Session<'_>) -> CommandResult {
-        let Session {
-            global,
-            printer,
-            out,
-            err,
-            ..
-        } = session;
+    pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         if self.interactive {
-            return follow_commands(&global.client().await?, printer, out, err).await;
+            return follow_commands(session).await;
         }
         if self.program.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
             let text = "bad number of arguments (found separator --, but no commands)";
             return Err(Failure::args(text));
         }
         let request = self.request()?;
-        let mut watch = global.client().await?.watch(request).await?;
+        let mut watch = session.client().await?.watch(request).await?;
         while let Some(response) = watch.next().await {
-            if !show(response, &self.program, printer, out, err)? {
+            if !show(&mut session, response, &self.program)? {
                 break;
             }
         }
@@ -124,25 +117,23 @@ impl Watch {
 
 /// Shows a response, and runs the program for its events. Returns whether the watch goes on.
 fn show(
+    session: &mut Session<'_>,
     response: Result<WatchResponse, Status>,
     program: &[OsString],
-    printer: Printer,
-    out: &mut dyn Write,
-    err: &mut dyn Write,
 ) -> Result<bool, Failure> {
     let response = match response {
         Ok(response) => response,
         Err(status) => {
-            writeln!(err, "watch was canceled ({})", status.message())?;
+            writeln!(session.err, "watch was canceled ({})", status.message())?;
             return Ok(false);
         }
     };
     if response.events.is_empty() {
         let revision = response.header.map_or(0, |header| header.revision);
-        writeln!(out, "progress notify: {revision}")?;
+        writeln!(session.out, "progress notify: {revision}")?;
     }
-    printer.show(&response, out)?;
-    out.flush()?;
+    session.printer.show(&response, session.out)?;
+    session.out.flush()?;
     execute(program, &response)?;
     Ok(true)
 }
@@ -177,7 +168,8 @@ fn execute(command: &[OsString], response: &WatchResponse) -> CommandResult {
 type Notification = (Result<WatchResponse, Status>, Vec<OsString>);
 
 /// Starts a watch for each command of the standard input, until that ends.
-async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
+async fn follow_commands(mut session: Session<'_>) -> CommandResult {
+    let client = session.global.client().await?;
     let (lines, mut commands) = mpsc::channel(1);
     // Reading blocks, and the process must not wait for this thread when it exits.
     std::thread::spawn(move || {
@@ -193,7 +185,7 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
         let line = tokio::select! {
             line = commands.recv() => line,
             Some((response, program)) = responses.recv() => {
-                show(response, &program, printer, out, err)?;
+                show(&mut session, response, &program)?;
                 continue;
             }
         };
@@ -205,10 +197,13 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
         let line = line.trim_start_matches('\u{feff}').trim_end_matches('\r');
         let words = super::txn::split(line).unwrap_or_default();
         match words.first().and_then(|word| word.to_str()) {
-            None => writeln!(err, "Invalid command: {line} (watch and progress supported)")?,
+            None => writeln!(session.err, "Invalid command: {line} (watch and progress supported)")?,
             Some("progress") => drop(progress_requests.send(())), // it fails if there is no watch
             Some("watch") if words.len() == 1 && keys_of_environment()?.is_empty() => {
-                writeln!(err, "Invalid command {line} (command type or key is not provided)")?;
+                writeln!(
+                    session.err,
+                    "Invalid command {line} (command type or key is not provided)"
+                )?;
             }
             Some("watch") => {
                 let words = bool_flags::resolve(&words, &Line::command()).map_err(Failure::args)?;
@@ -228,10 +223,10 @@ async fn follow_commands(client: &Client, printer: Printer, out: &mut dyn Write,
                             notifications.clone(),
                         ));
                     }
-                    Err(failure) => writeln!(err, "Invalid command {line} ({})", failure.text)?,
+                    Err(failure) => writeln!(session.err, "Invalid command {line} ({})", failure.text)?,
                 }
             }
-            Some(_) => writeln!(err, "Invalid command {line} (only support watch)")?,
+            Some(_) => writeln!(session.err, "Invalid command {line} (only support watch)")?,
         }
     }
 }
