@@ -9,12 +9,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     if let Some(days) = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
         return Ok(Duration::from_secs(u64::from(days) * 24 * 3600));
     }
-    let nanos = go::parse_duration(text)
-        .ok()
-        .and_then(|nanos| u64::try_from(nanos).ok());
-    nanos
-        .map(Duration::from_nanos)
-        .ok_or_else(|| "give a duration such as 5s, 6h or 7d".to_owned())
+    go_duration(text).ok_or_else(|| "give a duration such as 5s, 6h or 7d".to_owned())
+}
+
+/// Exactly as in Go, but not negative.
+pub fn go_duration(text: &str) -> Option<Duration> {
+    let nanos = go::parse_duration(text).ok()?;
+    u64::try_from(nanos).ok().map(Duration::from_nanos)
 }
 
 pub fn positive_duration(text: &str) -> Result<Duration, String> {

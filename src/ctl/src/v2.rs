@@ -139,6 +139,11 @@ enum Command {
     Help,
 }
 
+/// Most errors of these commands have this exit code, also those that are not about arguments.
+fn bad_args(text: impl Into<String>) -> Failure {
+    Failure::new(BAD_ARGS, text)
+}
+
 impl Failure {
     /// An error of the commands for keys.
     fn named(code: u8, text: &str) -> Self {
@@ -147,7 +152,7 @@ impl Failure {
 
     /// An error of the commands for members and users.
     fn plain(error: Error) -> Self {
-        Self::new(BAD_ARGS, error.to_string())
+        bad_args(error.to_string())
     }
 }
 
@@ -222,7 +227,7 @@ pub fn run(name: &str, words: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
         .chain(two_dashes(words, &command))
         .collect();
     let done = bool_flags::resolve(&words, &command)
-        .map_err(|text| Failure::new(BAD_ARGS, text))
+        .map_err(bad_args)
         .and_then(|words| {
             let parsed = command.clone().try_get_matches_from(words);
             match parsed.and_then(|found| CommandLine::from_arg_matches(&found)) {
@@ -263,12 +268,9 @@ fn usage_error(error: &clap::Error, command: &clap::Command, out: &mut dyn Write
             let flag = named(ContextKind::InvalidArg);
             let flag = flag.trim_start_matches('-');
             let text = format!("flag provided but not defined: -{flag}{suggestion}");
-            Err(Failure::new(BAD_ARGS, text))
+            Err(bad_args(text))
         }
-        _ => {
-            let text = error.render().to_string();
-            Err(Failure::new(BAD_ARGS, text.trim_start_matches("error: ").trim_end()))
-        }
+        _ => Err(bad_args(common::error_style::usage_error(error))),
     }
 }
 
@@ -314,11 +316,10 @@ fn value_or_input(words: &[OsString]) -> Result<String, Failure> {
     }
     let mut value = String::new();
     let read = std::io::stdin().read_to_string(&mut value);
-    if read.is_ok() && !value.is_empty() {
-        Ok(value)
-    } else {
-        Err(Failure::named(BAD_ARGS, "value required"))
+    if read.is_err() || value.is_empty() {
+        return Err(Failure::named(BAD_ARGS, "value required"));
     }
+    Ok(value)
 }
 
 /// The v2 API has only text.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::client::{Body, Client, read};
 use super::keys::escaped;
-use super::{BAD_ARGS, Session, text};
+use super::{Session, bad_args, text};
 use crate::common::{CommandResult, Failure, prompt_password};
 
 #[derive(Debug, Subcommand)]
@@ -79,14 +79,10 @@ pub enum Auth {
     Disable { words: Vec<OsString> },
 }
 
-fn usage_error(text: &str) -> Failure {
-    Failure::new(BAD_ARGS, text)
-}
-
 fn one(words: &[OsString], what: &str) -> Result<String, Failure> {
     match words {
         [name] => text(name),
-        _ => Err(usage_error(what)),
+        _ => Err(bad_args(what)),
     }
 }
 
@@ -97,7 +93,7 @@ fn user_name(words: &[OsString]) -> Result<String, Failure> {
 fn none(words: &[OsString]) -> CommandResult {
     match words {
         [] => Ok(()),
-        _ => Err(usage_error("No arguments accepted")),
+        _ => Err(bad_args("No arguments accepted")),
     }
 }
 
@@ -130,7 +126,7 @@ async fn list(mut session: Session<'_>, words: &[OsString], kind: &str, name: &s
 
 fn new_password() -> Result<String, Failure> {
     let typed = prompt_password("New password: ");
-    typed.map_err(|failure| usage_error(&format!("Error reading password: {}", failure.text)))
+    typed.map_err(|failure| bad_args(format!("Error reading password: {}", failure.text)))
 }
 
 impl User {
@@ -179,7 +175,7 @@ impl User {
 impl Roles {
     async fn change(self, action: &str, mut session: Session<'_>) -> CommandResult {
         if self.roles.is_empty() {
-            return Err(usage_error("No roles specified; please use `--roles`"));
+            return Err(bad_args("No roles specified; please use `--roles`"));
         }
         let name = user_name(&self.name)?;
         let client = session.client().await?;
@@ -212,7 +208,7 @@ impl Role {
                 let name = role_name(&name)?;
                 let client = session.client().await?;
                 if send(&client, Method::GET, &path("roles", &name), None).await.is_ok() {
-                    return Err(usage_error(&format!("Role {name} already exists")));
+                    return Err(bad_args(format!("Role {name} already exists")));
                 }
                 let role = json!({ "role": name, "permissions": { "kv": { "read": [], "write": [] } } });
                 send(&client, Method::PUT, &path("roles", &name), Some(role)).await?;
@@ -223,7 +219,7 @@ impl Role {
                 let client = session.client().await?;
                 let mut role = send(&client, Method::GET, &path("roles", &name), None).await?;
                 let permissions = serde_json::from_value(role["permissions"].take());
-                let Permissions { kv } = permissions.map_err(|error| usage_error(&error.to_string()))?;
+                let Permissions { kv } = permissions.map_err(|error| bad_args(error.to_string()))?;
                 let lines = |paths: Option<Vec<String>>| -> String {
                     let paths = paths.unwrap_or_default();
                     paths.iter().map(|path| format!("\t{path}\n")).collect()
@@ -254,23 +250,15 @@ fn canonical(path: &str) -> String {
 impl PermissionFlags {
     async fn change(self, action: &str, mut session: Session<'_>) -> CommandResult {
         if self.path.is_empty() {
-            return Err(usage_error("No path specified; please use `--path`"));
+            return Err(bad_args("No path specified; please use `--path`"));
         }
         let wanted = canonical(&self.path);
         if wanted != self.path {
-            return Err(usage_error(&format!(
-                "Not canonical path; please use `--path={wanted}`"
-            )));
+            return Err(bad_args(format!("Not canonical path; please use `--path={wanted}`")));
         }
-        if [self.read, self.write, self.readwrite]
-            .iter()
-            .filter(|is_set| **is_set)
-            .count()
-            != 1
-        {
-            return Err(usage_error(
-                "Please specify exactly one of --read, --write or --readwrite",
-            ));
+        let flags = [self.read, self.write, self.readwrite];
+        if flags.into_iter().filter(|is_set| *is_set).count() != 1 {
+            return Err(bad_args("Please specify exactly one of --read, --write or --readwrite"));
         }
         let name = one(&self.name, "Please provide a role name")?;
         let client = session.client().await?;

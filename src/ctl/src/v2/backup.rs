@@ -8,8 +8,8 @@ use quorate_datadir::restore::{self, Input, Settings};
 use quorate_datadir::{Contents, DataDir, inspect};
 use quorate_types::proto::quorate::ReplicationStatusRequest;
 
-use super::{BAD_ARGS, GlobalFlags, Session};
-use crate::common::{self, CommandResult, Failure};
+use super::{GlobalFlags, Session, bad_args};
+use crate::common::{self, CommandResult};
 use crate::snapshot_download;
 
 /// Copy the data of a member to a new data directory, with new ids
@@ -42,7 +42,7 @@ impl Backup {
                 let file = scratch.path().join("snapshot.db");
                 self.download(session.global, &file).await.map_err(|error| {
                     let data_dir = self.data_dir.display();
-                    Failure::new(BAD_ARGS, format!("a member is running with {data_dir}: {error:#}"))
+                    bad_args(format!("a member is running with {data_dir}: {error:#}"))
                 })?;
                 Input::Snapshot {
                     file,
@@ -66,7 +66,7 @@ impl Backup {
             without_auth: false,
             only_v2: !self.with_v3,
         });
-        let restored = restored.map_err(|error| Failure::new(BAD_ARGS, format!("{error:#}")))?;
+        let restored = restored.map_err(|error| bad_args(format!("{error:#}")))?;
         for warning in &restored.warnings {
             writeln!(session.err, "warning: {warning}")?;
         }

@@ -12,11 +12,12 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response};
 use quorate_client::http::{Client as HttpClient, Direct, Error as HttpError, Location, Proxies};
 use quorate_client::{ClientTls, ClientTlsOptions, Credentials, endpoint, srv};
-use quorate_types::{Url, go};
+use quorate_types::Url;
 use serde::Deserialize;
 
-use super::{BAD_ARGS, BAD_CONNECTION, GlobalFlags, SERVER_ERROR};
+use super::{BAD_CONNECTION, GlobalFlags, SERVER_ERROR, bad_args};
 use crate::common::{self, Failure, go_text, prompt_password};
+use crate::time_flags::go_duration;
 
 const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// A listing may contain all keys of the store.
@@ -33,20 +34,26 @@ pub struct Client {
     debug: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No member has responded. Holds the reason for each of them.
+    #[error("client: etcd cluster is unavailable or misconfigured{}", numbered("; ", .0))]
     Unavailable(Vec<String>),
+    #[error("context deadline exceeded")]
     TimedOut,
     /// Etcd's error for a key.
+    #[error(transparent)]
     Key(KeyError),
     /// The server does not serve the v2 API. Holds the text of its 404 page.
+    #[error("{0}")]
     ApiMissing(String),
     /// The message of the server.
+    #[error("{0}")]
     Refused(String),
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, thiserror::Error)]
+#[error("{code}: {message} ({cause}) [{index}]")]
 pub struct KeyError {
     #[serde(rename = "errorCode")]
     code: u32,
@@ -57,24 +64,10 @@ pub struct KeyError {
     pub index: u64,
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unavailable(reasons) => {
-                f.write_str("client: etcd cluster is unavailable or misconfigured")?;
-                let mut reasons = reasons.iter().enumerate();
-                reasons.try_for_each(|(at, reason)| writeln!(f, "; error #{at}: {reason}"))
-            }
-            Self::TimedOut => f.write_str("context deadline exceeded"),
-            Self::Key(KeyError {
-                code,
-                message,
-                cause,
-                index,
-            }) => write!(f, "{code}: {message} ({cause}) [{index}]"),
-            Self::ApiMissing(message) | Self::Refused(message) => f.write_str(message),
-        }
-    }
+/// A line for each reason, which begins with `prefix`.
+fn numbered(prefix: &str, reasons: &[String]) -> String {
+    let line = |(at, reason): (usize, &String)| format!("{prefix}error #{at}: {reason}\n");
+    reasons.iter().enumerate().map(line).collect()
 }
 
 impl Error {
@@ -90,13 +83,7 @@ impl Error {
 
     /// Whether a comparison failed, the key exists, or the directory is not empty.
     pub fn is_conflict(&self) -> bool {
-        matches!(
-            self,
-            Self::Key(KeyError {
-                code: 101 | 105 | 108,
-                ..
-            })
-        )
+        matches!(self, Self::Key(error) if [101, 105, 108].contains(&error.code))
     }
 
     pub fn is_unauthorized(&self) -> bool {
@@ -110,11 +97,10 @@ impl Error {
 
     /// The lines that etcdctl prints below the error.
     pub fn details(&self) -> String {
-        let Self::Unavailable(reasons) = self else {
-            return String::new();
-        };
-        let reasons = reasons.iter().enumerate();
-        reasons.map(|(at, reason)| format!("error #{at}: {reason}\n")).collect()
+        match self {
+            Self::Unavailable(reasons) => numbered("", reasons),
+            _ => String::new(),
+        }
     }
 }
 
@@ -132,16 +118,8 @@ impl Client {
             given.or_else(|| std::env::var(name).ok().filter(|value| !value.is_empty()))
         };
         let time = |flag: &str, value: &str| {
-            let parsed = go::parse_duration(value)
-                .ok()
-                .and_then(|nanos| u64::try_from(nanos).ok());
-            let wrong = || {
-                Failure::new(
-                    BAD_ARGS,
-                    format!("invalid value {value:?} for flag -{flag}: parse error"),
-                )
-            };
-            parsed.map(Duration::from_nanos).ok_or_else(wrong)
+            let wrong = || bad_args(format!("invalid value {value:?} for flag -{flag}: parse error"));
+            go_duration(value).ok_or_else(wrong)
         };
         let identity = (
             variable(&global.cert_file, "ETCDCTL_CERT_FILE"),
@@ -150,7 +128,7 @@ impl Client {
         let identity = match identity {
             (Some(cert), Some(key)) => Some((cert.into(), key.into())),
             (None, None) => None,
-            _ => return Err(Failure::new(BAD_ARGS, "--cert-file and --key-file go together")),
+            _ => return Err(bad_args("--cert-file and --key-file go together")),
         };
         let listed = [
             (&global.endpoints, "ETCDCTL_ENDPOINTS"),
@@ -177,7 +155,7 @@ impl Client {
                 discovery_domain,
                 ..ClientTlsOptions::default()
             };
-            let tls = ClientTls::load(options).map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
+            let tls = ClientTls::load(options).map_err(|error| bad_args(error.to_string()))?;
             Some(Arc::new(tls))
         } else {
             None
@@ -188,11 +166,10 @@ impl Client {
                 let login = if user.contains(':') {
                     user
                 } else {
-                    let typed =
-                        prompt_password("Password: ").map_err(|failure| Failure::new(BAD_ARGS, failure.text))?;
+                    let typed = prompt_password("Password: ").map_err(|failure| bad_args(failure.text))?;
                     format!("{user}:{typed}")
                 };
-                Some(self::login(&login).map_err(|text| Failure::new(BAD_ARGS, text))?)
+                Some(self::login(&login).map_err(bad_args)?)
             }
         };
         Ok(Self {
@@ -365,8 +342,8 @@ fn http_client(tls: Option<Arc<ClientTls>>) -> HttpClient {
 fn parse_endpoint(text: &str) -> Result<Url, Failure> {
     endpoint::parse(text, false).or_else(|why| match Location::parse(text) {
         Ok(location) => Ok(location.server),
-        Err(error) if text.contains('@') => Err(Failure::new(BAD_ARGS, format!("endpoint with a login: {error}"))),
-        Err(_) => Err(Failure::new(BAD_ARGS, format!("endpoint {text:?}: {why}"))),
+        Err(error) if text.contains('@') => Err(bad_args(format!("endpoint with a login: {error}"))),
+        Err(_) => Err(bad_args(format!("endpoint {text:?}: {why}"))),
     })
 }
 
@@ -408,7 +385,7 @@ fn trusts_dns(global: &GlobalFlags) -> bool {
 async fn discovered(global: &GlobalFlags, domain: &str, err: &mut dyn Write) -> Result<Vec<String>, Failure> {
     let mut found = srv::endpoints(domain, "")
         .await
-        .map_err(|error| Failure::new(BAD_ARGS, error.to_string()))?;
+        .map_err(|error| bad_args(error.to_string()))?;
     if !trusts_dns(global) {
         for endpoint in found.extract_if(.., |endpoint| endpoint.starts_with("http://")) {
             writeln!(err, "ignoring discovered insecure endpoint {endpoint:?}")?;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use url::form_urlencoded::Serializer;
 
 use super::client::{Body, Client, Error, read};
-use super::{BAD_ARGS, Session, text, value_or_input};
+use super::{BAD_ARGS, Session, bad_args, text, value_or_input};
 use crate::common::json::{self, Object};
 use crate::common::{CommandResult, Failure};
 
@@ -247,10 +247,9 @@ impl Get {
         let path = path(&key_of(&self.key)?, &query);
         let response = send(&client, Method::GET, &path, Body::None).await?;
         if response.node.dir {
-            Err(Failure::new(BAD_ARGS, format!("{}: is a directory", response.node.key)))
-        } else {
-            show(&mut session, &response)
+            return Err(bad_args(format!("{}: is a directory", response.node.key)));
         }
+        show(&mut session, &response)
     }
 }
 
@@ -269,19 +268,21 @@ fn ttl(seconds: i64) -> Option<(&'static str, String)> {
     (seconds > 0).then(|| ("ttl", seconds.to_string()))
 }
 
-fn value(value: String) -> (&'static str, String) {
-    ("value", value)
+/// The form that sets a value, which follows the key in `words` or is in standard input.
+fn value_form(words: &[OsString], ttl_secs: i64) -> Result<Vec<(&'static str, String)>, Failure> {
+    let value = ("value", value_or_input(words)?);
+    Ok(ttl(ttl_secs).into_iter().chain([value]).collect())
 }
 
 impl Set {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
-        let form = ttl(self.ttl).into_iter().chain([value(value_or_input(&self.words)?)]);
+        let form = value_form(&self.words, self.ttl)?;
         let index = (self.swap_with_index > 0).then(|| ("prevIndex", self.swap_with_index.to_string()));
         let before = (!self.swap_with_value.is_empty()).then_some(("prevValue", self.swap_with_value));
         let query = index.into_iter().chain(before).collect();
-        show(&mut session, &put(&client, &key, query, form.collect()).await?)
+        show(&mut session, &put(&client, &key, query, form).await?)
     }
 }
 
@@ -289,10 +290,7 @@ impl Mk {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
-        let form: Vec<_> = ttl(self.ttl)
-            .into_iter()
-            .chain([value(value_or_input(&self.words)?)])
-            .collect();
+        let form = value_form(&self.words, self.ttl)?;
         let response = if self.in_order {
             send(&client, Method::POST, &path(&key, &[]), Body::Form(encoded(&form))).await?
         } else {
@@ -306,9 +304,9 @@ impl Update {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let client = session.client().await?;
         let key = key_of(&self.words)?;
-        let form = ttl(self.ttl).into_iter().chain([value(value_or_input(&self.words)?)]);
+        let form = value_form(&self.words, self.ttl)?;
         let query = vec![("prevExist", "true".to_owned())];
-        show(&mut session, &put(&client, &key, query, form.collect()).await?)
+        show(&mut session, &put(&client, &key, query, form).await?)
     }
 }
 

@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::client::{Body, Client, Error, Member as MemberInfo, read};
-use super::{BAD_ARGS, NOT_HEALTHY, SERVER_ERROR, Session, text};
+use super::{NOT_HEALTHY, SERVER_ERROR, Session, bad_args, text};
 use crate::common::{CommandResult, Failure};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,28 +41,24 @@ pub struct Health {
     forever: bool,
 }
 
-fn usage_error(text: &str) -> Failure {
-    Failure::new(BAD_ARGS, text)
-}
-
 impl Member {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         match self {
             Self::List { words } => match &words[..] {
                 [] => list(session).await,
-                _ => Err(usage_error("No arguments accepted")),
+                _ => Err(bad_args("No arguments accepted")),
             },
             Self::Add { words } => match &words[..] {
                 [name, url] => add(session, text(name)?, text(url)?).await,
-                _ => Err(usage_error("Provide a name and a single member peerURL")),
+                _ => Err(bad_args("Provide a name and a single member peerURL")),
             },
             Self::Remove { words } => match &words[..] {
                 [id] => remove(session, text(id)?).await,
-                _ => Err(usage_error("Provide a single member ID")),
+                _ => Err(bad_args("Provide a single member ID")),
             },
             Self::Update { words } => match &words[..] {
                 [id, urls] => update(session, text(id)?, text(urls)?).await,
-                _ => Err(usage_error(
+                _ => Err(bad_args(
                     "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
                 )),
             },
@@ -78,7 +74,7 @@ async fn list(mut session: Session<'_>) -> CommandResult {
     let client = session.client().await?;
     let members = client.members().await.map_err(Failure::plain)?;
     let leader = leader(&client).await;
-    let leader = leader.map_err(|error| usage_error(&format!("Failed to get leader:  {error}")))?;
+    let leader = leader.map_err(|error| bad_args(format!("Failed to get leader:  {error}")))?;
     for MemberInfo {
         id,
         name,
@@ -124,7 +120,7 @@ async fn remove(mut session: Session<'_>, id: String) -> CommandResult {
     let client = session.client().await?;
     let members = client.members().await;
     let members =
-        members.map_err(|error| usage_error(&format!("Error while verifying ID against known members: {error}")))?;
+        members.map_err(|error| bad_args(format!("Error while verifying ID against known members: {error}")))?;
     if let Some(member) = members.iter().find(|member| member.name == id) {
         writeln!(
             session.err,
@@ -134,12 +130,12 @@ async fn remove(mut session: Session<'_>, id: String) -> CommandResult {
     }
     if !members.iter().any(|member| member.id == id) {
         let text = format!("Couldn't find a member in the cluster with an ID of {id}.");
-        return Err(usage_error(&text));
+        return Err(bad_args(text));
     }
     let removed = client
         .send(Method::DELETE, &format!("/v2/members/{id}"), Body::None)
         .await;
-    removed.map_err(|error| usage_error(&format!("Received an error trying to remove member {id}: {error}")))?;
+    removed.map_err(|error| bad_args(format!("Received an error trying to remove member {id}: {error}")))?;
     Ok(writeln!(session.out, "Removed member {id} from cluster")?)
 }
 
@@ -201,11 +197,10 @@ async fn check(client: &Client, member: &MemberInfo) -> (String, bool) {
     let mut lines = String::new();
     for url in client_urls {
         let health = client.health(url).await;
-        let health = health.and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()));
+        let health = health.and_then(|body| serde_json::from_slice::<Value>(&body).map_err(|error| error.to_string()));
         match health {
             Err(why) => lines += &format!("failed to check the health of member {id} on {url}: {why}\n"),
             Ok(health) => {
-                let health: Value = health;
                 let is_healthy = health["health"] == "true" || health["health"] == true;
                 let state = if is_healthy { "healthy" } else { "unhealthy" };
                 lines += &format!("member {id} is {state}: got {state} result from {url}\n");

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::client::{Client, Error};
 use super::keys::{KeysResponse, key_of, parse_response, path, show};
-use super::{BAD_ARGS, Session};
+use super::{BAD_ARGS, Session, bad_args};
 use crate::common::{CommandResult, Failure};
 
 #[derive(Debug, Args)]
@@ -129,7 +129,7 @@ impl ExecWatch {
                 Ok(mut child) => drop(std::thread::spawn(move || child.wait())),
                 Err(error) => {
                     let name = program[0].display();
-                    return Err(Failure::new(BAD_ARGS, format!("exec: \"{name}\": {error}")));
+                    return Err(bad_args(format!("exec: \"{name}\": {error}")));
                 }
             }
         }
