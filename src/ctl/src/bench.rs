@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use quorate_load::closed_loop::Limit;
 use quorate_load::paced::Samples;
 use quorate_load::plot::{Chart, Series};
+use quorate_load::workload::Kind;
 use quorate_types::go;
 use serde_json::{Value, json};
 
@@ -93,25 +94,21 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Workload {
-    Put,
-    Range,
-    List,
-    Txn,
-    Mixed,
+    /// Requests of the v3 API, each with one response.
+    Unary(Kind),
     Watch,
-    Lease,
     V2,
 }
 
 const WORKLOADS: [(&str, Workload); 9] = [
-    ("put", Workload::Put),
-    ("range", Workload::Range),
-    ("get", Workload::Range),
-    ("list", Workload::List),
-    ("txn", Workload::Txn),
-    ("mixed", Workload::Mixed),
+    ("put", Workload::Unary(Kind::Put)),
+    ("range", Workload::Unary(Kind::Range)),
+    ("get", Workload::Unary(Kind::Range)),
+    ("list", Workload::Unary(Kind::List)),
+    ("txn", Workload::Unary(Kind::Txn)),
+    ("mixed", Workload::Unary(Kind::Mixed)),
     ("watch", Workload::Watch),
-    ("lease", Workload::Lease),
+    ("lease", Workload::Unary(Kind::Lease)),
     ("v2", Workload::V2),
 ];
 
@@ -131,8 +128,8 @@ impl Case {
     }
 }
 
-fn usage_error(text: String) -> anyhow::Error {
-    UsageError(text).into()
+fn usage_error(text: impl Into<String>) -> anyhow::Error {
+    UsageError(text.into()).into()
 }
 
 impl Arguments {
@@ -140,30 +137,22 @@ impl Arguments {
         let (name, is_comparison) = match &self.words[..] {
             [name] => (name.clone(), false),
             [compare, name] if compare == "compare" => (name.clone(), true),
-            _ => {
-                return Err(usage_error(
-                    "give one workload, or `compare` and one workload".to_owned(),
-                ));
-            }
+            _ => return Err(usage_error("give one workload, or `compare` and one workload")),
         };
         let known = WORKLOADS.iter().find(|(known, _)| *known == name);
         let names = WORKLOADS.map(|(name, _)| name).join(", ");
         let workload = known
             .ok_or_else(|| usage_error(format!("there is no workload {name:?}: use {names}")))?
             .1;
-        let plot = self
-            .plot
-            .as_deref()
-            .map(Path::extension)
-            .map(|extension| extension.and_then(|text| text.to_str()));
-        if !matches!(plot, None | Some(Some("svg" | "png"))) {
-            return Err(usage_error("the file of --plot must end with .svg or .png".to_owned()));
+        let is_image = |file: &Path| file.extension().is_some_and(|end| end == "svg" || end == "png");
+        if !self.plot.as_deref().is_none_or(is_image) {
+            return Err(usage_error("the file of --plot must end with .svg or .png"));
         }
         if self.clients.contains(&0) || self.rate.iter().any(|rate| rate.is_nan() || *rate <= 0.0) || self.keys == 0 {
-            return Err(usage_error("--clients, --rate and --keys must be above 0".to_owned()));
+            return Err(usage_error("--clients, --rate and --keys must be above 0"));
         }
         if !(0.0..=1.0).contains(&self.reads) {
-            return Err(usage_error("--reads is a share from 0 to 1".to_owned()));
+            return Err(usage_error("--reads is a share from 0 to 1"));
         }
         self.global.fill(Dialect::Quoratectl)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -185,7 +174,7 @@ impl Arguments {
         }
         let nanos = go::parse_duration(&self.duration).map_err(|why| usage_error(format!("--duration: {why}")))?;
         let nanos = u64::try_from(nanos).ok().filter(|nanos| *nanos > 0);
-        let nanos = nanos.ok_or_else(|| usage_error("--duration must be above 0".to_owned()))?;
+        let nanos = nanos.ok_or_else(|| usage_error("--duration must be above 0"))?;
         Ok(Limit::Time(Duration::from_nanos(nanos)))
     }
 
@@ -195,15 +184,8 @@ impl Arguments {
         } else {
             self.rate.iter().copied().map(Some).collect()
         };
-        let clients = self.clients.iter();
-        clients
-            .flat_map(|clients| {
-                rates.iter().map(|rate| Case {
-                    clients: *clients,
-                    rate: *rate,
-                })
-            })
-            .collect()
+        let with_rates = |&clients: &usize| rates.iter().map(move |&rate| Case { clients, rate });
+        self.clients.iter().flat_map(with_rates).collect()
     }
 
     async fn measure_all(&self, name: &str, workload: Workload, output: &mut Output) -> Result<()> {
@@ -309,6 +291,9 @@ fn medians(rounds: Vec<Figures>) -> Figures {
     medians
 }
 
+/// Those that the table and the JSON file show.
+const QUANTILES: [f64; 5] = [0.5, 0.9, 0.99, 0.999, 1.0];
+
 fn table_header() -> String {
     format!(
         "{:>8} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>10} {:>9}",
@@ -318,8 +303,8 @@ fn table_header() -> String {
 
 fn row(case: Case, measurement: &Measurement) -> String {
     let rate = case.rate.map_or_else(|| "closed".to_owned(), |rate| rate.to_string());
-    let latencies = measurement.samples.quantiles([0.5, 0.9, 0.99, 0.999, 1.0]);
-    let latencies = latencies.map(|latency| format!("{:>9.2}", latency.as_secs_f64() * 1e3));
+    let latencies = measurement.samples.quantiles(QUANTILES);
+    let latencies = latencies.map(|latency| format!("{:>9.2}", millis(latency)));
     let ops = measurement.samples.all.len().max(1) as f64;
     let cpu = measurement
         .cpu
@@ -336,10 +321,7 @@ fn row(case: Case, measurement: &Measurement) -> String {
 }
 
 fn as_json(name: &str, case: Case, measurement: &Measurement) -> Value {
-    let [p50, p90, p99, p999, max] = measurement
-        .samples
-        .quantiles([0.5, 0.9, 0.99, 0.999, 1.0])
-        .map(|latency| latency.as_secs_f64() * 1e3);
+    let [p50, p90, p99, p999, max] = measurement.samples.quantiles(QUANTILES).map(millis);
     json!({
         "name": name,
         "clients": case.clients,

@@ -154,27 +154,14 @@ fn format_status(status: &Status, format: Format) -> String {
 }
 
 pub fn table(heads: &[&str], cells: &[String]) -> String {
-    let widths: Vec<_> = heads
-        .iter()
-        .zip(cells)
-        .map(|(head, cell)| head.len().max(cell.len()))
-        .collect();
-    let rule: String = widths
-        .iter()
-        .map(|width| format!("+{}", "-".repeat(width + 2)))
-        .collect::<String>()
-        + "+";
-    let head: String = heads
-        .iter()
-        .zip(&widths)
-        .map(|(head, width)| format!("| {head:^width$} "))
-        .collect();
-    let body: String = cells
-        .iter()
-        .zip(&widths)
-        .map(|(cell, width)| format!("| {cell:>width$} "))
-        .collect();
-    let head = head + "|";
-    let body = body + "|";
-    [rule.as_str(), &head, &rule, &body, &rule].join("\n")
+    let mut rule = String::new();
+    let mut head_line = String::new();
+    let mut cell_line = String::new();
+    for (head, cell) in heads.iter().zip(cells) {
+        let width = head.len().max(cell.len());
+        rule += &format!("+{}", "-".repeat(width + 2));
+        head_line += &format!("| {head:^width$} ");
+        cell_line += &format!("| {cell:>width$} ");
+    }
+    format!("{rule}+\n{head_line}|\n{rule}+\n{cell_line}|\n{rule}+")
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use http::HeaderValue;
-use quorate_client::{Credentials, endpoint};
+use quorate_client::{ClientTls, Credentials, endpoint};
 use quorate_load::closed_loop::Limit;
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
@@ -57,11 +57,7 @@ impl Target {
             let tls = match (url.is_tls(), &tls) {
                 (false, _) => None,
                 (true, Some(tls)) => Some(tls.for_http2()),
-                (true, None) => Some(
-                    quorate_client::ClientTls::load(Default::default())
-                        .map(Arc::new)?
-                        .for_http2(),
-                ),
+                (true, None) => Some(Arc::new(ClientTls::load(Default::default())?).for_http2()),
             };
             endpoints.push(Endpoint {
                 addr: addr.with_context(|| format!("find the address of {one}"))?,
@@ -117,18 +113,12 @@ pub async fn measure(arguments: &Arguments, workload: Workload, case: Case, targ
         is_serializable: arguments.serializable,
     };
     let keys = Arc::new(keys);
-    if workload == Workload::V2 {
-        return measure_v2(arguments, case, target, keys).await;
-    }
-    require_empty_prefix(&keys, target).await?;
     let kind = match workload {
-        Workload::Put | Workload::Watch | Workload::V2 => Kind::Put,
-        Workload::Range => Kind::Range,
-        Workload::List => Kind::List,
-        Workload::Txn => Kind::Txn,
-        Workload::Mixed => Kind::Mixed,
-        Workload::Lease => Kind::Lease,
+        Workload::Unary(kind) => kind,
+        Workload::Watch => Kind::Put,
+        Workload::V2 => return measure_v2(arguments, case, target, keys).await,
     };
+    require_empty_prefix(&keys, target).await?;
     if kind.reads() {
         let pool = target.pool(LOADERS, None).await?;
         let loaders =

@@ -88,20 +88,13 @@ fn as_tree(usage: UsageResponse) -> String {
         let versions = entry.history_versions.to_string();
         vec![size(entry.bytes), keys, size(entry.history_bytes), versions, name]
     };
-    let indented = |(_, entry): (usize, &Usage)| {
-        row(
-            entry,
-            "  ".repeat(entry.level.saturating_sub(1) as usize) + &shown(&entry.name),
-        )
-    };
-    let rows = entries
-        .into_iter()
-        .map(indented)
-        .chain([row(&total, "total".to_owned())]);
-    let mut text = table(
-        &["LIVE", "KEYS", "HISTORY", "VERSIONS", "PREFIX OR KEY"],
-        rows.collect(),
-    );
+    let mut rows = Vec::new();
+    for (_, entry) in entries {
+        let indent = "  ".repeat(entry.level.saturating_sub(1) as usize);
+        rows.push(row(entry, indent + &shown(&entry.name)));
+    }
+    rows.push(row(&total, "total".to_owned()));
+    let mut text = table(&["LIVE", "KEYS", "HISTORY", "VERSIONS", "PREFIX OR KEY"], rows);
     if usage.more {
         text += "Smaller ones count only in the totals; --limit shows more.\n";
     }

@@ -30,12 +30,8 @@ impl LogLevel {
         with_client(&mut self.global, async |global, client, is_json| {
             let endpoints = if self.cluster || global.all_members {
                 let listed = client.send(MemberListRequest::default()).await.map_err(explain)?;
-                Vec::from_iter(
-                    listed
-                        .members
-                        .into_iter()
-                        .filter_map(|member| member.client_ur_ls.into_iter().next()),
-                )
+                let members = listed.members.into_iter();
+                Vec::from_iter(members.filter_map(|member| member.client_ur_ls.into_iter().next()))
             } else {
                 global.endpoints().await?
             };

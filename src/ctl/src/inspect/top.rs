@@ -35,15 +35,15 @@ impl Top {
         let request = ActivityRequest { limit: self.limit };
         with_client(&mut self.global, async |_, client, is_json| {
             let activity = client.send(request).await.map_err(explain)?;
-            match is_json {
-                true => output.text = json_line(&as_json(&activity)),
-                false if self.once || !std::io::stdout().is_terminal() => output.text = as_text(&activity),
-                false => {
-                    let mut stop = StopSignal::new()?;
-                    tokio::select! {
-                        failed = refresh(&client, request, as_text(&activity)) => failed?,
-                        () = stop.received() => println!(),
-                    }
+            if is_json {
+                output.text = json_line(&as_json(&activity));
+            } else if self.once || !std::io::stdout().is_terminal() {
+                output.text = as_text(&activity);
+            } else {
+                let mut stop = StopSignal::new()?;
+                tokio::select! {
+                    failed = refresh(&client, request, as_text(&activity)) => failed?,
+                    () = stop.received() => println!(),
                 }
             }
             Ok(())

@@ -51,11 +51,10 @@ impl Leaf {
     /// `None` if there is no certificate yet.
     pub fn read(&self) -> Result<Option<Certificate>> {
         let path = self.cert();
-        if path.try_exists().with_context(|| format!("read {}", path.display()))? {
-            Ok(load::certificates(&path)?.into_iter().next())
-        } else {
-            Ok(None)
+        if !path.try_exists().with_context(|| format!("read {}", path.display()))? {
+            return Ok(None);
         }
+        Ok(load::certificates(&path)?.into_iter().next())
     }
 }
 
@@ -68,11 +67,10 @@ impl PkiDir {
 
     pub fn open(path: &Path) -> Result<Self> {
         let opened = File::open(path).and_then(|lock| {
-            if lock.metadata()?.is_dir() {
-                Ok(lock)
-            } else {
-                Err(io::ErrorKind::NotADirectory.into())
+            if !lock.metadata()?.is_dir() {
+                return Err(io::Error::from(io::ErrorKind::NotADirectory));
             }
+            Ok(lock)
         });
         let lock = opened.map_err(|error| {
             let hint = match error.kind() {

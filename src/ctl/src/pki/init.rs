@@ -67,10 +67,9 @@ impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
         self.check_names()?;
         let pki = PkiDir::create(dir)?;
-        let required = self.required(&pki)?;
         // Check everything before the first file is written.
         let mut missing = Vec::new();
-        for (leaf, hosts) in required {
+        for (leaf, hosts) in self.required(&pki)? {
             if self.is_missing(&leaf, &hosts)? {
                 missing.push((leaf, hosts));
             }
@@ -196,17 +195,13 @@ fn pair(pki: &PkiDir, name: &Name, hosts: &[Host], for_clients: &[Host]) -> [Req
         Host::Ip(Ipv6Addr::LOCALHOST.into()),
     ];
     pki.member(name).map(|leaf| {
-        let more = match leaf.role {
-            Role::Server => [for_clients, &local].concat(),
-            _ => Vec::new(),
+        let mut all = match leaf.role {
+            Role::Server => [hosts, for_clients, &local].concat(),
+            _ => hosts.to_vec(),
         };
         let mut seen = BTreeSet::new();
-        let all = hosts
-            .iter()
-            .cloned()
-            .chain(more)
-            .filter(|host| seen.insert(host.clone()));
-        (leaf, all.collect())
+        all.retain(|host| seen.insert(host.clone()));
+        (leaf, all)
     })
 }
 

@@ -40,15 +40,7 @@ enum Step {
         ca_lifetime: Lifetime,
     },
     /// Step 2: issue all certificates anew, by the new CA
-    Reissue {
-        /// How long the certificates are valid [default: as long as before]
-        #[arg(long, value_name = "TIME")]
-        lifetime: Option<Lifetime>,
-
-        /// Give the certificates new keys
-        #[arg(long)]
-        new_keys: bool,
-    },
+    Reissue(Reissue),
     /// Step 3: remove the old CA from ca.pem
     Finish,
 }
@@ -88,7 +80,7 @@ impl Arguments {
         let trusted = load::certificates(&pki.bundle())?;
         match self.step {
             Step::Begin { ca_lifetime } => begin(&pki, trusted, ca_lifetime, output),
-            Step::Reissue { lifetime, new_keys } => Reissue { lifetime, new_keys }.run(&pki, &trusted, output),
+            Step::Reissue(reissue) => reissue.run(&pki, &trusted, output),
             Step::Finish => finish(&pki, &trusted, output),
         }
     }
@@ -131,8 +123,14 @@ fn begin(pki: &PkiDir, mut trusted: Vec<Certificate>, lifetime: Lifetime, output
     Ok(())
 }
 
+#[derive(Debug, clap::Args)]
 struct Reissue {
+    /// How long the certificates are valid [default: as long as before]
+    #[arg(long, value_name = "TIME")]
     lifetime: Option<Lifetime>,
+
+    /// Give the certificates new keys
+    #[arg(long)]
     new_keys: bool,
 }
 

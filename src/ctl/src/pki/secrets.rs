@@ -74,12 +74,8 @@ impl Arguments {
             domain: &domain,
         };
         // The Secrets may have another prefix than the service.
-        let names = SUFFIXES.map(|suffix| {
-            (
-                format!("{}-{suffix}", name.cluster),
-                format!("{}-{suffix}", self.secrets),
-            )
-        });
+        let named = |prefix: &str, suffix: &str| format!("{prefix}-{suffix}");
+        let names = SUFFIXES.map(|suffix| (named(name.cluster, suffix), named(&self.secrets, suffix)));
         let mut read = BTreeMap::new();
         let mut found = Secrets::new();
         for (role, secret) in &names {

@@ -48,20 +48,14 @@ impl Arguments {
     pub fn run(self, dir: &Path, output: &mut Output) -> Result<()> {
         let pki = PkiDir::open(dir)?;
         let trusted = load::certificates(&pki.bundle())?;
-        let mut shown: Vec<CertificateInfo> = Vec::new();
-        for ca in &trusted {
-            shown.push(CertificateInfo::of(&pki.bundle(), ca, None));
-        }
+        let of_ca = |ca: &Certificate| CertificateInfo::of(&pki.bundle(), ca, None);
+        let mut shown: Vec<_> = trusted.iter().map(of_ca).collect();
         let mut failed = Vec::new();
         for leaf in pki.leaves()? {
             let read = leaf.read().and_then(|read| {
                 let certificate = read.context("the file was removed while the command ran")?;
                 let fault = issue::fault(&leaf, &certificate, &trusted)?;
-                Ok(CertificateInfo::of(
-                    &leaf.cert(),
-                    &certificate,
-                    fault.map(|fault| fault.text()),
-                ))
+                Ok(CertificateInfo::of(&leaf.cert(), &certificate, fault))
             });
             match read {
                 Ok(one) => shown.push(one),
@@ -87,13 +81,13 @@ impl Arguments {
 }
 
 impl CertificateInfo {
-    fn of(file: &Path, certificate: &Certificate, fault: Option<&str>) -> Self {
+    fn of(file: &Path, certificate: &Certificate, fault: Option<issue::Fault>) -> Self {
         let now = utc::now();
         let time = |time: DateTime| format!("{time}Z");
         let problem = match fault {
             _ if certificate.is_expired(now) => Some("it has expired"),
             _ if certificate.not_before > now => Some("it is not valid yet"),
-            fault => fault,
+            fault => fault.map(issue::Fault::text),
         };
         let hosts = certificate.hosts.iter().map(|host| match host {
             Host::Dns(name) => printable(name),
