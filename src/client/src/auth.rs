@@ -74,16 +74,13 @@ impl Authenticator {
 
     /// The token to send. Requests one over `channel` if necessary.
     pub async fn token(&self, channel: &Channel) -> Result<Option<Token>, Status> {
-        let Credentials::Password { user, password } = &self.credentials else {
-            return Ok(match &*self.state.lock().await {
-                TokenState::Present(token) => token.clone(),
-                TokenState::Missing => None,
-            });
-        };
         let mut state = self.state.lock().await;
         if let TokenState::Present(token) = &*state {
             return Ok(token.clone());
         }
+        let Credentials::Password { user, password } = &self.credentials else {
+            return Ok(None);
+        };
         let request = AuthenticateRequest {
             name: user.clone(),
             password: password.clone(),

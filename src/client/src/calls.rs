@@ -39,18 +39,6 @@ impl StreamCall for FollowRequest {
     const PATH: &'static str = "/quorate.Replication/Follow";
 }
 
-impl Call for ReplicationStatusRequest {
-    type Response = ReplicationStatus;
-    const PATH: &'static str = "/quorate.Replication/Status";
-    const IDEMPOTENT: bool = true;
-}
-
-impl Call for Replicate {
-    type Response = ReplicationStatus;
-    const PATH: &'static str = "/quorate.Replication/Replicate";
-    const IDEMPOTENT: bool = true;
-}
-
 macro_rules! calls {
     ($($package:ident.$service:ident { $($method:ident($request:ty) -> $response:ty $(, $idempotent:ident)?;)* })*) => {
         $($(
@@ -111,6 +99,10 @@ calls! {
         RoleDelete(AuthRoleDeleteRequest) -> AuthRoleDeleteResponse;
         RoleGrantPermission(AuthRoleGrantPermissionRequest) -> AuthRoleGrantPermissionResponse;
         RoleRevokePermission(AuthRoleRevokePermissionRequest) -> AuthRoleRevokePermissionResponse;
+    }
+    quorate.Replication {
+        Status(ReplicationStatusRequest) -> ReplicationStatus, idempotent;
+        Replicate(Replicate) -> ReplicationStatus, idempotent;
     }
     inspectpb.Inspect {
         Overview(inspect::OverviewRequest) -> inspect::OverviewResponse, idempotent;

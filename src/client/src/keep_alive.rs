@@ -94,9 +94,8 @@ impl Renewal {
         loop {
             let response = match timeout_at(self.response_deadline(sent_at), stream.responses.message()).await {
                 Ok(Ok(Some(response))) => response,
-                Ok(Ok(None)) => return no_response(),
+                Ok(Ok(None)) | Err(_) => return no_response(),
                 Ok(Err(status)) => return self.client.classify_stream_error(status, &stream.token).await,
-                Err(_) => return no_response(),
             };
             let Some(ttl) = u64::try_from(response.ttl).ok().filter(|ttl| *ttl > 0) else {
                 return StreamError {

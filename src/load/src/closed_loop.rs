@@ -1,6 +1,5 @@
 //! Closed-loop clients: each sends its next request when the last one has completed.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -85,13 +84,17 @@ impl<W> Outcome<W> {
 /// Runs the clients until `limit`, or until they have no work left. The first error ends the window.
 pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit) -> anyhow::Result<Outcome<W>> {
     let began = Instant::now();
-    let gate = Arc::new(Gate::new(limit, began));
+    let started = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for mut worker in workers {
-        let gate = Arc::clone(&gate);
+        let started = Arc::clone(&started);
+        let may_start = move || match limit {
+            Limit::Time(length) => began.elapsed() < length,
+            Limit::Ops(ops) => started.fetch_add(1, Ordering::Relaxed) < ops,
+        };
         clients.spawn(async move {
             let mut latencies = Latencies::default();
-            while gate.admits() {
+            while may_start() {
                 let sent = Instant::now();
                 match worker.step().await? {
                     Step::Done => latencies.record(sent.elapsed()),
@@ -124,37 +127,6 @@ pub async fn drive<W: Worker>(workers: Vec<W>, limit: Limit) -> anyhow::Result<O
     }
     outcome.elapsed = began.elapsed();
     Ok(outcome)
-}
-
-/// Decides whether another operation may begin.
-struct Gate {
-    deadline: Option<Instant>,
-    left: AtomicU64,
-}
-
-impl Gate {
-    fn new(limit: Limit, began: Instant) -> Self {
-        match limit {
-            Limit::Time(length) => Self {
-                deadline: Some(began + length),
-                left: AtomicU64::new(u64::MAX),
-            },
-            Limit::Ops(ops) => Self {
-                deadline: None,
-                left: AtomicU64::new(ops),
-            },
-        }
-    }
-
-    fn admits(&self) -> bool {
-        match self.deadline {
-            Some(deadline) => Instant::now() < deadline,
-            None => self
-                .left
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-                .is_ok(),
-        }
-    }
 }
 
 #[cfg(test)]

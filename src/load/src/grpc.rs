@@ -11,7 +11,7 @@ use anyhow::{Context, anyhow};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, HeaderValue, Method, Request};
+use http::{HeaderMap, HeaderValue, Request};
 use prost::Message;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -137,13 +137,8 @@ impl Caller {
             None => handshake(tcp).await?,
             Some(config) => {
                 let connector = tokio_rustls::TlsConnector::from(Arc::clone(config));
-                handshake(
-                    connector
-                        .connect(endpoint.name.clone(), tcp)
-                        .await
-                        .context("TLS handshake")?,
-                )
-                .await?
+                let tls = connector.connect(endpoint.name.clone(), tcp).await;
+                handshake(tls.context("TLS handshake")?).await?
             }
         };
         let scheme = if endpoint.tls.is_some() { "https" } else { "http" };
@@ -310,20 +305,14 @@ fn heads(scheme: &str, endpoint: &Endpoint) -> anyhow::Result<Vec<Request<()>>> 
     let mut heads = Vec::with_capacity(PATHS.len());
     for (at, (rpc, path)) in PATHS.into_iter().enumerate() {
         debug_assert_eq!(rpc as usize, at, "PATHS follows the order of Rpc");
-        let mut head = Request::new(());
-        *head.method_mut() = Method::POST;
-        *head.uri_mut() = format!("{scheme}://{}{path}", endpoint.addr)
-            .parse()
-            .context("build a request URI")?;
-        head.headers_mut()
-            .insert("content-type", HeaderValue::from_static("application/grpc"));
-        head.headers_mut().insert("te", HeaderValue::from_static("trailers"));
-        head.headers_mut()
-            .insert("user-agent", HeaderValue::from_static("quorate-bench"));
+        let mut head = Request::post(format!("{scheme}://{}{path}", endpoint.addr))
+            .header("content-type", HeaderValue::from_static("application/grpc"))
+            .header("te", HeaderValue::from_static("trailers"))
+            .header("user-agent", HeaderValue::from_static("quorate-bench"));
         if let Some(token) = &endpoint.token {
-            head.headers_mut().insert("token", token.clone());
+            head = head.header("token", token.clone());
         }
-        heads.push(head);
+        heads.push(head.body(()).context("build a request URI")?);
     }
     Ok(heads)
 }
