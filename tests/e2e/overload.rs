@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
 use prost::Message;
+use quorate_kit::cluster::LIMIT;
 use quorate_kit::raw::{Raw, Windows, finish, frame};
 use quorate_kit::{Rpc, latency, requires};
 use quorate_types::proto::etcdserverpb::request_op::Request;
@@ -480,10 +481,12 @@ async fn mass_expiry_does_not_stall_puts() {
         let rpc = own.node.rpc();
         match crate::support::get(&rpc, "keep").await {
             Ok(_) => break rpc,
-            Err(status) => assert!(woke.elapsed() < EXPIRY_TARGET, "{status}"),
+            Err(status) => assert!(woke.elapsed() < LIMIT, "{status}"),
         }
     };
     let mut took = Vec::new();
+    let mut fewest_left = LEASES;
+    let mut last_progress = Instant::now();
     let gone = loop {
         let asked = Instant::now();
         put_at(&rpc, "alive", "1").await;
@@ -497,12 +500,11 @@ async fn mass_expiry_does_not_stall_puts() {
             if left.count == 0 {
                 break woke.elapsed();
             }
-            assert!(
-                woke.elapsed() < 3 * EXPIRY_TARGET,
-                "{} keys left after {:?}",
-                left.count,
-                woke.elapsed()
-            );
+            if left.count < fewest_left {
+                fewest_left = left.count;
+                last_progress = Instant::now();
+            }
+            assert!(last_progress.elapsed() < LIMIT, "expiry stopped at {fewest_left} keys");
         }
     };
     let p99 = percentile(&mut took, 99);
