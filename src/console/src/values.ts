@@ -38,7 +38,7 @@ export function render(
       // Only the secret fields of a Secret are known.
       if (!hides || kindOf(value) === "Secret") return dump(hides ? mask(object) : object, { lineWidth: -1 });
     } catch {
-      return "# This object is damaged.\n";
+      return "# This object is corrupt.\n";
     }
   }
   if (hides) return "••••••••";

@@ -151,7 +151,7 @@ impl PkiDir {
     }
 }
 
-/// The directorys in `path`, without hidden ones. None if `path` does not exist.
+/// The directories in `path`, without hidden ones. None if `path` does not exist.
 fn subdirectories(path: &Path) -> Result<Vec<PathBuf>> {
     let reading = || format!("read the folder {}", path.display());
     let entries = match fs::read_dir(path) {

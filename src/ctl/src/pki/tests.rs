@@ -1,4 +1,4 @@
-//! The commands on real directorys.
+//! The commands on real directories.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

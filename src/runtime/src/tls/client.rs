@@ -124,10 +124,6 @@ impl ClientTls {
         Ok(Self { options, followed })
     }
 
-    pub fn options(&self) -> &ClientTlsOptions {
-        &self.options
-    }
-
     /// Rebuilds the configuration if the files have changed. If the new files cannot be used, logs that once and keeps
     /// the last good configuration. Blocks on file reads, so don't call it from async code.
     pub fn refresh(&self) {
