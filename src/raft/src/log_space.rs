@@ -30,8 +30,19 @@ const FREEING: Reserve = Reserve {
     from_batch: 512 << 10,
 };
 
+/// What to do with a batch that is about to be handed to the log.
+#[derive(Debug, PartialEq, Eq)]
+pub enum BatchVerdict {
+    Append,
+    /// It is not known yet whether the disk has room.
+    Wait,
+    Refuse,
+}
+
 /// The space that is left for the log.
 pub struct LogSpace {
+    /// False if the segments are smaller than the reserve, as in simulations. Then waiting never restores the reserve.
+    segments_hold_reserve: bool,
     grows: Arc<AtomicBool>,
     writable: Box<dyn Fn() -> u64 + Send + Sync>,
     preparing: Box<dyn Fn() -> bool + Send + Sync>,
@@ -41,6 +52,7 @@ impl LogSpace {
     pub fn of(wal: Wal) -> Self {
         let preparer = wal.clone();
         Self {
+            segments_hold_reserve: wal.segment_bytes() > GROWING.from_batch,
             preparing: Box::new(move || preparer.is_preparing()),
             ..Self::new(wal.space(), move || wal.writable_bytes())
         }
@@ -48,6 +60,7 @@ impl LogSpace {
 
     pub(crate) fn new(grows: Arc<AtomicBool>, writable: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         Self {
+            segments_hold_reserve: true,
             grows,
             writable: Box::new(writable),
             preparing: Box::new(|| false),
@@ -64,11 +77,6 @@ impl LogSpace {
         self.grows.load(Ordering::Acquire)
     }
 
-    /// True while the next log segment is being allocated: `grows` may change when that ends.
-    pub fn is_preparing(&self) -> bool {
-        (self.preparing)()
-    }
-
     /// Whether commands that grow the store are refused, with `outstanding` bytes on their way into the log already.
     pub fn is_full(&self, outstanding: usize) -> bool {
         !self.grows() && !self.leaves(GROWING.from_command, outstanding)
@@ -79,11 +87,25 @@ impl LogSpace {
         self.grows() || self.leaves(reserve(grows_store).from_command, outstanding.saturating_add(bytes))
     }
 
-    /// Whether the allocated space can take a batch of `bytes`. The batch counts twice, because a batch that does not
-    /// fit into the current segment may leave as much unused at its end.
-    pub fn has(&self, grows_store: bool, bytes: usize, in_flight: usize) -> bool {
-        let bytes = bytes.saturating_mul(2).saturating_add(in_flight);
-        self.leaves(reserve(grows_store).from_batch, bytes)
+    /// Decides on a batch of `bytes`, with `handed_over` bytes of earlier batches on their way into the log.
+    pub fn check_batch(&self, grows_store: bool, bytes: usize, handed_over: usize) -> BatchVerdict {
+        // The batch counts twice, because one that does not fit into the current segment may leave as much unused.
+        let needed = bytes.saturating_mul(2).saturating_add(handed_over);
+        // Read first, because the end of a preparation changes the two other values.
+        let is_preparing = (self.preparing)();
+        if self.leaves(reserve(grows_store).from_batch, needed) {
+            return BatchVerdict::Append;
+        }
+        if !self.grows() {
+            return BatchVerdict::Refuse;
+        }
+        // The log asks the disk for another segment only when it begins to write the prepared one. So it must get a
+        // batch that does not leave the reserve, but only one at a time, because the disk may be full.
+        let is_behind_others = handed_over > 0 && self.segments_hold_reserve;
+        if is_preparing || is_behind_others {
+            return BatchVerdict::Wait;
+        }
+        BatchVerdict::Append
     }
 
     fn leaves(&self, reserve: u64, bytes: usize) -> bool {

@@ -25,7 +25,7 @@ mod forwarded;
 mod in_flight;
 mod queue;
 
-use crate::log_space::LogSpace;
+use crate::log_space::{BatchVerdict, LogSpace};
 use crate::peer::clocks::Clocks;
 use crate::v2_clock::V2Clock;
 use crate::write_throttle::WriteThrottle;
@@ -43,8 +43,8 @@ use tokio::time::Instant;
 pub(crate) use dispatch::RaftLinks;
 pub use error::ProposeError;
 
-/// How often the proposer checks whether the next log segment is ready, when a batch has no room without it.
-const SEGMENT_POLL: Duration = Duration::from_millis(1);
+/// How often the proposer checks the log's space while a batch waits for it.
+const SPACE_POLL: Duration = Duration::from_millis(1);
 
 /// Limits for the commands and bytes in the queue. With more, responses would take a minute, when clients have no use
 /// for them any more.
@@ -85,8 +85,30 @@ pub struct Proposer {
     /// none.
     pending: AtomicUsize,
     failed: AtomicU64,
-    /// Bytes of other members' batches that were handed to openraft here and have no result yet.
-    forwarded: AtomicUsize,
+    /// Bytes of all members' batches that were handed to openraft here and have no result yet.
+    handed_over_bytes: AtomicUsize,
+}
+
+/// Counts a batch in [`Proposer::handed_over_bytes`] until openraft calls or drops its responder.
+struct HandedOver {
+    proposer: Arc<Proposer>,
+    bytes: usize,
+}
+
+impl HandedOver {
+    fn new(proposer: &Arc<Proposer>, bytes: usize) -> Self {
+        proposer.handed_over_bytes.fetch_add(bytes, Ordering::AcqRel);
+        Self {
+            proposer: proposer.clone(),
+            bytes,
+        }
+    }
+}
+
+impl Drop for HandedOver {
+    fn drop(&mut self) {
+        self.proposer.handed_over_bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
 }
 
 impl Proposer {
@@ -113,7 +135,7 @@ impl Proposer {
             sequence: AtomicU64::new(1),
             pending: AtomicUsize::new(0),
             failed: AtomicU64::new(0),
-            forwarded: AtomicUsize::new(0),
+            handed_over_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -220,20 +242,15 @@ impl Proposer {
 
     /// Waits until the log has room for a batch. The commands were accepted when the disk may still have had room. An
     /// entry that does not fit would end the node. This batch is not handed over yet, so it can wait, and can be
-    /// refused with certainty. `counted`: the part of `bytes` that is in `in_flight_bytes` already, because the batch
-    /// is this member's own.
-    async fn wait_for_space(&self, bytes: usize, grows_store: bool, counted: usize) -> bool {
+    /// refused with certainty.
+    async fn wait_for_space(&self, bytes: usize, grows_store: bool) -> bool {
         loop {
-            let before = self.queue.lock().in_flight_bytes.saturating_sub(counted);
-            let before = before.saturating_add(self.forwarded.load(Ordering::Acquire));
-            if self.space.has(grows_store, bytes, before) {
-                return true;
+            let handed_over = self.handed_over_bytes.load(Ordering::Acquire);
+            match self.space.check_batch(grows_store, bytes, handed_over) {
+                BatchVerdict::Append => return true,
+                BatchVerdict::Refuse => return false,
+                BatchVerdict::Wait => tokio::time::sleep(SPACE_POLL).await,
             }
-            // No segment is being prepared: either the log has got its next one, or the disk has no space for it.
-            if !self.space.is_preparing() || !self.space.grows() {
-                return self.space.grows();
-            }
-            tokio::time::sleep(SEGMENT_POLL).await;
         }
     }
 }

@@ -262,6 +262,22 @@ fn disk_full_recovers_by_itself() {
     node.stop(LONG);
 }
 
+/// With slow syncs, more batches are in flight than the allocated segments can take. They must not use up the reserve.
+#[test]
+fn a_slow_disk_that_fills_up_keeps_room_for_deletes() {
+    let disks = small();
+    let node = disks.start();
+    runtime().block_on(async {
+        disks.log.set_capacity(Some(disks.log.used() + (9 << 20)));
+        disks.log.slow_syncs(Duration::from_millis(400));
+        let acknowledged = fill(&node).await;
+        disks.log.slow_syncs(Duration::ZERO);
+        assert_eq!(node.store().live_keys(), acknowledged);
+        node.propose(&delete("0/0")).await.expect("what makes room has room");
+    });
+    node.stop(LONG);
+}
+
 /// On a full disk the log is purged even if it has few entries, and the freed space is used again.
 #[test]
 fn a_full_disk_purges_the_log() {

@@ -139,7 +139,7 @@ impl From<Error> for CreateError {
 pub(crate) struct Preparer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    segment_bytes: u64,
+    pub(crate) segment_bytes: u64,
     spares_max: usize,
     state: Mutex<State>,
     changed: Condvar,

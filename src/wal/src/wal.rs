@@ -378,6 +378,11 @@ impl Wal {
         (core.writable_bytes + ready).saturating_sub((core.queued_bytes + core.writing_bytes) as u64)
     }
 
+    /// See [`Options::segment_bytes`].
+    pub fn segment_bytes(&self) -> u64 {
+        self.0.shared.preparer.segment_bytes
+    }
+
     /// True while the next segment is being prepared. Until that ends, [`writable_bytes`](Self::writable_bytes) may
     /// still grow, or [`space`](Self::space) may turn false.
     pub fn is_preparing(&self) -> bool {

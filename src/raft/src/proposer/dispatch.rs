@@ -4,7 +4,7 @@
 
 use super::in_flight::InFlightBatch;
 use super::queue::OpenBatch;
-use super::{ProposeError, Proposer};
+use super::{HandedOver, ProposeError, Proposer};
 use crate::batch::{Batch, Origin};
 use crate::leadership::{Leadership, LeadershipWatch};
 use crate::peer::{BoxFuture, Lane, Network, PeerError, Request, Response};
@@ -131,7 +131,7 @@ impl Proposer {
         forwarded: &mut FuturesUnordered<ForwardFuture>,
     ) {
         let is_local = leadership.leader == Some(self.id.member);
-        // Before `mark_sent`, because the batch may expire while it waits.
+        // Both waits come before `mark_sent`, because the batch may expire while it waits.
         if is_local
             && let Some((batch, age)) = self.growing_batch(sequence)
             && self.throttle.admit(&batch, age).await == Admission::TooOld
@@ -139,6 +139,7 @@ impl Proposer {
             self.fail(sequence, ProposeError::Unknown);
             return;
         }
+        let is_refused = is_local && !self.wait_for_space_of(sequence).await;
         let Some((batch, bytes, grows_store, queued_at)) = self.mark_sent(sequence, leadership, !is_local) else {
             return;
         };
@@ -158,7 +159,7 @@ impl Proposer {
             }));
             return;
         }
-        if !self.wait_for_space(bytes, grows_store, bytes).await {
+        if is_refused {
             self.refused_for_space(sequence);
             return;
         }
@@ -170,10 +171,19 @@ impl Proposer {
         if let Some(proposal) = self.in_flight.lock().get_mut(sequence) {
             proposal.handed_over += 1;
         }
-        let responder = self.responder(sequence, leadership);
+        let responder = self.responder(sequence, leadership, bytes);
         if links.raft.client_write_ff(batch, Some(responder)).await.is_err() {
             self.fail(sequence, ProposeError::Stopped);
         }
+    }
+
+    /// Returns false if the log has no room for a batch of this member.
+    async fn wait_for_space_of(&self, sequence: u64) -> bool {
+        let needs = |proposal: &mut InFlightBatch| (proposal.bytes, proposal.grows_store);
+        let Some((bytes, grows_store)) = self.in_flight.lock().get_mut(sequence).map(needs) else {
+            return true;
+        };
+        self.wait_for_space(bytes, grows_store).await
     }
 
     /// A batch and its age, if it grows the store.
@@ -214,14 +224,19 @@ impl Proposer {
         self: &Arc<Self>,
         sequence: u64,
         leadership: Leadership,
+        bytes: usize,
     ) -> FnResponder<ClientWriteResult<TypeConfig>> {
         let proposer = self.clone();
-        FnResponder(Box::new(move |result| match result {
-            Ok(_) => {} // apply has completed it already
-            // This version of openraft returns `ForwardToLeader` only if it has appended nothing. For an entry that was
-            // appended and discarded later it returns `LogEntryDiscarded`.
-            Err(ClientWriteError::ForwardToLeader(_)) => proposer.schedule_resend(sequence, leadership, false),
-            Err(_) => proposer.schedule_resend(sequence, leadership, true),
+        let handed_over = HandedOver::new(self, bytes);
+        FnResponder(Box::new(move |result| {
+            drop(handed_over);
+            match result {
+                Ok(_) => {} // apply has completed it already
+                // This version of openraft returns `ForwardToLeader` only if it has appended nothing. For an entry that
+                // was appended and discarded later it returns `LogEntryDiscarded`.
+                Err(ClientWriteError::ForwardToLeader(_)) => proposer.schedule_resend(sequence, leadership, false),
+                Err(_) => proposer.schedule_resend(sequence, leadership, true),
+            }
         }))
     }
 

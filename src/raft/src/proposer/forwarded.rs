@@ -1,6 +1,6 @@
 //! Appends the batches that other members forward to this leader.
 
-use super::Proposer;
+use super::{HandedOver, Proposer};
 use crate::batch::Batch;
 use crate::types::{FnResponder, TypeConfig};
 use crate::write_throttle::Admission;
@@ -34,7 +34,7 @@ impl Proposer {
         if self.stopped.load(Ordering::Acquire) || self.paused.load(Ordering::Acquire) {
             return ForwardStatus::NotLeader;
         }
-        if !self.wait_for_space(bytes, grows_store, 0).await {
+        if !self.wait_for_space(bytes, grows_store).await {
             return ForwardStatus::NoSpace;
         }
         // Checked last, so that every delay counts, on the way and here.
@@ -50,11 +50,10 @@ impl Proposer {
         let Some(batch) = self.v2_clock.stamp(batch) else {
             return ForwardStatus::NotLeader;
         };
-        self.forwarded.fetch_add(bytes, Ordering::AcqRel);
+        let handed_over = HandedOver::new(&self, bytes);
         let (sender, receiver) = oneshot::channel();
-        let proposer = self.clone();
         let responder = FnResponder(Box::new(move |result: ClientWriteResult<TypeConfig>| {
-            proposer.forwarded.fetch_sub(bytes, Ordering::AcqRel);
+            drop(handed_over);
             let _ = sender.send(match result {
                 Ok(_) => ForwardStatus::Applied,
                 // This version of openraft returns `ForwardToLeader` only if it has appended nothing.
