@@ -70,6 +70,7 @@ impl World {
         let world = self.clone();
         self.call(member, time_limit, |instance, node| async move {
             let called = world.env.trace.tick();
+            world.calls.note_arrival(&command);
             let outcome = node.propose(&command).await?;
             world.saw(&instance, called, outcome.revision.0);
             Ok((outcome.revision.0, outcome.result))

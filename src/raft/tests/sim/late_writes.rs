@@ -4,13 +4,20 @@ use crate::recorder::{KEYS, Recorder, left_by};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_kit::check::{Outcome, Request};
+use quorate_store::command::Command;
+use quorate_types::proto::etcdserverpb::request_op::Request as TxnOp;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// All writes of a simulation, with their times.
 #[derive(Default)]
-pub struct Calls(Mutex<Vec<Call>>);
+pub struct Calls {
+    completed: Mutex<Vec<Call>>,
+    /// When a member began to handle the write of a value. For a paused member, that may be after the client has given
+    /// up. The server refuses such a request after a long pause, but the simulation has no pause detection.
+    arrivals: Mutex<HashMap<Bytes, Instant>>,
+}
 
 struct Call {
     began: Instant,
@@ -22,6 +29,18 @@ struct Call {
 }
 
 impl Calls {
+    pub fn note_arrival(&self, command: &Command) {
+        let put = match command {
+            Command::Put(put) => put,
+            Command::Txn(txn) => match txn.success.first().and_then(|op| op.request.as_ref()) {
+                Some(TxnOp::RequestPut(put)) => put,
+                _ => return,
+            },
+            _ => return,
+        };
+        self.arrivals.lock().insert(put.value.clone(), Instant::now());
+    }
+
     pub fn note(&self, began: Instant, request: &Request, outcome: &Outcome) {
         let value = match request {
             Request::Put(value) | Request::Swap(_, value) => Some(value.clone()),
@@ -34,7 +53,7 @@ impl Calls {
             Outcome::Unknown => None,
             Outcome::Failed => return,
         };
-        self.0.lock().push(Call {
+        self.completed.lock().push(Call {
             began,
             ended: Instant::now(),
             value,
@@ -56,12 +75,13 @@ impl Calls {
             });
             events.collect()
         });
-        let calls = self.0.lock();
+        let calls = self.completed.lock();
+        let arrivals = self.arrivals.lock();
         for given_up in calls.iter().filter(|call| call.revision.is_none()) {
-            let Some(at) = given_up.value.as_ref().and_then(|value| written.get(value)) else {
+            let Some((value, at)) = given_up.value.as_ref().and_then(|value| written.get_key_value(value)) else {
                 continue;
             };
-            let over = given_up.ended + proposal_ttl;
+            let over = given_up.ended.max(arrivals[value]) + proposal_ttl;
             let later = calls
                 .iter()
                 .find(|call| call.began > over && call.revision.is_some_and(|revision| revision < *at));
