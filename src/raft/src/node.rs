@@ -179,6 +179,7 @@ pub(crate) struct Shared {
     pub quarantined: AtomicBool,
     /// The last message from a leader.
     pub last_contact: Mutex<Option<LastLeaderContact>>,
+    last_transfer: Mutex<Option<leader_transfer::Transfer>>,
     applied: watch::Receiver<u64>,
     election_timeout: Duration,
     view: LeaderView,

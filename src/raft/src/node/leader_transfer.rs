@@ -5,8 +5,11 @@
 //! writes wait in the proposer's queue; they are sent to the next leader.
 
 use super::{Node, Shared};
+use crate::handle::read_state;
 use crate::leadership::LeadershipWatch;
+use crate::types::Vote;
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,6 +31,13 @@ pub enum TransferError {
     BadTarget,
     #[error("the target did not take over in time")]
     Timeout,
+}
+
+/// A transfer that this member has asked openraft for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Transfer {
+    term: u64,
+    target: u64,
 }
 
 impl Node {
@@ -130,6 +140,8 @@ impl Shared {
                 sleep(POLL_INTERVAL).await;
             }
             info!(target = format_args!("{target:x}"), "transferring leadership");
+            let term = leadership.borrow().term;
+            *self.last_transfer.lock() = Some(Transfer { term, target });
             if self.raft.trigger().transfer_leader(target).await.is_err() {
                 return None;
             }
@@ -142,6 +154,29 @@ impl Shared {
                 return leader;
             }
         }
+    }
+
+    /// Ends this leader's term if it has begun a transfer and is the only voter. That happens when the target's removal
+    /// is appended just before the transfer begins. No other member would ever campaign, so writes would fail for good.
+    ///
+    /// openraft can't cancel a transfer, and a leader can't campaign. So this member votes for the target in the next
+    /// term, which is always safe, and then wins the term after it.
+    pub(super) async fn end_transfer_without_successor(&self) {
+        let Some(Transfer { term, target }) = *self.last_transfer.lock() else {
+            return;
+        };
+        let is_same_term = self.view.leadership.borrow().term == term;
+        if !is_same_term || !self.voters().iter().eq([&self.identity.member]) {
+            return;
+        }
+        let Ok(last_log_id) = read_state(&self.raft, |state| state.log_ids.last().copied()).await else {
+            return;
+        };
+        warn!("no other voter is left to take over leadership; starting a new term");
+        let mut request = VoteRequest::new(Vote::new(term + 1, target), last_log_id);
+        request.leadership_transfer = true;
+        // This fails only if consensus has ended.
+        let _ = self.raft.vote(request).await;
     }
 }
 

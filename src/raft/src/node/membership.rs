@@ -80,6 +80,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 impl Shared {
     /// Makes one step towards the table; returns true if another one may follow at once.
     async fn reconcile(&self) -> bool {
+        self.end_transfer_without_successor().await;
         let Some((step, retain)) = self.next_step() else {
             self.detect_sole_voter();
             return false;

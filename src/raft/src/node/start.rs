@@ -241,6 +241,7 @@ impl Node {
             request_gate: RwLock::default(),
             committed_at_start,
             installing: Default::default(),
+            last_transfer: Default::default(),
             on_removed: options.on_removed,
             on_diverged: options.on_diverged,
         });
