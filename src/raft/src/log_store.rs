@@ -290,6 +290,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         // Publish the term before the vote can have an effect, because read barriers rely on it.
         self.voted.record(vote.leader_id.term);
+        let granted = Vote {
+            committed: false,
+            ..*vote
+        };
+        let confirms_granted_vote = vote.committed && self.vote()? == Some(granted);
         let (done, synced) = done();
         let begun = Instant::now();
         if !vote.committed {
@@ -301,15 +306,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.timings.vote_synced();
             return Ok(());
         }
-        // A committed vote says that a quorum has elected this leader. It need not be synced: a member that has
-        // forgotten it can't elect another leader in the same term. Whatever this member acknowledges to the leader
-        // comes later in the log, and is not durable without the vote.
-        if vote.committed {
+        // Once this call returns, openraft takes all earlier appends for durable, and acknowledges their entries. So
+        // only one vote may skip the wait: the one that says that the candidate of the last vote is elected. That last
+        // vote is synced, and no append can lie between the two.
+        if confirms_granted_vote {
             return Ok(());
         }
         wait(synced).await?;
-        self.timings.record_sync(begun.elapsed());
-        self.timings.vote_synced();
+        if !vote.committed {
+            self.timings.record_sync(begun.elapsed());
+            self.timings.vote_synced();
+        }
         Ok(())
     }
 

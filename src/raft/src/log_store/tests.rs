@@ -1,6 +1,7 @@
 use super::*;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use quorate_wal::RealDisk;
+use quorate_wal::disk::FaultyDisk;
 use std::sync::mpsc;
 use tempfile::TempDir;
 
@@ -87,4 +88,26 @@ async fn entries_purged_during_a_stream_are_an_error() {
     let rest: Vec<_> = stream.collect().await;
     assert!(rest.last().unwrap().is_err());
     assert!(rest.len() < 13);
+}
+
+/// Whether the call that saves a committed vote returns while the disk hangs.
+async fn follows_without_a_sync(earlier: Vote, leader: Vote) -> bool {
+    let disk = Arc::new(FaultyDisk::new());
+    let (wal, _) = Wal::open(quorate_wal::Options::new("/wal"), disk.clone()).unwrap();
+    let mut store = LogStore::new(wal);
+    store.save_vote(&earlier).await.unwrap();
+    disk.hold_syncs(true);
+    let saved = store.save_vote(&leader).now_or_never();
+    disk.hold_syncs(false);
+    saved.transpose().unwrap().is_some()
+}
+
+/// Entries of the last leader may still wait for their sync. openraft acknowledges them as soon as the vote is saved.
+#[tokio::test]
+async fn the_vote_of_a_leader_waits_for_a_sync_unless_this_member_has_elected_it() {
+    let leader = Vote::new_committed(4, 3);
+    assert!(!follows_without_a_sync(Vote::new_committed(3, 3), leader).await);
+    assert!(!follows_without_a_sync(Vote::new(3, 3), leader).await);
+    assert!(!follows_without_a_sync(Vote::new(4, 2), leader).await);
+    assert!(follows_without_a_sync(Vote::new(4, 3), leader).await);
 }
