@@ -4,9 +4,12 @@ use crate::clients::CallResult;
 use crate::faults::set_disk_speed;
 use crate::machine::{DiskSpeed, ELECTION, FAST_DISK, HEARTBEAT};
 use crate::net::Event;
+use crate::operator::remove;
 use crate::plan::{Faults, Plan};
 use crate::world::{World, in_world};
 use quorate_raft::Node;
+use quorate_store::command::Command;
+use quorate_types::proto::etcdserverpb::PutRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -91,4 +94,56 @@ fn a_transfer_whose_election_is_slow_reports_its_true_result() {
         .collect();
     assert!(results.iter().all(|(reported, leads)| reported == leads), "{results:?}");
     assert!(results.contains(&(true, true)), "{results:?}");
+}
+
+/// Removes the leader's last peer, and asks the leader to step down after `delay`. Checks that writes go on. Returns
+/// true if the leader has begun a new term although its peer never led.
+async fn step_down_during_a_removal(world: Arc<World>, delay: Duration) -> bool {
+    let leader = settled(&world).await;
+    let first_peer = 1 + leader % 3;
+    let last_peer = 1 + first_peer % 3;
+    remove(&world, first_peer).await;
+    sleep(4 * ELECTION).await;
+    let term = async || {
+        let read = |_, node: Arc<Node>| async move { node.leadership().borrow().term };
+        match world.call(leader, ELECTION, read).await {
+            CallResult::Done(term) => term,
+            _ => panic!("the leader has ended"),
+        }
+    };
+    let term_before = term().await;
+    let step_down = async {
+        sleep(delay).await;
+        let step_down = |_, node: Arc<Node>| async move { node.step_down(ELECTION).await };
+        let _ = world.call(leader, 4 * ELECTION, step_down).await;
+    };
+    let peer_has_led = async {
+        let begun = Instant::now();
+        while begun.elapsed() < 4 * ELECTION {
+            if world.leader() == Some(last_peer) {
+                return true;
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        false
+    };
+    let ((), (), peer_has_led) = tokio::join!(remove(&world, last_peer), step_down, peer_has_led);
+    let put = Command::Put(PutRequest {
+        key: "after".into(),
+        ..Default::default()
+    });
+    let written = world.command(leader, 10 * ELECTION, put).await;
+    assert!(matches!(written, CallResult::Done(Ok(_))), "no write after {delay:?}");
+    !peer_has_led && term().await > term_before
+}
+
+#[test]
+fn the_only_voter_recovers_from_a_transfer_to_a_removed_one() {
+    let recoveries = (0..30).filter(|delay_ms| {
+        let delay = Duration::from_millis(*delay_ms);
+        in_world(0, false, without_faults, |world| {
+            step_down_during_a_removal(world, delay)
+        })
+    });
+    assert_ne!(recoveries.count(), 0, "no transfer began after the removal");
 }

@@ -149,14 +149,6 @@ fn a_removed_voter_waits_for_the_only_other_one() {
     }
 }
 
-/// In this seed, the leader's disk hangs while the only other voter is being removed. The leader begins a transfer to
-/// that voter, which is gone before it can take over.
-#[test]
-fn the_only_voter_recovers_from_a_transfer_to_a_removed_one() {
-    let report = run(31065, false);
-    assert!(report.failure.is_none(), "{}", describe_failure(&report));
-}
-
 #[test]
 fn a_seed_gives_the_same_world_again() {
     for seed in 0..10 {
