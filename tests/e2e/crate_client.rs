@@ -1,5 +1,7 @@
 //! The `etcd-client` crate: the client that Rust programs use.
 
+use std::time::Duration;
+
 use etcd_client::{
     Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, GetOptions, Identity, PutOptions,
     TlsOptions, Txn, TxnOp, WatchOptions,
@@ -92,7 +94,9 @@ async fn round_trip(mut client: Client) {
 
     let mut seen = Vec::new();
     while seen.len() < 5 {
-        let response = watch.message().await.unwrap().unwrap();
+        let response = tokio::time::timeout(Duration::from_secs(10), watch.message()).await;
+        let response = response.unwrap_or_else(|_| panic!("the watch got only {seen:?}"));
+        let response = response.unwrap().unwrap();
         for event in response.events() {
             let kv = event.kv().unwrap();
             seen.push(format!("{:?} {}", event.event_type(), kv.key_str().unwrap()));

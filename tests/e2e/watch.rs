@@ -56,6 +56,24 @@ async fn delete(rpc: &Rpc, key: &str) -> i64 {
     gone.header.unwrap().revision
 }
 
+/// Clients such as the crate `etcd-client` write as soon as they have the headers of their watch call.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn headers_wait_for_the_first_response() {
+    let own = start();
+    let rpc = own.node.rpc();
+    let without_response = WatchRequest { request_union: None };
+    let headers = tokio::time::timeout(Duration::from_millis(500), rpc.bidi(WATCH, &without_response));
+    assert!(headers.await.is_err(), "the headers came before any watcher existed");
+
+    for round in 0..200 {
+        let mut stream = rpc.bidi(WATCH, &request(create("key", 0))).await.unwrap();
+        let revision = put_at(&rpc, "key", "value").await;
+        let created = next(&mut stream).await;
+        assert!(created.created);
+        assert_eq!(created.header.unwrap().revision, revision - 1, "round {round}");
+    }
+}
+
 /// A watcher that did not read for a while gets all events later. If compaction has removed some, its watch is
 /// cancelled with the compact revision (etcd#17529).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

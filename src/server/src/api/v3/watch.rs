@@ -1,6 +1,9 @@
 //! Watch: one gRPC stream carries many watchers. The hub owns them; this module passes it requests and sends its
 //! responses.
 //!
+//! The call's headers leave with the first response, as in etcd. Clients such as the crate `etcd-client` take them as
+//! proof that their first watcher exists, so earlier headers would make them miss the events of their next writes.
+//!
 //! A stream that was opened before `auth enable` has no token, even if its client has a password. Clients take a
 //! cancelled watcher as final. So such a stream ends with `Unavailable` instead, which makes them log in and resume
 //! their watchers.
@@ -32,14 +35,13 @@ pub async fn serve(
     member: &Arc<Member>,
     caller: Caller<'_>,
     incoming: Incoming,
-    mut outgoing: Outgoing,
+    outgoing: Outgoing,
 ) -> Result<(), Status> {
     // The hub follows changes of permissions, but would not notice that the token had been revoked already.
     if caller.token().is_some() && access::may_lag(member) {
         access::catch_up(member).await;
     }
     let predates_auth = AtomicBool::new(member.store.auth_revision().is_none());
-    outgoing.send_head()?;
     let mut stream = member.hub.stream();
     stream.set_client(Client {
         user: Bytes::copy_from_slice(caller.name()),
@@ -112,9 +114,6 @@ async fn responses(
 ) -> Result<(), Status> {
     let mut segments = Segments::new();
     loop {
-        // Take a response from the hub only when the client has room for it. Until then the hub can add events to it,
-        // and bounds its memory.
-        outgoing.ready().await?;
         let Some(first) = poll_fn(|cx| stream.lock().poll_next(cx)).await else {
             return Err(Error::Stopped.into());
         };
@@ -138,6 +137,9 @@ async fn responses(
         if ready.needs_login {
             return Err(login_required());
         }
+        // Take the next response from the hub only when the client has room for it. Until then the hub can add events
+        // to it, and bounds its memory. The first one does not wait here, because this call sends the headers.
+        outgoing.ready().await?;
     }
 }
 
