@@ -62,6 +62,7 @@ pub mod http;
 pub mod latency;
 pub mod links;
 pub mod load;
+mod log_writer;
 pub mod memory_group;
 pub mod node;
 pub mod ports;

@@ -20,7 +20,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::binary::Binary;
 use crate::tls::Material;
 use crate::wait::until;
-use crate::{Etcdctl, Rpc, http, ports, reaper};
+use crate::{Etcdctl, Rpc, http, log_writer, ports, reaper};
 
 /// Ends a test that would otherwise hang. A start, including the election, is far quicker.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -528,8 +528,11 @@ impl Node {
         }
     }
 
-    /// The log since the last start.
+    /// The log since the last start, with all that the server has logged before this call.
     pub fn log(&self) -> String {
+        if let Some(child) = &self.child {
+            log_writer::wait_until_idle(child.id());
+        }
         self.log_from(self.log_start)
     }
 
