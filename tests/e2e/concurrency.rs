@@ -4,6 +4,8 @@
 use std::cell::Cell;
 use std::sync::{Condvar, Mutex, PoisonError};
 
+use crate::watchdog::Watchdog;
+
 struct State {
     sharing: usize,
     alone: bool,
@@ -32,6 +34,7 @@ pub struct Permit {
     alone: bool,
     /// The test already held a permit, and only that one is counted in [`State`].
     nested: bool,
+    _watchdog: Option<Watchdog>,
 }
 
 /// Waits for permission to run in parallel with other tests. A test that runs alone may call it too, and stays alone.
@@ -45,7 +48,11 @@ pub fn shared() -> Permit {
             .unwrap_or_else(PoisonError::into_inner);
         state.sharing += 1;
     }
-    Permit { alone: false, nested }
+    Permit {
+        alone: false,
+        nested,
+        _watchdog: Watchdog::start(),
+    }
 }
 
 /// Waits until no other test runs. A test must call this first, because two tests that already hold shared permits and
@@ -67,6 +74,7 @@ pub fn alone() -> Permit {
     Permit {
         alone: true,
         nested: false,
+        _watchdog: Watchdog::start(),
     }
 }
 

@@ -41,7 +41,8 @@
 //! - [`fault_reports`]: metrics and log lines that report faults.
 //!
 //! Every test starts its own nodes on free loopback ports, waits for conditions instead of fixed times, and has a time
-//! limit. Tests that load the machine or measure memory run alone ([`concurrency`]).
+//! limit. Tests that load the machine or measure memory run alone ([`concurrency`]). A [`watchdog`] names a test that
+//! hangs.
 #![allow(clippy::unwrap_used)]
 
 mod auto;
@@ -101,3 +102,4 @@ mod users;
 mod v2;
 mod volumes;
 mod watch;
+mod watchdog;
