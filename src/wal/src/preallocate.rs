@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use quorate_types::Backoff;
 
 use crate::disk::{Disk, File};
 use crate::format::{HEADER, encode_header, usable};
@@ -38,8 +39,8 @@ const FIRST_BYTES: u64 = 4 << 20;
 const REDUCED_BYTES_MIN: u64 = 8 << 20;
 /// How often the helper thread queries a full disk for its free space.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Longest pause between attempts that write to the disk and fail. The pause starts at [`RETRY_INTERVAL`] and doubles.
-const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The pauses between attempts that write to the disk and fail.
+const BACKOFF: Backoff = Backoff::doubling(RETRY_INTERVAL, Duration::from_secs(30));
 
 /// A segment ready for use.
 #[derive(Clone, Debug)]
@@ -100,8 +101,8 @@ struct State {
     ready: Option<PreparedSegment>,
     /// Cleared before the next attempt.
     failed: Option<FailedAttempt>,
-    /// Pause after the last costly failure. The next costly failure doubles it; a success clears it.
-    pause: Option<Duration>,
+    /// Grows with each costly failure. A success clears it.
+    backoff: Option<Backoff>,
     owner: u64,
     /// Purged segments that still have their names.
     freed: Vec<Spare>,
@@ -112,12 +113,10 @@ struct State {
 impl State {
     fn fail(&mut self, error: Error, costly: bool, background: bool) {
         let pause = if costly {
-            self.pause
-                .map_or(RETRY_INTERVAL, |pause| (pause * 2).min(RETRY_INTERVAL_MAX))
+            self.backoff.get_or_insert(BACKOFF).next_delay()
         } else {
             RETRY_INTERVAL
         };
-        self.pause = costly.then_some(pause).or(self.pause);
         let until = background.then(|| Instant::now() + pause);
         self.failed = Some(FailedAttempt { error, until, costly });
     }
@@ -307,7 +306,7 @@ impl Preparer {
                 Ok(spares) => {
                     state.spares.extend(spares);
                     state.failed = None;
-                    state.pause = None; // the removed segments may have freed enough space
+                    state.backoff = None; // the removed segments may have freed enough space
                 }
                 // Segments that keep their names do no harm: the next start finds them unused and retires them.
                 Err(error) => state.fail(error, true, self.background),
@@ -323,7 +322,7 @@ impl Preparer {
             Ok(fresh) => {
                 self.space.store(true, Ordering::Release);
                 state.failed = None;
-                state.pause = None;
+                state.backoff = None;
                 // The writer may have requested a larger one meanwhile. Then `create` removes this one first.
                 state
                     .request
