@@ -11,7 +11,7 @@ use quorate_types::proto::mvccpb::KeyValue;
 use crate::closed_loop::{Step, Worker};
 use crate::data::{self, Random, Values};
 use crate::grpc::{Caller, Rpc};
-use crate::v2::Connection;
+use crate::v2::{Connection, Response};
 
 /// Keys in one list.
 const LIST_KEYS: u64 = 100;
@@ -62,6 +62,16 @@ impl Keys {
     /// The directory of the v2 keys.
     pub fn v2_dir(&self) -> String {
         format!("/v2/keys/{}", self.prefix.trim_matches('/'))
+    }
+
+    fn v2_path(&self, number: u64) -> String {
+        format!("{}/{:03}/{number}", self.v2_dir(), number % 100)
+    }
+
+    /// The number, with leading zeros. `format!` cannot add them, because it panics at a width above 65,535.
+    fn v2_value(&self, number: u64) -> String {
+        let digits = number.to_string();
+        "0".repeat(self.value_bytes.saturating_sub(digits.len())) + &digits
     }
 
     fn is_read(&self, random: &mut Random) -> bool {
@@ -213,42 +223,71 @@ impl Worker for Client {
     }
 }
 
-/// A client of the v2 API. It writes a key before it reads it for the first time.
+#[derive(Clone, Copy, Debug)]
+pub enum V2Kind {
+    Set,
+    /// The keys must be there before.
+    Get {
+        quorum: bool,
+    },
+    /// Sets and gets. A get may find no key.
+    Mixed,
+}
+
+/// A client of the v2 API. The value of a key is its number.
 pub struct V2Client {
     connection: Connection,
     keys: Arc<Keys>,
+    kind: V2Kind,
     random: Random,
 }
 
 impl V2Client {
-    pub fn new(connection: Connection, keys: Arc<Keys>, seed: u64) -> Self {
+    pub fn new(connection: Connection, keys: Arc<Keys>, kind: V2Kind, seed: u64) -> Self {
         Self {
             connection,
             keys,
+            kind,
             random: Random::new(seed),
         }
     }
+
+    pub async fn set(&mut self, number: u64) -> Result<()> {
+        let value = self.keys.v2_value(number);
+        let form = format!("value={value}");
+        let response = self.connection.send("PUT", &self.keys.v2_path(number), &form).await?;
+        check_v2(&response, "write", &value)
+    }
+
+    async fn get(&mut self, number: u64, query: &str) -> Result<()> {
+        let target = self.keys.v2_path(number) + query;
+        let response = self.connection.send("GET", &target, "").await?;
+        if response.status == 404 && matches!(self.kind, V2Kind::Mixed) {
+            return Ok(());
+        }
+        check_v2(&response, "read", &self.keys.v2_value(number))
+    }
+}
+
+fn check_v2(response: &Response, operation: &str, value: &str) -> Result<()> {
+    let status = response.status;
+    ensure!(
+        matches!(status, 200 | 201),
+        "the server responds to a {operation} with {status}"
+    );
+    let has_value = String::from_utf8_lossy(&response.body).contains(&format!("\"value\":\"{value}\""));
+    ensure!(has_value, "the response to a {operation} has another value");
+    Ok(())
 }
 
 impl Worker for V2Client {
     async fn step(&mut self) -> Result<Step> {
         let number = self.random.below(self.keys.count);
-        let path = format!("{}/{:03}/{number}", self.keys.v2_dir(), number % 100);
-        if self.keys.is_read(&mut self.random) {
-            let response = self.connection.send("GET", &path, "").await?;
-            ensure!(
-                matches!(response.status, 200 | 404),
-                "the server responds to a read with {}",
-                response.status
-            );
-        } else {
-            let form = format!("value={number:0width$}", width = self.keys.value_bytes);
-            let response = self.connection.send("PUT", &path, &form).await?;
-            ensure!(
-                matches!(response.status, 200 | 201),
-                "the server responds to a write with {}",
-                response.status
-            );
+        match self.kind {
+            V2Kind::Get { quorum: true } => self.get(number, "?quorum=true").await?,
+            V2Kind::Get { quorum: false } => self.get(number, "").await?,
+            V2Kind::Mixed if self.keys.is_read(&mut self.random) => self.get(number, "").await?,
+            V2Kind::Mixed | V2Kind::Set => self.set(number).await?,
         }
         Ok(Step::Done)
     }

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use crate::key_range::prefix_end;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp};
+use crate::proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, WatchCreateRequest,
+};
 
 macro_rules! key_ranges {
     ($($request:ty),*) => { $(
@@ -30,7 +32,7 @@ macro_rules! key_ranges {
     )* };
 }
 
-key_ranges!(RangeRequest, DeleteRangeRequest);
+key_ranges!(RangeRequest, DeleteRangeRequest, WatchCreateRequest);
 
 impl RangeRequest {
     pub fn count_only(mut self) -> Self {

@@ -61,3 +61,21 @@ fn every_workload_is_measured() {
     assert!(fails(&["bench", "v2", &endpoints]).contains("there are keys below"));
     assert_eq!(ok(&["v2", &endpoints, "get", "/quoratectl-bench/mine"]), "1\n");
 }
+
+#[test]
+fn large_values_are_measured() {
+    let own = start();
+    let endpoints = format!("--endpoints={}", own.node.config.client_url());
+    for (workload, value_bytes) in [("put", "--value-bytes=1200000"), ("v2", "--value-bytes=70000")] {
+        let printed = ok(&[
+            "bench",
+            workload,
+            &endpoints,
+            value_bytes,
+            "--total=10",
+            "--clients=1",
+            "--keys=2",
+        ]);
+        assert!(printed.contains("p99"), "{printed}");
+    }
+}

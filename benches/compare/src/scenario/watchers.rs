@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_load::grpc::{Caller, Rpc};
+use quorate_load::grpc::Caller;
+use quorate_load::watch;
 use quorate_os::usage;
-use quorate_types::proto::etcdserverpb::WatchResponse;
+use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 use crate::bench::{Bench, put};
 use crate::meter::{mib, wait_until_idle};
-use crate::workload::watch::open_watchers;
 
 /// Name of the figure that has a target.
 pub const OVER_IDLE: &str = "MiB over idle";
@@ -45,12 +45,9 @@ pub async fn run(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     let pool = bench.pool(streams as usize).await?;
     let mut open = Vec::new();
     for stream in 0..streams {
-        let (mut requests, mut responses) = pool.caller(stream as usize).stream(Rpc::Watch).await?;
-        let prefixes = (0..WATCHERS_PER_STREAM).map(|watcher| prefix(stream, watcher));
-        open_watchers(&mut requests, &mut responses, prefixes)
-            .await
-            .context("open watchers")?;
-        open.push((requests, responses));
+        let watchers = (0..WATCHERS_PER_STREAM).map(|watcher| WatchCreateRequest::prefix(prefix(stream, watcher)));
+        let opened = watch::open(pool.caller(stream as usize), watchers).await;
+        open.push(opened.context("open watchers")?);
     }
     wait_until_idle(&pids).await?;
     let watching = resident(&pids)?;

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use prost::Message;
-use quorate_load::data;
-use quorate_load::grpc::{Endpoint, Pool, RequestStream, ResponseStream, Rpc, frame};
-use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_load::grpc::{Endpoint, Pool, RequestStream, ResponseStream};
+use quorate_load::watch;
+use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use quorate_types::proto::mvccpb::event::EventType;
 use tokio::task::JoinSet;
 
@@ -34,26 +33,12 @@ impl Watches {
         let delivered = Arc::new(AtomicU64::new(0));
         let mut readers = JoinSet::new();
         for (at, prefix) in prefixes.enumerate() {
-            let range_end = data::prefix_end(&prefix);
-            let key = prefix.into();
-            let prev_kv = true;
-            let create = WatchCreateRequest {
-                key,
-                range_end,
+            let watcher = WatchCreateRequest {
                 start_revision,
-                prev_kv,
-                ..Default::default()
+                prev_kv: true,
+                ..WatchCreateRequest::prefix(prefix)
             };
-            let request = WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            };
-            let (mut requests, mut responses) = pool.caller(at).stream(Rpc::Watch).await?;
-            requests.send(frame(&request))?;
-            let created = responses.next().await?.map(WatchResponse::decode).transpose()?;
-            ensure!(
-                created.is_some_and(|response| response.created),
-                "a watch was not created"
-            );
+            let (requests, responses) = watch::open(pool.caller(at), [watcher]).await?;
             readers.spawn(read_events(requests, responses, Arc::clone(&delivered)));
         }
         Ok(Self { delivered, readers })

@@ -1,11 +1,12 @@
 //! etcd's v2 API. Each client has a connection of its own, as clients of this API do.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use quorate_load::closed_loop::{Latencies, Limit, Step, Worker};
-use quorate_load::data::Random;
+use quorate_load::closed_loop::{Latencies, Limit};
 use quorate_load::v2::{Connection, Response};
+use quorate_load::workload::{Keys, Names, V2Client, V2Kind};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -18,32 +19,35 @@ const LOADERS: u64 = 50;
 /// How long an event may take to all waiters.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn path(number: u64) -> String {
-    format!("/v2/keys/bench/{:03}/{number:06}", number % 100)
-}
-
 pub async fn put(bench: &mut Bench<'_>) -> anyhow::Result<()> {
-    run(bench, Operation::Put).await
+    run(bench, V2Kind::Set).await
 }
 
 pub async fn get(bench: &mut Bench<'_>, quorum: bool) -> anyhow::Result<()> {
     load(bench).await?;
-    run(bench, Operation::Get { quorum }).await
+    run(bench, V2Kind::Get { quorum }).await
 }
 
-#[derive(Clone, Copy)]
-enum Operation {
-    Put,
-    Get { quorum: bool },
+async fn connect(bench: &Bench<'_>, kind: V2Kind, seed: u64) -> anyhow::Result<V2Client> {
+    let keys = Keys {
+        prefix: "bench".to_owned(),
+        names: Names::Numbered,
+        count: KEYS,
+        value_bytes: VALUE_BYTES,
+        reads: 0.0,
+        is_serializable: false,
+    };
+    let connection = Connection::open(&bench.cluster.any()).await?;
+    Ok(V2Client::new(connection, Arc::new(keys), kind, seed))
 }
 
 async fn load(bench: &Bench<'_>) -> anyhow::Result<()> {
     let mut loading = JoinSet::new();
     for loader in 0..LOADERS {
-        let mut connection = Connection::open(&bench.cluster.any()).await?;
+        let mut client = connect(bench, V2Kind::Set, loader).await?;
         loading.spawn(async move {
             for number in (loader..KEYS).step_by(LOADERS as usize) {
-                put_one(&mut connection, number).await?;
+                client.set(number).await?;
             }
             anyhow::Ok(())
         });
@@ -54,62 +58,14 @@ async fn load(bench: &Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn run(bench: &mut Bench<'_>, operation: Operation) -> anyhow::Result<()> {
+async fn run(bench: &mut Bench<'_>, kind: V2Kind) -> anyhow::Result<()> {
     for &clients in &bench.options.clients {
         let mut workers = Vec::new();
         for client in 0..clients {
-            workers.push(Client {
-                connection: Connection::open(&bench.cluster.any()).await?,
-                random: Random::new(client as u64),
-                operation,
-            });
+            workers.push(connect(bench, kind, client as u64).await?);
         }
         bench.measure(workers).await?;
     }
-    Ok(())
-}
-
-struct Client {
-    connection: Connection,
-    random: Random,
-    operation: Operation,
-}
-
-impl Worker for Client {
-    async fn step(&mut self) -> anyhow::Result<Step> {
-        let number = self.random.below(KEYS);
-        match self.operation {
-            Operation::Put => put_one(&mut self.connection, number).await?,
-            Operation::Get { quorum } => {
-                let query = if quorum { "?quorum=true" } else { "" };
-                let target = path(number) + query;
-                let response = self.connection.send("GET", &target, "").await?;
-                check(&response, 200, &value(number))?;
-            }
-        }
-        Ok(Step::Done)
-    }
-}
-
-fn value(number: u64) -> String {
-    format!("{number:0VALUE_BYTES$}")
-}
-
-async fn put_one(connection: &mut Connection, number: u64) -> anyhow::Result<()> {
-    let value = value(number);
-    let response = connection.send("PUT", &path(number), &format!("value={value}")).await?;
-    let expected = if response.status == 201 { 201 } else { 200 };
-    check(&response, expected, &value)
-}
-
-/// The response must have this status and show this value.
-fn check(response: &Response, status: u16, value: &str) -> anyhow::Result<()> {
-    let body = String::from_utf8_lossy(&response.body);
-    ensure!(
-        response.status == status && body.contains(&format!("\"value\":\"{value}\"")),
-        "status {}: {body}",
-        response.status
-    );
     Ok(())
 }
 

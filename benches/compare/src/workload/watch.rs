@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
-use prost::Message;
 use quorate_load::closed_loop::{Latencies, Limit, Step, Worker, drive};
-use quorate_load::data::{self, Random, Values};
-use quorate_load::grpc::{Caller, Pool, RequestStream, ResponseStream, Rpc, frame};
-use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_load::data::{Random, Values};
+use quorate_load::grpc::{Caller, Pool};
+use quorate_load::watch;
+use quorate_types::proto::etcdserverpb::WatchCreateRequest;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -137,8 +136,8 @@ async fn watch(pool: &Pool, watchers: usize, shared: &Arc<Shared>) -> anyhow::Re
     let mut readers = JoinSet::new();
     for stream in 0..STREAMS {
         let share = (watchers + stream) / STREAMS;
-        let (mut requests, mut responses) = pool.caller(stream).stream(Rpc::Watch).await?;
-        open_watchers(&mut requests, &mut responses, (0..share).map(|_| PREFIX.to_owned())).await?;
+        let watchers = std::iter::repeat_n(WatchCreateRequest::prefix(PREFIX), share);
+        let (requests, mut responses) = watch::open(pool.caller(stream), watchers).await?;
         let shared = Arc::clone(shared);
         readers.spawn(async move {
             let _open = requests;
@@ -149,36 +148,6 @@ async fn watch(pool: &Pool, watchers: usize, shared: &Arc<Shared>) -> anyhow::Re
         });
     }
     Ok(readers)
-}
-
-/// Creates one watcher per prefix on an open stream and waits until all are confirmed.
-pub async fn open_watchers(
-    requests: &mut RequestStream,
-    responses: &mut ResponseStream,
-    prefixes: impl Iterator<Item = String>,
-) -> anyhow::Result<()> {
-    let mut requested = 0;
-    for prefix in prefixes {
-        let range_end = data::prefix_end(&prefix);
-        let create = WatchCreateRequest {
-            key: prefix.into(),
-            range_end,
-            ..Default::default()
-        };
-        requests.send(frame(&WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        }))?;
-        requested += 1;
-    }
-    for _ in 0..requested {
-        let Some(message) = responses.next().await? else {
-            bail!("the server closed a watch stream")
-        };
-        let response = WatchResponse::decode(message)?;
-        let created = response.created && !response.canceled;
-        ensure!(created, "a watcher was not created: {:?}", response.cancel_reason);
-    }
-    Ok(())
 }
 
 /// Waits until exactly `events` events have been delivered since the start.

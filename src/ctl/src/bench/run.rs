@@ -11,7 +11,7 @@ use quorate_load::closed_loop::Limit;
 use quorate_load::grpc::{Endpoint, Pool, Rpc};
 use quorate_load::paced::{self, Samples};
 use quorate_load::v2::Connection;
-use quorate_load::workload::{Client, Keys, Kind, Names, V2Client};
+use quorate_load::workload::{Client, Keys, Kind, Names, V2Client, V2Kind};
 use quorate_os::usage;
 use quorate_types::proto::etcdserverpb::*;
 
@@ -160,7 +160,7 @@ async fn measure_v2(arguments: &Arguments, case: Case, target: &Target, keys: Ar
     let mut clients = Vec::new();
     for number in 0..case.clients {
         let connection = Connection::open(&target.endpoints[number % target.endpoints.len()]).await?;
-        clients.push(V2Client::new(connection, keys.clone(), number as u64));
+        clients.push(V2Client::new(connection, keys.clone(), V2Kind::Mixed, number as u64));
     }
     let measurement = metered(&target.pids, paced::run(clients, arguments.limit()?, case.rate)).await;
     let deleted = async {

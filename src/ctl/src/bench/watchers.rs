@@ -9,12 +9,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_load::closed_loop::{Limit, Step, Worker};
-use quorate_load::grpc::{Caller, RequestStream, ResponseStream, Rpc, frame};
+use quorate_load::grpc::Pool;
 use quorate_load::paced::{self, Sample, Samples};
+use quorate_load::watch;
 use quorate_load::workload::{Client, Keys};
-use quorate_types::key_range::prefix_end;
-use quorate_types::proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -45,24 +44,6 @@ impl Worker for Writer {
     }
 }
 
-async fn open(caller: &mut Caller, keys: &Keys) -> Result<(RequestStream, ResponseStream)> {
-    let (mut requests, mut responses) = caller.stream(Rpc::Watch).await?;
-    let create = WatchCreateRequest {
-        key: keys.prefix.clone().into_bytes().into(),
-        range_end: prefix_end(keys.prefix.as_bytes()).into(),
-        ..Default::default()
-    };
-    requests.send(frame(&WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create)),
-    }))?;
-    let first = responses.next().await?.context("the server ended the watch")?;
-    ensure!(
-        WatchResponse::decode(first)?.created,
-        "the server did not create the watch"
-    );
-    Ok((requests, responses))
-}
-
 pub async fn watch(
     target: &Target,
     keys: &Arc<Keys>,
@@ -73,10 +54,10 @@ pub async fn watch(
 ) -> Result<Samples> {
     let sent = Sent::default();
     let mut watching = JoinSet::new();
-    let pool = quorate_load::grpc::Pool::connect(&target.endpoints, watchers.div_ceil(100).max(1)).await?;
+    let pool = Pool::connect(&target.endpoints, watchers.div_ceil(100).max(1)).await?;
     for number in 0..watchers {
-        let mut caller = pool.caller(number);
-        let (requests, mut responses) = open(&mut caller, keys).await?;
+        let watcher = WatchCreateRequest::prefix(&keys.prefix);
+        let (requests, mut responses) = watch::open(pool.caller(number), [watcher]).await?;
         let sent = sent.clone();
         watching.spawn(async move {
             let _requests = requests; // dropping it would end the stream
