@@ -15,6 +15,13 @@ suite_arguments() { # SUITE
     [.packages[].targets[] | select(.test and suite == $suite) | argument] | unique[]'
 }
 
+# Runs end-to-end tests for a benchmark. Where `protoc` is installed, this reuses the build of `tests/run --all`.
+run_scenarios() { # TEST_ARGUMENT…
+  local features=
+  ! command -v protoc >/dev/null || features=quorate/etcd-client-tests
+  cargo test --profile=checked --config=tests/unoptimised.toml --workspace --locked --features "$features" --test e2e -- "$@"
+}
+
 # Runs COMMAND DIRECTORY once for each user and INPUTS, and makes LINK point to the directory. INPUTS is a text that
 # changes with everything that the result depends on. An interrupted attempt starts over.
 install_cached() { # LINK INPUTS COMMAND
