@@ -32,6 +32,30 @@ fn put(key: &str, value: impl Into<Vec<u8>>) -> PutRequest {
     }
 }
 
+/// Lists of endpoints often name all members, also one that has not been promoted yet.
+#[test]
+fn a_request_that_a_learner_refuses_goes_to_another_endpoint() {
+    let mut cluster = Cluster::of(&binary()).members(1).start();
+    let learner = cluster.add_learner();
+    cluster[learner].relaunch();
+    let learner_url = cluster[learner].config.client_url();
+    let voter_url = cluster[0].config.client_url();
+    background::handle().block_on(async {
+        let alone = Client::new(Config::new([learner_url.as_str()])).unwrap();
+        until_async("the learner to refuse a put", LIMIT, || async {
+            let status = alone.send(put("k", "v")).await.unwrap_err();
+            (status.message() == "etcdserver: rpc not supported for learner").then_some(())
+        })
+        .await;
+        let both = Client::new(Config::new([learner_url.as_str(), voter_url.as_str()])).unwrap();
+        for _ in 0..20 {
+            both.send(put("k", "v")).await.unwrap();
+        }
+        let found = both.send(RangeRequest::single("k")).await.unwrap();
+        assert_eq!(found.kvs[0].version, 20);
+    });
+}
+
 /// One writer puts numbers, while each member is killed once. The watch returns each number that was stored, in order.
 #[test]
 fn a_watch_has_no_gap_when_members_are_killed() {

@@ -227,6 +227,7 @@ impl Client {
                     auth.renew(&token.unwrap_or_default()).await;
                     renewals <= TOKEN_RENEWALS_MAX
                 }
+                FailureKind::Learner => pool.len() > 1,
                 // If the login failed, the request was not sent.
                 FailureKind::Unavailable => idempotent || token.is_err(),
                 FailureKind::Refused => false,
@@ -290,7 +291,7 @@ impl Client {
                 self.shared.auth.renew(token).await;
                 true
             }
-            FailureKind::Refused => false,
+            FailureKind::Learner | FailureKind::Refused => false,
         };
         StreamError { status, resumable }
     }

@@ -1,6 +1,7 @@
 //! Decides whether a failed request may be retried. The rules are those of etcd's Go client:
 //!
 //! * A request that no server processed is sent again. Either it never left, or the server refused it while closing.
+//! * So is a request that a learner refused, if there are other endpoints.
 //! * A read is also retried if the connection broke, or if the server has no leader or is stopping.
 //! * A write is not retried then, because the server may have applied it.
 
@@ -21,6 +22,8 @@ pub enum FailureKind {
     TokenRefused,
     /// Users or roles changed while the server authorized the request. It did not process it.
     PermissionsChanged,
+    /// The server is a learner, which does not process such requests.
+    Learner,
     /// The outcome is unknown, or the server can't serve requests now.
     Unavailable,
     /// The server responded with an error that another attempt won't change.
@@ -46,6 +49,9 @@ impl FailureKind {
         }
         if status.is(ApiError::AuthOldRevision) {
             return Self::PermissionsChanged;
+        }
+        if status.is(ApiError::NotSupportedForLearner) {
+            return Self::Learner;
         }
         // tonic reports broken connections with several codes.
         if from_transport || status.code() == Code::Unavailable {
