@@ -121,6 +121,24 @@ fn members_that_all_stop_do_not_wait() {
     }
 }
 
+/// Kubernetes signals the pods one after another, so a follower may have left before the leader gets its signal.
+#[test]
+fn members_that_stop_in_quick_succession_do_not_wait() {
+    let _permit = concurrency::shared();
+    let mut cluster = waiting(5);
+    let leader = cluster.wait_leader();
+    let followers = others(&cluster, leader);
+    cluster[followers[0]].terminate();
+    let rest = [&[leader], &followers[1..]].concat();
+    for member in &rest {
+        cluster[*member].signal(Signal::TERM);
+        std::thread::sleep(Duration::from_millis(30));
+    }
+    for member in rest {
+        cluster[member].wait_exit(WAIT_TIMEOUT);
+    }
+}
+
 /// The third member comes back, and is useless alone.
 #[test]
 fn two_members_do_not_both_leave_while_the_third_is_down() {

@@ -12,6 +12,10 @@ use tracing::info;
 /// Pause between two requests to the leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
+/// How long a leader waits for the requests of voters that are stopped together with it. It would otherwise transfer
+/// leadership to one of them, which does not know who has left, and would wait for those until the timeout.
+const GATHER_TIME: Duration = Duration::from_secs(1);
+
 /// A member that has seen no leader for this long stops, because it keeps no quorum by waiting.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -22,6 +26,9 @@ pub(super) async fn wait(member: &Arc<Member>, timeout: Duration) {
         return;
     }
     let begun = Instant::now();
+    if member.node.leader() == Some(member.id.0) && member.store.members().len() > 1 {
+        sleep(GATHER_TIME.min(timeout / 2)).await;
+    }
     let mut led = begun;
     let mut is_logged = false;
     while begun.elapsed() < timeout {
