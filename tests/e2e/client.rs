@@ -53,6 +53,15 @@ fn a_request_that_a_learner_refuses_goes_to_another_endpoint() {
         }
         let found = both.send(RangeRequest::single("k")).await.unwrap();
         assert_eq!(found.kvs[0].version, 20);
+        let id = both.send(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().id;
+        for _ in 0..4 {
+            assert_eq!(both.keep_alive(id).next().await.unwrap().unwrap().ttl, 60);
+            let request = WatchCreateRequest {
+                key: "k".into(),
+                ..Default::default()
+            };
+            both.watch(request).await.unwrap();
+        }
     });
 }
 

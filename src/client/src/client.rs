@@ -291,7 +291,8 @@ impl Client {
                 self.shared.auth.renew(token).await;
                 true
             }
-            FailureKind::Learner | FailureKind::Refused => false,
+            FailureKind::Learner => self.shared.pool.len() > 1,
+            FailureKind::Refused => false,
         };
         StreamError { status, resumable }
     }

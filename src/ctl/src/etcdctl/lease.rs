@@ -109,7 +109,11 @@ async fn keep_alive(session: Session<'_>, id: i64, once: bool) -> CommandResult 
     while let Some(response) = renewal.next().await {
         match response {
             Ok(response) => session.printer.show(&response, session.out)?,
-            Err(status) if once || is_first && status.is_unreachable() => {
+            Err(status)
+                if once
+                    || status.is(quorate_types::Error::NotSupportedForLearner)
+                    || is_first && status.is_unreachable() =>
+            {
                 return Err(Failure::new(BAD_CONNECTION, status.message()));
             }
             Err(_) => break,

@@ -10,6 +10,7 @@ use clap::Args;
 use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
 use super::{Session, bytes};
 use crate::common::{CommandResult, FAILED, Failure};
+use crate::progress::note;
 use crate::signals::StopSignal;
 
 #[derive(Debug, Args)]
@@ -58,7 +59,15 @@ async fn hold(
             .args(words)
             .env("ETCD_LOCK_KEY", OsString::from_vec(waiter.key.clone()))
             .env("ETCD_LOCK_REV", waiter.revision.to_string());
-        let done = execute(command).await;
+        let mut running = std::pin::pin!(execute(command));
+        let done = tokio::select! {
+            done = &mut running => done,
+            // The program goes on and keeps its exit code, as with etcdctl.
+            () = lease.lost() => {
+                note(format_args!("warning: the lock's lease has ended, so another client may hold the lock now"));
+                running.await
+            }
+        };
         let left = waiter.leave(&client).await;
         return done.and(left);
     }
