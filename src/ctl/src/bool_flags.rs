@@ -9,7 +9,7 @@ use quorate_types::go;
 pub fn resolve(words: &[OsString], root: &Command) -> Result<Vec<OsString>, String> {
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
     let mut command = root;
-    let mut resolved = Vec::new();
+    let mut resolved = Vec::<OsString>::new();
     for (at, word) in words[..end].iter().enumerate() {
         let text = word.to_str().unwrap_or_default();
         let is_switch = |flag: &str| {
@@ -28,7 +28,8 @@ pub fn resolve(words: &[OsString], root: &Command) -> Result<Vec<OsString>, Stri
         {
             match go::parse_bool(value) {
                 Some(true) => resolved.push(flag.into()),
-                Some(false) => {}
+                // The last value counts.
+                Some(false) => resolved.retain(|earlier| earlier != flag),
                 None => {
                     return Err(format!(
                         "invalid argument {value:?} for \"{flag}\" flag: strconv.ParseBool: parsing {value:?}: invalid \
@@ -66,6 +67,7 @@ mod tests {
         for (line, wanted) in [
             ("etcdctl get --prefix=true a", "etcdctl get --prefix a"),
             ("etcdctl get --prefix=0 a -- --prefix=1", "etcdctl get a -- --prefix=1"),
+            ("etcdctl del a --prefix --prefix=false", "etcdctl del a"),
             ("etcdctl elect -l=true a", "etcdctl elect -l a"),
             ("etcdctl make-mirror --prefix=t a", "etcdctl make-mirror --prefix=t a"),
             (
