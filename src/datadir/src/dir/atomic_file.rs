@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::Error;
@@ -43,7 +43,8 @@ fn owner_only() -> OpenOptions {
 pub struct StagedFile {
     temporary: PathBuf,
     target: PathBuf,
-    is_committed: bool,
+    /// Keeps its inode number from being used again. Only for reading, because Linux runs no file that is open for writing.
+    file: File,
 }
 
 impl StagedFile {
@@ -54,25 +55,30 @@ impl StagedFile {
         let name = target.file_name().ok_or(io::ErrorKind::InvalidInput)?;
         // The name is always the same, so the next run removes what a killed one has left. Programs that read all files
         // of a directory skip it.
-        let staged = Self {
-            temporary: target.with_file_name(format!(".{}.new", name.to_string_lossy())),
-            target,
-            is_committed: false,
-        };
-        remove(&staged.temporary)?;
-        let file = owner_only().create_new(true).open(&staged.temporary)?;
-        Ok((staged, file))
+        let temporary = target.with_file_name(format!(".{}.new", name.to_string_lossy()));
+        remove(&temporary)?;
+        let file = owner_only().create_new(true).open(&temporary)?;
+        Ok((Self::of(temporary, target)?, file))
     }
 
     /// Like [`Self::new`], with a given temporary path. It overwrites a file there, and replaces a link at `target`.
     pub fn at(temporary: &Path, target: &Path) -> io::Result<(Self, File)> {
         let file = owner_only().create(true).truncate(true).open(temporary)?;
-        let staged = Self {
-            temporary: temporary.to_owned(),
-            target: target.to_owned(),
-            is_committed: false,
-        };
-        Ok((staged, file))
+        Ok((Self::of(temporary.to_owned(), target.to_owned())?, file))
+    }
+
+    fn of(temporary: PathBuf, target: PathBuf) -> io::Result<Self> {
+        let file = File::open(&temporary)?;
+        Ok(Self {
+            temporary,
+            target,
+            file,
+        })
+    }
+
+    /// False if another process has staged its own file under the same name.
+    fn has_temporary_name(&self) -> io::Result<bool> {
+        Ok(fs::metadata(&self.temporary)?.ino() == self.file.metadata()?.ino())
     }
 
     /// The path before the commit.
@@ -87,15 +93,17 @@ impl StagedFile {
 
     /// Gives the file its name. A file that had the name is replaced in one step.
     pub fn commit(&mut self) -> io::Result<()> {
+        if !self.has_temporary_name()? {
+            return Err(io::Error::other("another process is writing the same file"));
+        }
         fs::rename(&self.temporary, &self.target)?;
-        self.is_committed = true;
         sync_dir(&self.target)
     }
 }
 
 impl Drop for StagedFile {
     fn drop(&mut self) {
-        if !self.is_committed {
+        if self.has_temporary_name().unwrap_or(false) {
             // The next run removes it if this fails.
             let _ = fs::remove_file(&self.temporary);
         }
@@ -114,5 +122,24 @@ pub fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(()) => sync_dir(path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_writer_neither_commits_nor_removes_the_file_of_a_later_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let (mut first, _) = StagedFile::new(&path).unwrap();
+        let (mut second, mut file) = StagedFile::new(&path).unwrap();
+        file.write_all(b"second").unwrap();
+        first.commit().unwrap_err();
+        drop(first);
+        assert!(!path.exists());
+        second.commit().unwrap();
+        assert_eq!(fs::read(path).unwrap(), b"second");
     }
 }
