@@ -210,7 +210,9 @@ fn hostile_network() {
         logs.map(|log| log.matches("its checksum is wrong").count())
             .sum::<usize>()
     };
-    until("flipped bits to be noticed", millis(120_000), || {
+    until("flipped bits to be noticed", millis(30_000), || {
+        // A connection has to outlive its handshake on the slow link, because it carries no message before that.
+        std::thread::sleep(millis(100));
         let one = rand::random_range(0..3);
         let other = rand::random_range(0..3);
         if one != other {
