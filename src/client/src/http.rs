@@ -12,6 +12,7 @@ mod connection;
 mod dial;
 mod location;
 mod no_proxy;
+mod pool;
 mod proxy;
 
 use std::sync::Arc;
@@ -25,9 +26,12 @@ use quorate_types::Url;
 pub use self::connection::Connection;
 pub use self::dial::{Dial, Dialing, Direct};
 pub use self::location::{InvalidUrl, Location};
+pub use self::pool::Pool;
 pub use self::proxy::{Proxies, Proxy};
 pub use crate::socket::{DialError, Stream};
 
+/// Some firewalls refuse requests without a user agent.
+const AGENT: HeaderValue = HeaderValue::from_static("quorate");
 /// As in Go.
 const REDIRECTS_MAX: usize = 10;
 /// The default limit of a response. It is enough for everything but listings of keys.
@@ -112,8 +116,7 @@ impl Client {
     async fn follow(&self, mut server: Url, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let headers = request.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        // Some firewalls refuse requests without this header.
-        headers.insert(USER_AGENT, HeaderValue::from_static("quorate"));
+        headers.insert(USER_AGENT, AGENT);
         for _ in 0..=REDIRECTS_MAX {
             let response = self.exchange(&server, request.clone()).await?;
             let is_redirect = self.follows_redirects && response.status().is_redirection();
@@ -133,14 +136,24 @@ impl Client {
     }
 
     async fn exchange(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        let dialer = &*self.dialer;
         let limit = self.body_bytes_max;
-        let mut connection = match self.proxies.select(server) {
-            None => Connection::open(dialer, server).await?,
-            Some(proxy) if proxy.forwards_to(server) => return proxy.forward(dialer, server, request, limit).await,
-            Some(proxy) => Connection::over(dialer, server, proxy.tunnel(dialer, server).await?).await?,
-        };
-        connection.send(request, limit).await
+        match self.forwarding_proxy(server) {
+            Some(proxy) => proxy.forward(&*self.dialer, server, request, limit).await,
+            None => self.connect(server).await?.send(request, limit).await,
+        }
+    }
+
+    /// The proxy, if it takes whole requests instead of opening a tunnel.
+    fn forwarding_proxy(&self, server: &Url) -> Option<&Proxy> {
+        self.proxies.select(server).filter(|proxy| proxy.forwards_to(server))
+    }
+
+    async fn connect(&self, server: &Url) -> Result<Connection, Error> {
+        let dialer = &*self.dialer;
+        match self.proxies.select(server) {
+            None => Connection::open(dialer, server).await,
+            Some(proxy) => Connection::over(dialer, server, proxy.tunnel(dialer, server).await?).await,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! One HTTP/1.1 connection.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -56,16 +57,26 @@ impl Connection {
         })
     }
 
-    pub async fn send(&mut self, mut request: Request<Bytes>, body_bytes_max: usize) -> Result<Response<Bytes>, Error> {
+    pub async fn send(&mut self, request: Request<Bytes>, body_bytes_max: usize) -> Result<Response<Bytes>, Error> {
+        self.send_within(request, body_bytes_max, None).await
+    }
+
+    /// `silence` limits the time until the head of the response, and between two pieces of its body.
+    pub(super) async fn send_within(
+        &mut self,
+        mut request: Request<Bytes>,
+        body_bytes_max: usize,
+        silence: Option<Duration>,
+    ) -> Result<Response<Bytes>, Error> {
         let Self { host, sender, driver } = self;
         request.headers_mut().insert(HOST, host.clone());
         let mut exchange = std::pin::pin!(async {
-            sender.ready().await.map_err(exchange_failed)?;
-            let response = sender.send_request(request.map(Full::new)).await;
+            within(silence, sender.ready()).await?.map_err(exchange_failed)?;
+            let response = within(silence, sender.send_request(request.map(Full::new))).await?;
             let (head, body) = response.map_err(exchange_failed)?.into_parts();
             let is_head_enough =
                 head.status.is_redirection() || head.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED;
-            let body = match read(body, body_bytes_max).await {
+            let body = match read(body, body_bytes_max, silence).await {
                 // A server that has not read the request's body resets the connection after such a response.
                 Err(_) if is_head_enough => Bytes::new(),
                 body => body?,
@@ -85,9 +96,9 @@ impl Connection {
 }
 
 /// Copies the chunks, because many tiny ones would hold far more memory than the limit counts.
-async fn read(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
+async fn read(mut body: Incoming, bytes_max: usize, silence: Option<Duration>) -> Result<Bytes, Error> {
     let mut whole = Vec::new();
-    while let Some(frame) = body.frame().await {
+    while let Some(frame) = within(silence, body.frame()).await? {
         let frame = frame.map_err(|error| Error::Body(describe(&error)))?;
         let Some(data) = frame.data_ref() else { continue };
         if data.len() > bytes_max - whole.len() {
@@ -96,6 +107,15 @@ async fn read(mut body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
         whole.extend_from_slice(data);
     }
     Ok(whole.into())
+}
+
+pub(super) async fn within<T>(limit: Option<Duration>, future: impl Future<Output = T>) -> Result<T, Error> {
+    match limit {
+        Some(limit) => tokio::time::timeout(limit, future)
+            .await
+            .map_err(|_| Error::TimedOut(limit)),
+        None => Ok(future.await),
+    }
 }
 
 fn unreachable(server: &Url, reason: DialError) -> Error {
