@@ -11,7 +11,7 @@ use quorate_etcdfile::Writer;
 use quorate_etcdfile::schema::{self, Lease, Tables};
 use quorate_raft::offline::{last_entry, replay};
 use quorate_store::{Applier, Error, Image, Store};
-use quorate_types::proto::quorate::TableRecord;
+use quorate_types::proto::quorate::{Ancestry, TableRecord};
 use quorate_types::{Revision, version};
 use quorate_wal::Wal;
 
@@ -167,8 +167,8 @@ fn record_head(name: &[u8], value_len: usize) -> Vec<u8> {
     head
 }
 
-/// The CRC-32C of everything that is in the file, except the v2 data and how far the log was applied. Returns the
-/// revision, too. Blocks.
+/// The CRC-32C of everything that is in the file, except the v2 data, the ancestry and how far the log was applied.
+/// Returns the revision, too. Blocks.
 pub fn hash(store: &Store) -> Result<(u32, Revision), Error> {
     store.flush()?;
     let image = store.image()?;
@@ -194,6 +194,7 @@ pub(crate) fn fingerprint(store: &Store) -> Result<u64, Error> {
 fn hash_tables(hash: u32, image: &Image) -> Result<u32, Error> {
     let tables = Tables {
         applied: (0, 0),
+        ancestry: None,
         ..tables(image)?
     };
     let mut counting = Writer::counting();
@@ -211,7 +212,12 @@ fn tables(image: &Image) -> Result<Tables, Error> {
         ttl_secs: lease.ttl_secs,
         remaining_secs: lease.remaining_secs.unwrap_or(0),
     };
+    let ancestry = Ancestry {
+        ancestors: contents.ancestors,
+        epochs: Vec::new(),
+    };
     Ok(Tables {
+        ancestry: Some(ancestry.encode_to_vec()),
         members: contents.members,
         removed: contents.removed,
         leases: contents.leases.iter().map(lease).collect(),

@@ -40,7 +40,12 @@ pub struct Tables {
     pub compacted: Option<i64>,
     /// The version of the storage layout, such as `3.7.0`.
     pub storage_version: String,
+    /// The value of [`ANCESTRY`].
+    pub ancestry: Option<Vec<u8>>,
 }
+
+/// A key of the bucket `meta` that etcd ignores: the `Ancestry` of a cluster that is restored from the file.
+pub const ANCESTRY: &[u8] = b"quorateAncestry";
 
 /// etcd's `leasepb.Lease`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -124,6 +129,7 @@ impl Tables {
             let (key, len) = revision(compacted, 0, false);
             meta.push((b"scheduledCompactRev".to_vec(), key[..len].to_vec()));
         }
+        meta.extend(self.ancestry.clone().map(|ancestry| (ANCESTRY.to_vec(), ancestry)));
         meta
     }
 }

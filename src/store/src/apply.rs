@@ -269,6 +269,7 @@ impl Writer {
                 out.push(step.run(&principal, command)?);
             }
         }
+        step.record_epoch(entry.index);
         let done = step.finish();
         if done.system.iter().any(|(table, ..)| *table == SystemTable::Member) {
             let learners = shared.tables.read().members.learners();
@@ -349,6 +350,7 @@ impl Writer {
         };
         let system = raft_membership.iter().map(record).collect();
         self.push_without_revision(entry, Vec::new(), system)?;
+        self.shared.journals.lock().pass(entry.index);
         self.applied = Some(entry);
         self.membership = raft_membership.or_else(|| self.membership.take());
         self.shared.publish(self.shared.revision(), entry.index);

@@ -3,6 +3,7 @@
 //! their own, because reading many of them takes long.
 
 pub mod alarms;
+pub(crate) mod ancestry;
 pub mod auth;
 pub mod batch_dedup;
 pub mod leases;
@@ -10,10 +11,13 @@ pub mod members;
 pub mod standby;
 pub mod v2;
 
+use quorate_types::proto::quorate::{Ancestor, Ancestry};
+
 use crate::backend::{self, SystemTable};
 use crate::error::Error;
 
 use self::alarms::Alarms;
+use self::ancestry::AncestryTable;
 use self::auth::Auth;
 use self::batch_dedup::Origins;
 use self::leases::Leases;
@@ -33,6 +37,7 @@ pub(crate) struct Tables {
     pub auth_bytes: usize,
     pub origins: Origins,
     pub standby: StandbyState,
+    pub ancestry: AncestryTable,
 }
 
 impl Tables {
@@ -55,6 +60,7 @@ impl Tables {
             scan(table, &mut |name, value| {
                 let read = match table {
                     SystemTable::Cluster if name.starts_with(standby::RECORD) => tables.standby.restore(name, value),
+                    SystemTable::Cluster if name == ancestry::RECORD => tables.ancestry.restore(value),
                     SystemTable::Lease => tables.leases.restore(name, value),
                     SystemTable::Alarm => tables.alarms.restore(name),
                     SystemTable::Origin => tables.origins.restore(name, value),
@@ -67,9 +73,31 @@ impl Tables {
             })?;
         }
         tables.auth_bytes = tables.auth.bytes();
+        tables.ancestry.forget_epochs_unless_in(tables.origins.epoch());
         match corrupt {
             Some(name) => Err(Error::Corrupt { what: "record", name }),
             None => Ok(tables),
         }
+    }
+
+    /// The last ancestor is the lineage with which this cluster was founded, because a forced start changes the lineage
+    /// but not the store.
+    pub fn full_ancestry(&self) -> Ancestry {
+        let mut ancestry = self.ancestry.get().clone();
+        let standby = self.standby.record().unwrap_or_default();
+        // etcd has no lineage, and unrelated clusters of it may share an id.
+        if let Some(source) = standby.source.filter(|source| source.has_v3 && source.lineage != 0) {
+            ancestry.ancestors.push(Ancestor {
+                cluster_id: source.cluster_id,
+                lineage: source.lineage,
+                revision: standby.revision,
+            });
+        }
+        ancestry.ancestors.push(Ancestor {
+            cluster_id: self.members.cluster_id().unwrap_or_default().0,
+            lineage: self.members.lineage().unwrap_or_default().0,
+            revision: 0,
+        });
+        ancestry
     }
 }

@@ -1,7 +1,7 @@
 //! Shared types: the generated messages, ids and positions, key ranges, and etcd's error texts. No I/O.
 //!
 //! * [`proto`]: the messages of `proto/`, with byte fields as [`bytes::Bytes`];
-//! * `requests`: constructors for their common forms;
+//! * `requests`: constructors for their common forms; `ancestry`: the epoch of a log entry;
 //! * [`ids`]: newtypes for numbers on the wire;
 //! * [`key_range`]: the meaning of `key` and `range_end`, shared by all calls;
 //! * [`code`], [`status`]: a gRPC code, and a code with its text;
@@ -18,6 +18,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod ancestry;
 pub mod backoff;
 pub mod code;
 pub mod console;

@@ -13,7 +13,7 @@ use quorate_store::tables::auth::v2::ENABLED;
 use quorate_store::{RestoredLease, Restorer, SystemTables};
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_types::proto::mvccpb::KeyValue;
-use quorate_types::proto::quorate::{Table, TableRecord};
+use quorate_types::proto::quorate::{Ancestry, Table, TableRecord};
 
 /// From now on users do not have to log in.
 pub fn switch_auth_off(tables: &mut SystemTables) {
@@ -92,6 +92,11 @@ impl Database {
                     }
                     (b"meta", b"consistent_index") => {
                         applied = value.first_chunk().map_or(0, |index| u64::from_be_bytes(*index));
+                    }
+                    (b"meta", schema::ANCESTRY) => {
+                        let ancestry =
+                            Ancestry::decode(value).map_err(|error| FileError::CorruptDatabase(error.to_string()))?;
+                        system_tables.ancestors = ancestry.ancestors;
                     }
                     (b"lease", _) => {
                         let lease = schema::Lease::decode(value)
@@ -190,6 +195,7 @@ impl Database {
         self.is_v3_left_out = true;
         self.system_tables.leases.clear();
         self.system_tables.auth.clear();
+        self.system_tables.ancestors.clear();
     }
 
     /// Increases the revision and the v2 index, and marks everything up to it as compacted.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 use quorate_types::proto::etcdserverpb::AlarmType;
 use quorate_types::proto::quorate as wire;
+use quorate_types::proto::quorate::Epoch;
 use quorate_types::{Error as ApiError, KeyRange, MemberId, Revision};
 
 use super::APPLY_SLICE_KEYS;
@@ -146,6 +147,16 @@ impl<'s> Step<'s> {
             }
         }
         fresh
+    }
+
+    /// Begins an epoch if the entry is the first one of a member's start, or has removed a member.
+    pub fn record_epoch(&mut self, index: u64) {
+        let epoch = Epoch {
+            id: self.tables.origins.epoch(),
+            first_index: index,
+            revision: self.shared.revision(),
+        };
+        self.tables.ancestry.enter(epoch, &mut self.system);
     }
 
     fn v2(&mut self) -> &mut Tree {

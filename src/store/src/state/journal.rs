@@ -34,6 +34,8 @@ pub(crate) fn is_streamed(table: SystemTable, name: &[u8]) -> bool {
 /// The last value of each record that has changed.
 pub(crate) struct Journal {
     pub position: Position,
+    /// The last entry without commands. If it follows `position`, it has the same state.
+    pub passed_index: u64,
     pub records: BTreeMap<(SystemTable, Bytes), Option<Record>>,
     /// The time of the last change since [`Journal::clear`].
     pub changed_ms: Option<i64>,
@@ -48,6 +50,7 @@ impl Journal {
     pub fn new(bytes_max: usize, clock: fn() -> i64) -> Self {
         Self {
             position: Position::default(),
+            passed_index: 0,
             records: BTreeMap::new(),
             changed_ms: None,
             has_overflowed: false,
@@ -103,6 +106,13 @@ impl Journals {
         }
         let streamed = system.iter().filter(|(table, name, _)| is_streamed(*table, name));
         streamed.cloned().collect()
+    }
+
+    /// Moves past an entry without commands, so that all feeds of one state report one index.
+    pub fn pass(&mut self, applied_index: u64) {
+        for journal in self.0.iter().filter_map(Weak::upgrade) {
+            journal.lock().passed_index = applied_index;
+        }
     }
 
     pub fn append(&mut self, position: Position, records: &[SystemWrite]) {

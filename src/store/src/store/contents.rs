@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
+use quorate_types::proto::quorate::Ancestor;
 
 use super::Image;
 use super::restore::auth_parts;
@@ -64,6 +65,8 @@ pub struct Contents {
     pub alarms: Vec<AlarmMember>,
     /// See [`super::SystemTables::auth`].
     pub auth: Vec<(Bytes, Bytes, Bytes)>,
+    /// The ancestors of a cluster that is restored from this image.
+    pub ancestors: Vec<Ancestor>,
 }
 
 impl Image {
@@ -110,7 +113,12 @@ impl Image {
             let (bucket, key) = auth_parts(name);
             auth.push((bucket, key, Bytes::copy_from_slice(value)));
         })?;
+        let mut ancestors = tables.full_ancestry().ancestors;
+        if let Some(parent) = ancestors.last_mut() {
+            parent.revision = self.revision();
+        }
         Ok(Contents {
+            ancestors,
             members: tables.members.list(),
             removed: tables.members.removed(),
             leases: tables.leases.iter().collect(),

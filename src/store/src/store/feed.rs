@@ -110,7 +110,8 @@ impl Feed {
             if journal.has_overflowed {
                 return Err(ApiError::TooManyRequests.into());
             }
-            self.changed_ms = journal.changed_ms.unwrap_or(self.changed_ms);
+            // The clock may have been set back since the last change.
+            self.changed_ms = journal.changed_ms.unwrap_or(self.changed_ms.min(time_ms));
             if let Some(image) = &image {
                 self.changed_ms = self.changed_ms.max(time_ms);
                 let of_image = position_of(image);
@@ -118,6 +119,7 @@ impl Feed {
                     journal.position = of_image;
                 }
             }
+            journal.position.applied_index = journal.position.applied_index.max(journal.passed_index);
             let records = std::mem::take(&mut journal.records);
             journal.clear();
             (journal.position, records)
@@ -145,6 +147,11 @@ impl Feed {
         checkpoint.applied_index = position.applied_index;
         checkpoint.changed_ms = self.changed_ms;
         checkpoint.time_ms = time_ms.max(self.changed_ms);
+        checkpoint.keys = Some(self.store.live_keys() as u64);
+        let tables = self.shared.tables.read();
+        checkpoint.epoch = tables.ancestry.get().epoch_at(position.applied_index).unwrap_or(0);
+        checkpoint.ancestry = start.map(|_| tables.full_ancestry());
+        drop(tables);
         parts.send(false);
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_types::proto::quorate::auth_write::Change;
-use quorate_types::proto::quorate::{ClusterInit, Table, V2UsersRecord, V2UsersWrite};
+use quorate_types::proto::quorate::{Ancestor, ClusterInit, Table, V2UsersRecord, V2UsersWrite};
 
 use super::Store;
 use crate::backend::{Applied, Row, SnapshotBuilder, SystemTable, SystemWrite};
@@ -11,6 +11,7 @@ use crate::command::{AUTH_KNOWN, V2_KNOWN};
 use crate::error::Error;
 use crate::state::load::RAFT_MEMBERSHIP_RECORD;
 use crate::state::receive_snapshot::{Incoming, Received};
+use crate::tables::ancestry::AncestryTable;
 use crate::tables::auth::{Auth, v2 as v2_users};
 use crate::tables::leases::Leases;
 use crate::tables::members::Members;
@@ -42,6 +43,8 @@ pub struct SystemTables {
     pub v2: Option<Tree>,
     /// The users and roles of the v2 API, and whether they count.
     pub v2_users: Vec<V2UsersRecord>,
+    /// The lineages that the data come from, oldest first.
+    pub ancestors: Vec<Ancestor>,
 }
 
 impl SystemTables {
@@ -146,6 +149,7 @@ impl Restorer {
             RAFT_MEMBERSHIP_RECORD.into(),
             Some(raft_membership.into()),
         ));
+        records.push(AncestryTable::of_restored(system_tables.ancestors).record());
         let mut granted = Leases::default();
         for lease in system_tables.leases {
             granted

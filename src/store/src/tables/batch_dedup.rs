@@ -87,6 +87,16 @@ impl Origins {
         newest.is_some_and(|newest| newest.has_passed(origin.boot, origin.sequence))
     }
 
+    /// A hash of the members' current starts, see [`super::ancestry`]. Backups store it, so it must not change.
+    pub fn epoch(&self) -> u64 {
+        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+        let numbers = self
+            .by_member
+            .iter()
+            .flat_map(|(member, newest)| [*member, newest.boot]);
+        numbers.fold(0, |hash, number| (hash ^ number).wrapping_mul(ODD).rotate_left(29))
+    }
+
     /// The record to store for a member.
     pub fn passed(&self, member: u64) -> Option<AppliedBatches> {
         let Newest { boot, sequence, recent } = *self.by_member.get(&member)?;
