@@ -94,6 +94,7 @@ pub async fn follow(
         if member.node.is_quarantined() {
             return Err(Error::MemberQuarantined.into());
         }
+        check_complete(member)?;
         if ![(0, 0), (member.cluster.0, lineage(member))].contains(&(request.cluster_id, request.lineage)) {
             let text = "the cluster has another lineage now: it was restored, founded again or started by force";
             return Err(Status::new(Code::FailedPrecondition, text));
@@ -111,35 +112,56 @@ pub async fn follow(
             heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
             let time_ms = now_ms();
             check_source().await?;
-            let authorize = || access::recheck(member, caller, Method::ReplicationFollow, &request, &principal);
-            feed = send_changes(feed, time_ms, &mut outgoing, authorize).await?;
+            let check = || {
+                check_complete(member)?;
+                access::recheck(member, caller, Method::ReplicationFollow, &request, &principal)
+            };
+            let standby = member.store.standby().filter(|_| member.store.is_v3_standby());
+            let source_time_ms = standby.map(|standby| standby.time_ms);
+            feed = send_changes(feed, time_ms, source_time_ms, &mut outgoing, check).await?;
         }
         sleep(CHECKPOINT_INTERVAL).await;
     }
 }
 
-/// Sends what the feed has, up to its next checkpoint.
+/// A standby that is loading a base has a state that its source never had, so it must not be copied.
+pub(super) fn check_complete(member: &Member) -> Result<(), Status> {
+    if member.store.standby().is_some_and(|standby| !standby.is_complete) {
+        let text = "this standby has only a part of its source's data: let `quoratectl standby run` or the import load the rest";
+        return Err(Status::new(Code::Unavailable, text));
+    }
+    Ok(())
+}
+
+/// Sends what the feed has, up to its next checkpoint. A standby has all writes only up to `source_time_ms`.
 async fn send_changes(
     mut feed: Feed,
     time_ms: i64,
+    source_time_ms: Option<i64>,
     outgoing: &mut Outgoing,
-    authorize: impl Fn() -> Result<(), Status>,
+    check: impl Fn() -> Result<(), Status>,
 ) -> Result<Feed, Status> {
     let (sender, mut responses) = mpsc::channel(1);
     let reading = tokio::task::spawn_blocking(move || {
-        let read = feed.read(
-            time_ms,
-            &mut |response| match sender.blocking_send(response.encode_to_vec()) {
+        let read = feed.read(time_ms, &mut |mut response| {
+            if let Some(checkpoint) = response
+                .changes
+                .as_mut()
+                .and_then(|changes| changes.checkpoint.as_mut())
+            {
+                checkpoint.time_ms = source_time_ms.unwrap_or(checkpoint.time_ms);
+            }
+            match sender.blocking_send(response.encode_to_vec()) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(_) => ControlFlow::Break(()),
-            },
-        );
+            }
+        });
         read.map(|()| feed)
     });
     let too_slow = || Status::new(Code::Unavailable, "the change stream was read too slowly");
     let mut pace = outgoing.pace();
     while let Some(response) = responses.recv().await {
-        authorize()?;
+        check()?;
         let len = response.len();
         let sent = timeout(STALL_TIMEOUT, pace.keep(outgoing.send(response))).await;
         sent.map_err(|_| too_slow())???;
