@@ -24,6 +24,7 @@ pub struct Watch {
     /// The parts of a response that the server sends in several messages.
     fragments: Option<WatchResponse>,
     backoff: Backoff,
+    resumes: bool,
     ended: bool,
 }
 
@@ -36,6 +37,7 @@ impl Client {
             stream: None,
             fragments: None,
             backoff: BACKOFF,
+            resumes: true,
             ended: false,
         };
         let created = async {
@@ -54,11 +56,19 @@ impl Client {
 }
 
 impl Watch {
+    /// Makes the watch end with its connection, for a caller that has to check the server's history before it continues.
+    pub fn without_resuming(self) -> Self {
+        Self { resumes: false, ..self }
+    }
+
     /// The next events, or a progress notice without events if the request enables them. After an error, which says
     /// why the server ended the watch, there is nothing more. It can be dropped while it waits, and called again.
     pub async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
         while !self.ended {
             let Some(stream) = &mut self.stream else {
+                if !self.resumes {
+                    return self.end(Status::unavailable("the watch has lost its connection"));
+                }
                 match self.create().await {
                     Ok(()) => {}
                     Err(StreamError { status, resumable }) if !resumable => return self.end(status),

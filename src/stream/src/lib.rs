@@ -10,10 +10,12 @@
 //! * [`source`] — reads the stream of a cluster; [`tables`] — merges checkpoints; [`pages`] — reads many keys;
 //! * [`plan`] — decides whether an exact import is possible;
 //! * [`replicator`] — keeps a standby current; [`destination`] — writes to it; `newer_base` — repairs it after a gap;
+//! * `continuity` — proves that the source still has the standby's history;
 //! * [`cutover`] — stops the source with the [`fence`], compares both clusters (`verify`), and promotes the standby.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod continuity;
 pub mod cutover;
 pub mod destination;
 mod error;

@@ -2,47 +2,96 @@
 //!
 //! The standby has all rows up to some revision, so it needs only the later ones. But a compaction may have removed the
 //! tombstones of keys that it still has. Those keys get new tombstones at the next revision, which is compacted too.
+//!
+//! The result equals the source only if the base's older rows are the standby's. That is checked before the first write.
 
+use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-use anyhow::anyhow;
 use bytes::Bytes;
 use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::{Changes, Row};
 
-use crate::Error;
+use crate::continuity::{behind, differs};
 use crate::destination::Destination;
-
-const PAGE_KEYS: i64 = 20_000;
+use crate::{Error, pages};
 
 pub struct NewerBase {
     /// The standby's revision.
     revision: i64,
     hasher: RandomState,
-    /// Of the keys that the base has up to the next revision. A collision would leave a key, which the cutover detects.
-    keys: Vec<u64>,
+    /// The standby's keys, sorted by their hashes.
+    keys: Vec<Key>,
+    /// The hashes of the keys that live in the base so far, and that the standby lacks.
+    foreign: HashSet<u64>,
     /// The rows of the next revision.
     held: Vec<Row>,
 }
 
+struct Key {
+    hash: u64,
+    /// A hash of its revision and value.
+    content: u32,
+    /// The base has a row of it up to the next revision.
+    is_in_base: bool,
+    /// The base's last row so far is another one.
+    differs: bool,
+}
+
 impl NewerBase {
-    pub fn new(revision: i64) -> Self {
-        Self {
-            revision,
-            hasher: RandomState::new(),
-            keys: Vec::new(),
-            held: Vec::new(),
+    /// Reads the standby's keys. Call it before the stream begins, because a source ends a stream that stands still.
+    pub async fn new(destination: &Destination, revision: i64) -> Result<Self, Error> {
+        let hasher = RandomState::new();
+        let mut keys = Vec::new();
+        let mut next = Some(pages::first(b"\0"[..].into(), b"\0"[..].into(), revision));
+        while let Some(request) = next {
+            let page = destination.send(request.clone()).await?;
+            keys.extend(page.kvs.iter().map(|kv| Key {
+                hash: hasher.hash_one(&kv.key),
+                content: hasher.hash_one((kv.mod_revision, kv.version, kv.lease, &kv.value)) as u32,
+                is_in_base: false,
+                differs: false,
+            }));
+            next = pages::next(request, &page);
         }
+        keys.sort_unstable_by_key(|key| key.hash);
+        Ok(Self {
+            revision,
+            hasher,
+            keys,
+            foreign: HashSet::new(),
+            held: Vec::new(),
+        })
+    }
+
+    fn find(&mut self, key: &Bytes) -> Option<&mut Key> {
+        let position = self
+            .keys
+            .binary_search_by_key(&self.hasher.hash_one(key), |key| key.hash);
+        Some(&mut self.keys[position.ok()?])
+    }
+
+    /// Takes a row up to the next revision.
+    fn note(&mut self, row: Row) {
+        let is_next = row.revision > self.revision;
+        let content = self.hasher.hash_one((row.revision, row.version, row.lease, &row.value)) as u32;
+        match self.find(&row.key) {
+            Some(key) => {
+                key.is_in_base = true;
+                key.differs = if is_next { key.differs } else { key.content != content };
+            }
+            None if is_next || row.key.is_empty() => {}
+            None if row.version > 0 => _ = self.foreign.insert(self.hasher.hash_one(&row.key)),
+            None => _ = self.foreign.remove(&self.hasher.hash_one(&row.key)),
+        }
+        self.held.extend(is_next.then_some(row));
     }
 
     /// Takes the base in order. Returns the first changes to write; all later ones can be written as they are.
     pub async fn skip(&mut self, mut changes: Changes, destination: &Destination) -> Result<Option<Changes>, Error> {
         let next = self.revision + 1;
         let known = changes.rows.partition_point(|row| row.revision <= next);
-        for row in changes.rows.drain(..known) {
-            self.keys.push(self.hasher.hash_one(&row.key[..]));
-            self.held.extend((row.revision == next).then_some(row));
-        }
+        changes.rows.drain(..known).for_each(|row| self.note(row));
         match &changes.checkpoint {
             None if changes.rows.is_empty() => return Ok(None),
             Some(checkpoint) if checkpoint.revision < self.revision => {
@@ -50,14 +99,27 @@ impl NewerBase {
             }
             _ => {}
         }
-        self.keys.sort_unstable();
+        // If a restore is the source's next event, it may have lost the missing keys instead of deleting them.
+        let is_restored = self
+            .held
+            .first()
+            .or(changes.rows.first())
+            .is_some_and(|row| row.key.is_empty());
+        if !self.foreign.is_empty()
+            || self
+                .keys
+                .iter()
+                .any(|key| key.differs || is_restored && !key.is_in_base)
+        {
+            return Err(differs(self.revision));
+        }
         let mut rows = std::mem::take(&mut self.held);
         let mut from = Some(Bytes::from_static(b"\0"));
         while let Some(key) = from {
             let request = RangeRequest {
                 key,
                 range_end: b"\0"[..].into(),
-                limit: PAGE_KEYS,
+                limit: pages::NAMES_MAX,
                 keys_only: true,
                 ..Default::default()
             };
@@ -68,7 +130,7 @@ impl NewerBase {
                 .filter(|_| page.more)
                 .map(|kv| [&kv.key[..], b"\0"].concat().into());
             for kv in page.kvs {
-                if self.keys.binary_search(&self.hasher.hash_one(&kv.key[..])).is_err() {
+                if self.find(&kv.key).is_some_and(|key| !key.is_in_base) {
                     rows.push(Row {
                         revision: next,
                         sub: rows.last().map_or(0, |row| row.sub + 1),
@@ -81,11 +143,4 @@ impl NewerBase {
         rows.append(&mut changes.rows);
         Ok(Some(Changes { rows, ..changes }))
     }
-}
-
-pub fn behind(source: i64, standby: i64) -> Error {
-    Error::Other(anyhow!(
-        "the source is at revision {source}, behind the standby's {standby}, so it has another history: start the \
-         destination with empty data directories"
-    ))
 }

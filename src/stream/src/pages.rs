@@ -6,6 +6,8 @@ use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 /// Values may have 1.5 MiB each.
 const FIRST_KEYS: i64 = 32;
 const KEYS_MAX: i64 = 2048;
+/// For pages without values.
+pub(crate) const NAMES_MAX: i64 = 20_000;
 const PAGE_BYTES: usize = 2 << 20;
 
 /// `revision` 0: the newest at the first page.

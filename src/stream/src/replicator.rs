@@ -13,12 +13,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::destination::{Destination, Writer};
-use crate::newer_base::{NewerBase, behind};
+use crate::newer_base::NewerBase;
 use crate::source::{Request, Source, Start};
-use crate::{Error, Reporter, tables};
+use crate::{Error, Reporter, continuity, tables};
 
 /// Changes that may wait for the destination. Most have 256 KiB or less.
 const QUEUED_CHANGES: usize = 32;
+/// From this many revisions on, a base is cheaper for etcd than a watch. It reads a watch's whole backlog for each 1,000
+/// revisions that it sends, and blocks its writes meanwhile.
+const ETCD_BACKLOG_MAX: i64 = 20_000;
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,6 +42,8 @@ pub struct Replicator<'a> {
     /// The lower half of this process's writer numbers.
     id: u32,
     has_begun: Cell<bool>,
+    /// No stream has failed since the last checkpoint, so the source still has the standby's history.
+    is_connected: Cell<bool>,
     progress: watch::Sender<Progress>,
 }
 
@@ -58,6 +63,7 @@ impl<'a> Replicator<'a> {
             patience,
             id: rand::random(),
             has_begun: false.into(),
+            is_connected: false.into(),
             progress: watch::Sender::default(),
         }
     }
@@ -100,6 +106,7 @@ impl<'a> Replicator<'a> {
         loop {
             let before = self.progress().checkpoints;
             let Err(error) = self.run_stream(has_gap, with_remaining_times).await;
+            self.is_connected.set(false);
             if self.progress().checkpoints > before {
                 has_gap = false;
                 backoff.reset();
@@ -134,7 +141,20 @@ impl<'a> Replicator<'a> {
         // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
         let (newest, _) = self.source.position().await?;
         if self.scope.has_v3 && newest < before.revision {
-            return Err(behind(newest, before.revision));
+            return Err(continuity::behind(newest, before.revision));
+        }
+        let mut needs_base = has_gap
+            || !before
+                .standby
+                .is_some_and(|standby| standby.is_complete && !standby.is_promoted);
+        if self.scope.has_v3 && !needs_base && !self.is_connected.get() {
+            continuity::check(self.source.client()?, self.destination, before.revision).await?;
+            let backlog = newest - before.revision;
+            if !self.source.is_quorate() && backlog > ETCD_BACKLOG_MAX {
+                self.reporter
+                    .note(&format!("{backlog} revisions behind; continuing from a new base"));
+                needs_base = true;
+            }
         }
         let mut writer = self.destination.begin(self.scope, &before, self.id).await?;
         self.has_begun.set(true);
@@ -145,17 +165,21 @@ impl<'a> Replicator<'a> {
         let request = Request {
             start: match self.scope.has_v3 {
                 false => Start::Now,
-                true if standby.is_complete && !has_gap => Start::After(writer.status.revision),
+                true if standby.is_complete && !needs_base => Start::After(writer.status.revision),
                 true => Start::Base,
             },
             users_version: standby.users_version,
             with_remaining_times: with_remaining_times && self.scope.has_v3,
         };
         let is_base = request.start == Start::Base || !standby.is_complete;
+        let mut newer_base = None;
+        if is_base && self.scope.has_v3 && writer.status.revision > 1 {
+            newer_base = Some(NewerBase::new(self.destination, writer.status.revision).await?);
+        }
         let (sender, receiver) = mpsc::channel(QUEUED_CHANGES);
         tokio::select! {
             error = self.source.read(request, &sender) => Err(error),
-            ended = self.write(&mut writer, Queue { receiver, held: None }, is_base, newest) => ended,
+            ended = self.write(&mut writer, Queue { receiver, held: None }, is_base, newer_base, newest) => ended,
         }
     }
 
@@ -164,10 +188,9 @@ impl<'a> Replicator<'a> {
         writer: &mut Writer<'_>,
         mut queue: Queue,
         mut is_base: bool,
+        mut newer_base: Option<NewerBase>,
         newest: i64,
     ) -> Result<Infallible, Error> {
-        let has_rows = self.scope.has_v3 && writer.status.revision > 1;
-        let mut newer_base = (is_base && has_rows).then(|| NewerBase::new(writer.status.revision));
         loop {
             let mut changes = queue.next(writer.part_bytes, is_base).await;
             if !self.scope.has_v3 {
@@ -180,6 +203,7 @@ impl<'a> Replicator<'a> {
                 changes = first;
                 newer_base = None;
             }
+            changes.rows.retain(|row| !row.key.is_empty());
             let has_checkpoint = changes.checkpoint.is_some();
             writer.write(changes, is_base).await?;
             if is_base && self.scope.has_v3 {
@@ -192,6 +216,7 @@ impl<'a> Replicator<'a> {
                 progress.checkpoints += u64::from(has_checkpoint);
             });
             is_base &= !has_checkpoint;
+            self.is_connected.set(self.is_connected.get() || has_checkpoint);
         }
     }
 }

@@ -25,7 +25,8 @@ use crate::{Error, Reporter, is_transient};
 /// Where a stream begins. Its first checkpoint has all tables whole, except for users that have not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With all stored rows. They end with the first checkpoint.
+    /// With all stored rows. They end with the first checkpoint. A row without a key marks a restore of etcd with
+    /// `--bump-revision`.
     Base,
     After(i64),
     /// At the current revision. Only for Quorate.

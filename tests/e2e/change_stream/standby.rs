@@ -1,17 +1,20 @@
 //! A standby follows its source, and is promoted with or without it.
 
+use std::process::Command;
+
 use prost::Message;
 use quorate_client::StatusExt;
-use quorate_kit::{Cluster, Node, http, wait};
+use quorate_kit::{Binary, Cluster, Node, http, requires, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_types::proto::quorate::replicate::Step;
 use quorate_types::proto::quorate::{
-    Changes, ChangesPart, Checkpoint, Promote, Replicate, Row, StandbySource, Table, TableRecord,
+    Changes, ChangesPart, Checkpoint, FollowRequest, Promote, Replicate, Row, StandbySource, Table, TableRecord,
 };
+use rustix::process::Signal;
 
 use super::history::{Db, Generator, put};
-use super::{TIMEOUT, Tool, assert_has, fails, ok, start, url};
+use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::support::{TestDir, binary};
 
 fn lag_secs(node: &Node) -> Option<f64> {
@@ -74,6 +77,19 @@ fn a_standby_survives_leader_changes_and_is_promoted_without_its_source() {
         &[&format!("revision {last}")],
     );
 
+    let backed_up = ok(&dir, &format!("backup run --once {endpoints}"));
+    let time = backed_up
+        .rsplit_once("moment is ")
+        .unwrap()
+        .1
+        .split(' ')
+        .next()
+        .unwrap();
+    assert_has(
+        &ok(&dir, &format!("standby status {endpoints}")),
+        &[&format!("all writes up to {time}")],
+    );
+
     assert_has(
         &ok(&dir, &format!("standby promote {endpoints}")),
         &[&format!("promoted at revision {last}")],
@@ -110,6 +126,46 @@ fn a_promotion_with_the_source_takes_over_from_the_running_command() {
     assert!(old.try_send(put("a", "1", 0)).unwrap_err().is(Error::Corrupt));
     wait::until("the other command to end", TIMEOUT, || run.child.try_wait().unwrap());
     assert_has(&ok(&dir, &format!("standby run {flags}")), &["has been promoted"]);
+}
+
+#[test]
+fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
+    requires!(Etcd37);
+    const BUMP: &str = "--bump-revision=1000 --mark-compacted";
+    for (bump, lost) in [("", "changed"), (BUMP, "changed"), (BUMP, "created")] {
+        let dir = TestDir::new();
+        // With etcdutl's default token, the restored cluster has the same id.
+        let mut source = Node::start(config(&dir, Binary::oracle()).flag("--initial-cluster-token=etcd-cluster"));
+        let standby = start(&dir);
+        let old = Db::of(&source);
+        let new = Db::of(&standby);
+        old.put("changed", "before", 0);
+        ok(&dir, &format!("snapshot save file --endpoints={}", url(&source)));
+        old.put(lost, "undone", 0);
+        let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+        let mut run = Tool::spawn(dir.path(), &line);
+        run.wait_for("following");
+        let copied = old.state();
+        // So the command never sees the source behind the standby.
+        run.signal(Signal::STOP);
+        source.kill();
+        source.wipe();
+        let flags = format!("snapshot restore file {bump} {}", member_flags(&source.config));
+        let mut etcdutl = Command::new(source.config.binary.path.with_file_name("etcdutl"));
+        let output = etcdutl
+            .args(flags.split_whitespace())
+            .current_dir(dir.path())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        source.restart();
+        (0..3).for_each(|_| _ = old.put("later", "1", 0));
+        run.signal(Signal::CONT);
+        for printed in [run.ends(false), fails(&dir, &line)] {
+            assert_has(&printed, &["the source has another history"]);
+        }
+        assert_eq!(new.state(), copied);
+    }
 }
 
 #[test]
@@ -163,6 +219,10 @@ fn malformed_and_repeated_steps_change_nothing() {
     )
     .unwrap();
     assert!(send(2, Step::Promote(Promote {})).is_err(), "it has no checkpoint yet");
+    let snapshot = fails(&dir, &format!("snapshot save file --endpoints={}", url(&node)));
+    for refusal in [&snapshot, db.follow(FollowRequest::default()).unwrap_err().message()] {
+        assert_has(refusal, &["only a part of its source's data"]);
+    }
     let at = |revision, compacted| Checkpoint {
         revision,
         compacted,

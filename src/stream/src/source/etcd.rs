@@ -59,13 +59,17 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
         forwarder.run().await
     };
     let watch = async {
-        // The reader gets what has arrived before it learns of the error.
-        spool.close(watch(client, after, &spool).await);
+        match watch(client, after, &spool).await {
+            // The reader gets what has arrived before it learns of the gap.
+            Error::Gap => spool.close(Error::Gap),
+            // At once, because the member may return with another history, which the polling must not pass on.
+            error => return Err(error),
+        }
         std::future::pending().await
     };
     tokio::select! {
         ended = forward => ended,
-        never = watch => never,
+        ended = watch => ended,
     }
 }
 
@@ -74,11 +78,11 @@ async fn watch(client: &Client, after: i64, spool: &Spool) -> Error {
         key: b"\0"[..].into(),
         range_end: b"\0"[..].into(),
         start_revision: after + 1,
-        fragment: true,
+        // Not in fragments, because etcd cuts a large revision into them in quadratic time.
         ..Default::default()
     };
     let mut watch = match client.watch(request).await {
-        Ok(watch) => watch,
+        Ok(watch) => watch.without_resuming(),
         Err(status) => return Error::of_source(status),
     };
     while let Some(response) = watch.next().await {

@@ -145,10 +145,6 @@ struct Batch {
 
 impl Batch {
     fn push(&mut self, row: Row) -> anyhow::Result<()> {
-        // A restore with --bump-revision leaves a row without a key.
-        if row.key.is_empty() {
-            return Ok(());
-        }
         if self.bytes >= BATCH_BYTES && self.rows.last().is_some_and(|last| last.revision < row.revision) {
             self.send()?;
         }
