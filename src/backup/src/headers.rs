@@ -10,6 +10,7 @@ pub const FORMAT: u32 = 1;
 pub const MANIFEST: &str = "manifest";
 pub const HEAD: &str = "head";
 pub const DIVERGED: &str = "diverged";
+pub const PROBE: &str = "probe";
 pub const SEGMENTS: &str = "segments";
 pub const BASES: &str = "bases";
 pub const BASE_DATA: &str = "base-data";
@@ -22,6 +23,20 @@ pub fn base_name(first_segment: u64) -> String {
     format!("{BASES}/{first_segment:012}")
 }
 
+/// Also the name of the lineage's directory.
+pub fn lineage_name(cluster_id: u64, lineage: u64) -> String {
+    format!("{cluster_id:x}-{lineage:x}")
+}
+
+pub fn parse_lineage_name(name: &str) -> Option<(u64, u64)> {
+    let (cluster_id, lineage) = name.split_once('-')?;
+    // Otherwise a user's directory such as `2026-01` or `db-1` would count. A random id has more digits.
+    let cluster_id = u64::from_str_radix(cluster_id, 16)
+        .ok()
+        .filter(|id| *id > u64::from(u32::MAX))?;
+    Some((cluster_id, u64::from_str_radix(lineage, 16).ok()?))
+}
+
 /// A consistent state of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
@@ -29,6 +44,11 @@ pub struct Moment {
     pub revision: i64,
     pub compacted: i64,
     pub time_ms: i64,
+    /// See `Checkpoint::epoch`.
+    #[serde(default)]
+    pub epoch: u64,
+    /// The number of v3 keys.
+    pub keys: Option<u64>,
 }
 
 impl Moment {
@@ -38,11 +58,20 @@ impl Moment {
             revision: checkpoint.revision,
             compacted: checkpoint.compacted,
             time_ms: checkpoint.time_ms,
+            epoch: checkpoint.epoch,
+            keys: checkpoint.keys,
+        }
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp {
+            index: self.applied_index,
+            time_ms: self.time_ms,
         }
     }
 
     pub(crate) fn later(self, other: Self) -> Self {
-        std::cmp::max_by_key(self, other, |moment| (moment.applied_index, moment.time_ms))
+        std::cmp::max_by_key(self, other, Self::stamp)
     }
 }
 
@@ -57,8 +86,8 @@ pub fn format_time(time_ms: i64) -> String {
     format!("{:.3}", jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default())
 }
 
-/// Written once.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The head and each base have a copy, so that a backup outlives this object.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
     /// Random. All other objects repeat it.
@@ -66,6 +95,65 @@ pub struct Manifest {
     pub cluster_id: String,
     pub lineage: String,
     pub is_encrypted: bool,
+    /// Oldest first.
+    #[serde(default)]
+    pub ancestors: Vec<Ancestor>,
+    /// The other backups at the location when this one began. `None` before release 0.4.
+    pub predecessors: Option<Vec<Predecessor>>,
+    #[serde(default)]
+    pub clock_jumps: Vec<Jump>,
+}
+
+impl Manifest {
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.cluster_id, self.lineage)
+    }
+
+    /// The end of a chain, unless its base is newer. Their times decide only if the clock was never set back.
+    pub fn later(&self, base: Moment, end: Moment) -> Moment {
+        if end.applied_index == base.applied_index && self.clock_jumps.iter().any(Jump::is_backward) {
+            end
+        } else {
+            base.later(end)
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Ancestor {
+    pub name: String,
+    /// The last revision that its child has taken over. 0: unknown.
+    pub revision: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Predecessor {
+    pub id: String,
+    pub end: Stamp,
+}
+
+/// A position in the log, with a reading of the cluster's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp {
+    pub index: u64,
+    pub time_ms: i64,
+}
+
+/// Two consecutive checkpoints whose times are far apart, or run backwards.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Jump {
+    pub before: Stamp,
+    pub after: Stamp,
+    /// Of the first one.
+    pub revision: i64,
+    /// It has the second one.
+    pub segment: u64,
+}
+
+impl Jump {
+    pub fn is_backward(&self) -> bool {
+        self.after.time_ms < self.before.time_ms
+    }
 }
 
 /// Replaced after each interval. It shows that the last segments are missing, and that a writer is alive.
@@ -79,6 +167,7 @@ pub struct Head {
     pub nonce: u32,
     /// 0: the writer has stopped.
     pub interval_ms: u64,
+    pub manifest: Option<Manifest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -91,6 +180,11 @@ pub struct Segment {
     pub revision: i64,
     /// The last checkpoint of the chain up to here.
     pub moment: Moment,
+    /// A hash of the last row of `revision`.
+    pub last_row: Option<u32>,
+    /// A hash of the public keys.
+    #[serde(default)]
+    pub recipients: String,
 }
 
 /// Describes a base. It is written after the data, so a base without it is unfinished.
@@ -104,6 +198,9 @@ pub struct Base {
     /// The name of the object with the data.
     pub data: String,
     pub bytes: u64,
+    /// The object whose corruption has made this base necessary.
+    pub corrupt: Option<String>,
+    pub(crate) manifest: Option<Manifest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::io::{self, BufRead, Read, Write};
 use std::rc::Rc;
 
-use anyhow::{Context, anyhow, bail, ensure};
 use aws_lc_rs::digest::{self, SHA256};
 use bytes::Bytes;
 use prost::Message;
@@ -14,33 +13,38 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encryption::{Identities, Recipients};
+use crate::{Error, Result};
 
 /// In hexadecimal, with a newline.
 pub const CHECKSUM_BYTES: usize = 65;
-const HEADER_BYTES_MAX: u64 = 4096;
+const HEADER_BYTES_MAX: u64 = 1 << 20;
 /// Higher levels save little on keys and values, and cost several times the CPU.
 const ZSTD_LEVEL: i32 = 1;
 
-const DAMAGED: &str = "its checksum does not match, so it was changed or truncated";
+/// The first bytes of an encrypted body.
+pub const AGE_MAGIC: &[u8] = b"age-encryption.org/";
 
-/// The given keys do not decrypt an object. The object may be intact.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct WrongKey(&'static str);
+const MISMATCH: &str = "its checksum does not match, so it was changed or truncated";
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
 
 fn checksum_line(checksum: digest::Context) -> Vec<u8> {
-    let hex: String = checksum
-        .finish()
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    (hex + "\n").into()
+    (hex(checksum.finish().as_ref()) + "\n").into()
+}
+
+fn compare(computed: digest::Context, stored: &[u8]) -> Result<()> {
+    if checksum_line(computed) == stored {
+        Ok(())
+    } else {
+        Err(Error::corrupt(MISMATCH))
+    }
 }
 
 /// An object without a body.
-pub fn of_header(header: &impl Serialize) -> anyhow::Result<Bytes> {
-    let mut object = serde_json::to_vec(header)?;
+pub fn of_header(header: &impl Serialize) -> Result<Bytes> {
+    let mut object = serde_json::to_vec(header).map_err(Error::local)?;
     object.push(b'\n');
     let mut checksum = digest::Context::new(&SHA256);
     checksum.update(&object);
@@ -49,18 +53,21 @@ pub fn of_header(header: &impl Serialize) -> anyhow::Result<Bytes> {
 }
 
 /// Checks a whole object. Returns its header and body.
-pub fn open<H: DeserializeOwned>(object: &[u8]) -> anyhow::Result<(H, &[u8])> {
+pub fn open<H: DeserializeOwned>(object: &[u8]) -> Result<(H, &[u8])> {
     let (mut content, stored) = object.split_at(object.len().saturating_sub(CHECKSUM_BYTES));
     let mut checksum = digest::Context::new(&SHA256);
     checksum.update(content);
-    ensure!(checksum_line(checksum) == stored, DAMAGED);
+    compare(checksum, stored)?;
     Ok((read_header(&mut content)?, content))
 }
 
-pub fn read_header<H: DeserializeOwned>(content: &mut impl BufRead) -> anyhow::Result<H> {
+pub fn read_header<H: DeserializeOwned>(content: &mut impl BufRead) -> Result<H> {
     let mut line = Vec::new();
-    content.take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-    serde_json::from_slice(&line).context("its header is malformed")
+    content
+        .take(HEADER_BYTES_MAX)
+        .read_until(b'\n', &mut line)
+        .map_err(Error::corrupt)?;
+    serde_json::from_slice(&line).map_err(|error| Error::corrupt(error).context("its header is malformed"))
 }
 
 /// Appends one frame of a body: its length and the message.
@@ -69,7 +76,7 @@ pub fn append_frame(frames: &mut Vec<u8>, changes: &Changes) {
     changes.encode_raw(frames);
 }
 
-pub fn read_frame(frames: &mut impl BufRead) -> anyhow::Result<Option<Changes>> {
+pub fn read_frame(frames: &mut impl BufRead) -> io::Result<Option<Changes>> {
     if frames.fill_buf()?.is_empty() {
         return Ok(None);
     }
@@ -78,27 +85,35 @@ pub fn read_frame(frames: &mut impl BufRead) -> anyhow::Result<Option<Changes>> 
     let length = u64::from_le_bytes(length);
     // The length is unchecked so far, so it must not size an allocation.
     let mut frame = Vec::with_capacity(length.min(1 << 20) as usize);
-    ensure!(frames.take(length).read_to_end(&mut frame)? as u64 == length, DAMAGED);
+    if frames.take(length).read_to_end(&mut frame)? as u64 != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
     Ok(Some(Changes::decode(Bytes::from(frame))?))
 }
 
 /// Decrypts and decompresses a body. `identities`: `None` if the backup is not encrypted.
-pub fn frames<'a>(body: impl BufRead + 'a, identities: Option<&Identities>) -> anyhow::Result<impl BufRead + 'a> {
+pub fn frames<'a>(body: impl BufRead + 'a, identities: Option<&Identities>) -> Result<impl BufRead + 'a> {
     let compressed: Box<dyn Read + 'a> = match identities {
         None => Box::new(body),
         Some(identities) if identities.is_empty() => {
-            bail!(WrongKey("it is encrypted: give the secret key with --identity"))
+            return Err(Error::WrongKey(
+                "it is encrypted: give the secret key with --identity".into(),
+            ));
         }
         Some(identities) => {
             let identities = identities.0.iter().map(|identity| &**identity);
             match age::Decryptor::new_buffered(body).and_then(|decryptor| decryptor.decrypt(identities)) {
                 Ok(decrypted) => Box::new(decrypted),
-                Err(age::DecryptError::NoMatchingKeys) => bail!(WrongKey("no key of --identity decrypts it")),
-                Err(error) => bail!("decrypt it: {error}"),
+                Err(age::DecryptError::NoMatchingKeys) => {
+                    return Err(Error::WrongKey("no key of --identity decrypts it".into()));
+                }
+                Err(error) => return Err(Error::corrupt(error).context("decrypt it")),
             }
         }
     };
-    Ok(io::BufReader::new(zstd::Decoder::new(compressed)?))
+    Ok(io::BufReader::new(
+        zstd::Decoder::new(compressed).map_err(Error::local)?,
+    ))
 }
 
 /// Checks an object piece by piece.
@@ -126,9 +141,8 @@ impl Checksum {
         content
     }
 
-    pub fn verify(self) -> anyhow::Result<()> {
-        ensure!(checksum_line(self.computed) == self.stored, DAMAGED);
-        Ok(())
+    pub fn verify(self) -> Result<()> {
+        compare(self.computed, &self.stored)
     }
 }
 
@@ -148,15 +162,16 @@ enum Body {
 }
 
 impl Encoder {
-    pub fn new(header: &impl Serialize, recipients: &Recipients) -> anyhow::Result<Self> {
+    pub fn new(header: &impl Serialize, recipients: &Recipients) -> io::Result<Self> {
         let mut output = Output::default();
         serde_json::to_writer(&mut output, header)?;
         output.write_all(b"\n")?;
-        let body = if recipients.0.is_empty() {
+        let body = if recipients.keys.is_empty() {
             Body::Plain(output.clone())
         } else {
-            let recipients = recipients.0.iter().map(|recipient| &**recipient);
-            let encryptor = age::Encryptor::with_recipients(recipients).map_err(|error| anyhow!("encrypt: {error}"))?;
+            let recipients = recipients.keys.iter().map(|recipient| &**recipient);
+            let encryptor = age::Encryptor::with_recipients(recipients)
+                .map_err(|error| io::Error::other(format!("encrypt: {error}")))?;
             Body::Encrypted(Box::new(encryptor.wrap_output(output.clone())?))
         };
         Ok(Self {
@@ -218,7 +233,7 @@ mod tests {
     #[test]
     fn an_object_reads_back_and_any_damage_is_detected() {
         let key = age::pq::Identity::generate();
-        let recipients = Recipients(vec![Box::new(key.to_public())]);
+        let recipients = Recipients::parse(&[key.to_public().to_string()]).unwrap();
         let identities = Identities(vec![Box::new(key)]);
         let row = Row {
             key: "key".into(),
@@ -238,7 +253,7 @@ mod tests {
         assert_eq!((header, read_frame(&mut read).unwrap()), (7, Some(changes)));
         assert_eq!(read_frame(&mut read).unwrap(), None);
         let other = Identities(vec![Box::new(age::pq::Identity::generate())]);
-        assert!(frames(body, Some(&other)).err().unwrap().is::<WrongKey>());
+        assert!(matches!(frames(body, Some(&other)), Err(Error::WrongKey(_))));
         let verify_in_pieces = |object: &[u8]| {
             let mut checksum = Checksum::new(object.len() as u64);
             for piece in object.chunks(50) {

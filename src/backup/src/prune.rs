@@ -1,10 +1,12 @@
 //! Deletes what is needed only for moments before a given time.
 
-use anyhow::{Context, ensure};
+use std::time::Duration;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::catalog::Catalog;
-use crate::headers::{BASE_DATA, base_name, segment_name};
+use crate::headers::{BASE_DATA, Base, base_name, segment_name};
+use crate::{Error, Result};
 
 const PARALLEL_DELETES: usize = 8;
 
@@ -17,23 +19,29 @@ pub struct Obsolete {
     others: Vec<String>,
 }
 
-/// Keeps the newest base from before `keep_from_ms`, and everything after it. So the newest base always stays.
-pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete> {
-    ensure!(
-        catalog.problems.is_empty(),
-        "nothing was deleted, because {}. Delete a corrupt description of a base yourself; `backup run` replaces the head",
-        catalog.problems.join("; ")
-    );
-    let older = catalog
-        .bases
-        .iter()
-        .rposition(|base| base.moment.time_ms <= keep_from_ms);
-    let (Some(older), Some(newest)) = (older, catalog.bases.last()) else {
+/// Keeps the newest base from before the retention, and everything after it. So the newest base always stays.
+///
+/// `now_ms` must be the earliest of the clocks that the caller has, so that one that is ahead deletes nothing. The
+/// catalog must have all segments.
+pub async fn find(catalog: &Catalog, now_ms: i64, retention: Duration) -> Result<Obsolete> {
+    if !catalog.problems.is_empty() {
+        return Err(Error::Corrupt(format!(
+            "nothing was deleted, because {}. Delete a corrupt description of a base yourself; `backup run` replaces the head",
+            catalog.problems.join("; ")
+        )));
+    }
+    let (Some(first_kept), Some(newest)) = (first_kept(&catalog.bases, now_ms, retention), catalog.bases.last()) else {
         return Ok(Obsolete::default());
     };
-    let (obsolete, kept) = catalog.bases.split_at(older);
-    let oldest = &catalog.bases[older];
-    catalog.check_size(oldest).context("nothing was deleted")?;
+    let (obsolete, kept) = catalog.bases.split_at(first_kept);
+    let oldest = &catalog.bases[first_kept];
+    // The older bases are the only substitute for this one. They need the same later segments, so those are not read.
+    if !obsolete.is_empty() && !planted!(PruneUnchecked) {
+        catalog
+            .check_base(oldest)
+            .await
+            .map_err(|error| error.context("nothing was deleted"))?;
+    }
     // A writer may be working on a later base.
     let unfinished_from = format!("{BASE_DATA}/{:012}", newest.first_segment);
     let is_obsolete = |name: &String| *name < unfinished_from && kept.iter().all(|base| base.data != *name);
@@ -41,8 +49,12 @@ pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete
     let segments = catalog.segments.range(..oldest.first_segment);
     // A writer continues from the last segment.
     let segments = segments.filter(|(number, _)| **number < catalog.last_segment());
-    let others = segments.clone().map(|(number, bytes)| (segment_name(*number), *bytes));
-    let (others, sizes): (Vec<_>, Vec<_>) = others.chain(data.map(|(name, bytes)| (name.clone(), *bytes))).unzip();
+    let others = segments
+        .clone()
+        .map(|(number, listed)| (segment_name(*number), listed.bytes));
+    let (others, sizes): (Vec<_>, Vec<_>) = others
+        .chain(data.map(|(name, listed)| (name.clone(), listed.bytes)))
+        .unzip();
     Ok(Obsolete {
         bases: obsolete.len(),
         segments: segments.count(),
@@ -52,8 +64,18 @@ pub fn find(catalog: &Catalog<'_>, keep_from_ms: i64) -> anyhow::Result<Obsolete
     })
 }
 
+/// The position of the newest base from before the retention. A base whose time is in the future, or before that of an
+/// older base, was taken with a wrong clock, and decides nothing.
+fn first_kept(bases: &[Base], now_ms: i64, retention: Duration) -> Option<usize> {
+    let keep_from_ms = now_ms.saturating_sub(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
+    let times = bases.iter().map(|base| base.moment.time_ms).zip(0..);
+    let past = times.filter(|(time_ms, _)| *time_ms <= now_ms);
+    let (_, position) = past.take_while(|(time_ms, _)| *time_ms <= keep_from_ms).max()?;
+    Some(position)
+}
+
 /// Deletes the descriptions first, so that an interruption leaves no base without its data or segments.
-pub async fn delete(catalog: &Catalog<'_>, obsolete: &Obsolete) -> anyhow::Result<()> {
+pub async fn delete(catalog: &Catalog, obsolete: &Obsolete) -> Result<()> {
     for name in &obsolete.descriptions {
         catalog.store.delete(name).await?;
     }

@@ -3,71 +3,65 @@
 //! [`Replay::open`] downloads and checks the segments first, because a new store must know its last revision before its
 //! first row. They wait in a temporary file. The base is read only once, as it arrives.
 
+mod cursor;
 mod superseded;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Seek, Write};
 
-use anyhow::{Context, anyhow, bail};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use quorate_stream::Reporter;
 use quorate_stream::tables::Tables;
-use quorate_stream::temporary_space;
-use quorate_types::proto::quorate::{Changes, Checkpoint, Lease, LeaseTable, Row};
+use quorate_types::proto::quorate::{Ancestor, Ancestry, Changes, Checkpoint, Lease, LeaseTable, Row};
 use tokio::runtime::Runtime;
 
+use self::cursor::Cursor;
 use self::superseded::Superseded;
 use crate::catalog::Catalog;
+use crate::clock::Window;
 use crate::encryption::Identities;
-use crate::headers::{Base, Moment, format_time, segment_name};
-use crate::object::{self, WrongKey};
-use crate::store::StoreFailed;
-use crate::verify::PARALLEL_DOWNLOADS;
+use crate::headers::{Base, Moment, parse_lineage_name, segment_name};
+use crate::{Error, Result, Target, object};
 
-/// A member sends a checkpoint at least once a second. After a longer pause, the backup was not running.
-const CHECKPOINT_PAUSE_MAX_MS: i64 = 2000;
 /// For a lease that was granted and revoked between two checkpoints.
 const BRIEF_TTL_SECS: i64 = 60;
 /// For a lease that was granted after the last checkpoint of the backup.
 const UNKNOWN_TTL_SECS: i64 = 3600;
 
-#[derive(Clone, Copy, Debug)]
-pub enum Target {
-    Latest,
-    /// Unix time in milliseconds.
-    Time(i64),
-    Revision(i64),
+/// The base to begin with, and where to look for the target. `None` if the backup does not reach it.
+///
+/// A chosen moment may be the "last good moment" of an error, which counts on older bases. The latest state has no such
+/// fallback, so that corruption never goes unnoticed.
+fn find_start(catalog: &Catalog, target: Target) -> Result<Option<(&Base, Window)>> {
+    let window = match target {
+        Target::Time(time_ms) => catalog.window(time_ms)?,
+        Target::Latest | Target::Revision(_) => Some(Window::ALL),
+    };
+    let Some(window) = window else { return Ok(None) };
+    let mut bases = catalog
+        .bases
+        .iter()
+        .rev()
+        .filter(|base| cursor::precedes(base, target, window));
+    let usable = bases
+        .clone()
+        .find(|base| target == Target::Latest || catalog.is_usable(base));
+    Ok(usable.or(bases.next()).map(|base| (base, window)))
 }
 
-impl Target {
-    pub(crate) fn follows(self, base: &Base) -> bool {
-        match self {
-            Self::Latest => true,
-            Self::Time(time_ms) => base.moment.time_ms <= time_ms,
-            Self::Revision(revision) => base.moment.revision <= revision,
-        }
-    }
-
-    /// A chosen moment may be the "last good moment" of an error, which counts on older bases. The latest state has no
-    /// such fallback, so that damage never goes unnoticed.
-    fn usable_base<'a>(self, catalog: &'a Catalog<'_>) -> Option<&'a Base> {
-        let mut bases = catalog.bases.iter().filter(|_| !matches!(self, Self::Latest));
-        bases.rfind(|base| self.follows(base) && catalog.is_usable(base))
-    }
-}
-
-/// Repeats an attempt that has found its base damaged, if there is an older one.
-pub fn with_older_bases<T>(
-    catalog: &Catalog<'_>,
+/// Repeats an attempt that has found its base corrupt, if there is an older one.
+pub fn with_older_bases<T, E>(
+    catalog: &Catalog,
     target: Target,
     reporter: &dyn Reporter,
-    mut attempt: impl FnMut() -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let usable_base = || Some(find_start(catalog, target).ok()??.0).filter(|base| catalog.is_usable(base));
     loop {
-        let base = target.usable_base(catalog);
+        let base = usable_base();
         let done = attempt();
-        match (base, target.usable_base(catalog)) {
+        match (base, usable_base()) {
             (Some(base), Some(older)) if done.is_err() && base != older => {
                 reporter.note(&format!("warning: {} is corrupt; using an older base", base.data));
             }
@@ -76,9 +70,17 @@ pub fn with_older_bases<T>(
     }
 }
 
+/// Why a replay reads no further segment.
+#[derive(PartialEq)]
+enum Stop {
+    Target,
+    Gap,
+    End,
+}
+
 pub struct Replay<'a> {
     runtime: &'a Runtime,
-    catalog: &'a Catalog<'a>,
+    catalog: &'a Catalog,
     identities: &'a Identities,
     reporter: &'a dyn Reporter,
     base: &'a Base,
@@ -88,23 +90,21 @@ pub struct Replay<'a> {
     pub moment: Moment,
     /// The leases of the next checkpoint, for rows after the last one.
     later_leases: Option<Vec<Lease>>,
-    pub warnings: Vec<String>,
+    pub warning: Option<String>,
 }
 
 impl<'a> Replay<'a> {
     pub fn open(
         runtime: &'a Runtime,
-        catalog: &'a Catalog<'a>,
+        catalog: &'a Catalog,
         identities: &'a Identities,
         reporter: &'a dyn Reporter,
         target: Target,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self> {
         if let (Target::Latest, Some(problem)) = (target, &catalog.latest_problem) {
-            return Err(runtime.block_on(catalog.with_last_good(anyhow!("{problem}"), &|_| false)));
+            return Err(runtime.block_on(catalog.with_last_good(Error::corrupt(problem))));
         }
-        let newest = catalog.bases.iter().rfind(|base| target.follows(base));
-        let base = target.usable_base(catalog).or(newest);
-        let Some(base) = base else {
+        let Some((base, window)) = find_start(catalog, target)? else {
             return Err(runtime.block_on(out_of_range(catalog, target)));
         };
         let mut replay = Self {
@@ -113,103 +113,68 @@ impl<'a> Replay<'a> {
             identities,
             reporter,
             base,
-            changes: tempfile::tempfile().with_context(temporary_space)?,
+            changes: tempfile::tempfile().map_err(Error::temporary_file)?,
             moment: base.moment,
             later_leases: None,
-            warnings: Vec::new(),
+            warning: None,
         };
-        replay.download(target)?;
+        let mut cursor = Cursor::new(base, target, window);
+        let mut spool = BufWriter::new(&replay.changes);
+        let downloaded = runtime.block_on(replay.download(&mut cursor, &mut spool));
+        let last_good = format!("The last good moment is {}", cursor.moment);
+        match downloaded {
+            Ok(_) | Err(Error::Corrupt(_) | Error::WrongKey(_)) if cursor.has_reached_target() => {}
+            Ok(Stop::End) if target == Target::Latest => {}
+            Ok(_) if target == Target::Latest => {
+                return Err(
+                    Error::refused("the latest changes follow a gap, and have no base yet").followed_by(last_good)
+                );
+            }
+            Ok(_) => return Err(runtime.block_on(out_of_range(catalog, target))),
+            Err(error @ Error::Corrupt(_)) => return Err(error.followed_by(last_good)),
+            Err(error) => return Err(error),
+        }
+        spool.into_inner().map_err(Error::temporary_file)?;
+        replay.moment = cursor.moment;
+        if let Target::Revision(revision) = target {
+            replay.moment.revision = revision;
+        }
+        replay.warning = cursor.warning();
+        replay.later_leases = cursor.next.map(|next| next.leases.unwrap_or_default().leases);
         Ok(replay)
     }
 
-    fn download(&mut self, target: Target) -> anyhow::Result<()> {
-        let runtime = self.runtime;
-        let catalog = self.catalog;
-        let base = self.base;
-        let first = base.first_segment;
-        let last = catalog.last_segment();
-        let mut segments = stream::iter(first..=last)
-            .map(|number| catalog.segment(number))
-            .buffered(PARALLEL_DOWNLOADS);
-        let mut cursor = Cursor {
-            target,
-            moment: base.moment,
-            revision: base.moment.revision,
-            next: None,
-        };
-        let mut spool = BufWriter::new(self.changes.try_clone()?);
+    async fn download(&self, cursor: &mut Cursor, spool: &mut impl Write) -> Result<Stop> {
+        let first = self.base.first_segment;
+        let last = self.catalog.last_segment();
+        let mut segments = self.catalog.download_segments(first..=last);
         let mut frame = Vec::new();
-        let mut has_gap = false;
-        for number in first..=last {
-            let mut read = || {
-                let (segment, body) = runtime.block_on(segments.next()).context("a download has vanished")??;
-                has_gap = segment.chain != base.chain;
-                if has_gap {
-                    return Ok(());
+        while let Some((number, downloaded)) = segments.next().await {
+            let (segment, body) = downloaded?;
+            if segment.chain != self.base.chain {
+                return Ok(Stop::Gap);
+            }
+            let named = |error: Error| error.context(segment_name(number));
+            let mut frames = self.catalog.frames(&body[..], self.identities).map_err(named)?;
+            while let Some(changes) = object::read_frame(&mut frames).map_err(Error::corrupt).map_err(named)? {
+                frame.clear();
+                object::append_frame(&mut frame, &cursor.take(changes));
+                spool.write_all(&frame).map_err(Error::temporary_file)?;
+                if cursor.next.is_some() {
+                    return Ok(Stop::Target);
                 }
-                let mut frames = catalog
-                    .frames(&body[..], self.identities)
-                    .with_context(|| segment_name(number))?;
-                while cursor.next.is_none()
-                    && let Some(changes) = object::read_frame(&mut frames)?
-                {
-                    frame.clear();
-                    object::append_frame(&mut frame, &cursor.take(changes));
-                    spool.write_all(&frame).with_context(temporary_space)?;
-                }
-                if cursor.next.is_none() && cursor.moment.applied_index >= segment.moment.applied_index {
-                    cursor.moment = cursor.moment.later(catalog.end_of(&segment));
-                }
-                anyhow::Ok(())
-            };
-            match read() {
-                Ok(()) => {}
-                Err(error) if error.is::<StoreFailed>() => return Err(error),
-                Err(_) if cursor.has_reached_target() => break,
-                Err(error) if error.is::<WrongKey>() => {
-                    return Err(runtime.block_on(catalog.with_last_good(error, &|_| false)));
-                }
-                Err(error) => bail!("{error:#}. The last good moment is {}", cursor.moment),
+            }
+            if cursor.moment.applied_index >= segment.moment.applied_index {
+                cursor.end_segment(number, self.catalog.end_of(&segment));
             }
             self.reporter.progress("segments", number - first + 1, last - first + 1);
-            if has_gap || cursor.next.is_some() {
-                break;
-            }
         }
-        spool.flush().with_context(temporary_space)?;
-        self.moment = cursor.moment;
-        match (target, &cursor.next) {
-            (Target::Latest, _) if has_gap => {
-                bail!(
-                    "the latest changes follow a gap, and have no base yet. The last good moment is {}",
-                    cursor.moment
-                )
-            }
-            (Target::Latest, _) => {}
-            (Target::Time(time_ms), Some(next)) if time_ms > cursor.moment.time_ms + CHECKPOINT_PAUSE_MAX_MS => {
-                self.warnings.push(format!(
-                    "the backup knows no times between {} and {}, so it uses the former. --revision reaches the writes in between",
-                    cursor.moment,
-                    Moment::of(next)
-                ));
-            }
-            (Target::Time(_), Some(_)) => {}
-            _ if !cursor.has_reached_target() => return Err(runtime.block_on(out_of_range(catalog, target))),
-            (Target::Time(_), None) => {}
-            (Target::Revision(revision), next) => {
-                let is_soon = |next: &Checkpoint| next.time_ms <= cursor.moment.time_ms + CHECKPOINT_PAUSE_MAX_MS;
-                if revision > cursor.moment.revision && !next.as_ref().is_some_and(is_soon) {
-                    self.warnings.push(format!(
-                        "the v3 keys are those of revision {revision}, but leases, users and v2 data are those of {}, \
-                         because the backup was behind",
-                        cursor.moment
-                    ));
-                }
-                self.moment.revision = revision;
-            }
-        }
-        self.later_leases = cursor.next.map(|next| next.leases.unwrap_or_default().leases);
-        Ok(())
+        Ok(Stop::End)
+    }
+
+    /// Whether the backup has a later state, so that the same target gives the same state again.
+    pub fn is_settled(&self) -> bool {
+        self.later_leases.is_some()
     }
 
     /// Equal for all replays of one state.
@@ -220,7 +185,7 @@ impl<'a> Replay<'a> {
 
     /// Calls `each` with the rows in ascending order, and returns all tables whole. It leaves out many of the rows that
     /// a compaction at `compacted` would remove, so that a new member needs little more memory than the old one.
-    pub fn read(&self, compacted: i64, each: &mut dyn FnMut(Row) -> anyhow::Result<()>) -> anyhow::Result<Checkpoint> {
+    pub fn read(&self, compacted: i64, each: &mut dyn FnMut(Row) -> Result<()>) -> Result<Checkpoint> {
         let mut superseded = Superseded::new(compacted);
         if compacted > self.base.moment.revision {
             self.each_change(&mut |changes| {
@@ -249,15 +214,11 @@ impl<'a> Replay<'a> {
             }
             Ok(())
         };
-        let read = self.catalog.read_base(
-            self.runtime,
-            self.base,
-            Some(self.identities),
-            self.reporter,
-            &mut apply,
-        );
+        let read = self
+            .catalog
+            .read_base(self.runtime, self.base, self.identities, self.reporter, &mut apply);
         let read = read.and_then(|()| self.each_change(&mut apply));
-        read.map_err(|error| self.explain(error))?;
+        read.map_err(|error| self.runtime.block_on(self.catalog.with_last_good(error)))?;
         for lease in self.later_leases.iter().flatten().filter(|lease| !lease.is_revoked) {
             unknown_leases
                 .entry(lease.id)
@@ -278,24 +239,42 @@ impl<'a> Replay<'a> {
             users: Some(tables.users.whole()),
             v2_users: Some(tables.v2_users.whole()),
             v2_keys: Some(tables.v2_keys.whole()),
+            ancestry: Some(self.ancestry()),
             ..Checkpoint::default()
         })
     }
 
-    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        if error.is::<StoreFailed>() {
-            error
-        } else {
-            self.runtime.block_on(self.catalog.with_last_good(error, &|_| false))
+    /// Of a cluster that is restored from this replay.
+    fn ancestry(&self) -> Ancestry {
+        let own = self.catalog.name();
+        let older = self
+            .catalog
+            .manifest
+            .ancestors
+            .iter()
+            .map(|ancestor| (&ancestor.name, ancestor.revision));
+        let ancestors = older
+            .chain([(&own, self.moment.revision)])
+            .filter_map(|(name, revision)| {
+                let (cluster_id, lineage) = parse_lineage_name(name)?;
+                Some(Ancestor {
+                    cluster_id,
+                    lineage,
+                    revision,
+                })
+            });
+        Ancestry {
+            ancestors: ancestors.collect(),
+            epochs: Vec::new(),
         }
     }
 
-    fn each_change(&self, each: &mut dyn FnMut(Changes) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        (&self.changes).rewind()?;
+    fn each_change(&self, each: &mut dyn FnMut(Changes) -> Result<()>) -> Result<()> {
+        (&self.changes).rewind().map_err(Error::temporary_file)?;
         let mut frames = BufReader::with_capacity(128 << 10, &self.changes);
         let first = self.base.moment.revision;
         let last = self.moment.revision;
-        while let Some(mut changes) = object::read_frame(&mut frames)? {
+        while let Some(mut changes) = object::read_frame(&mut frames).map_err(Error::temporary_file)? {
             changes.rows.retain(|row| row.revision <= last);
             if let Some(row) = changes.rows.last() {
                 self.reporter
@@ -307,65 +286,24 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Finds the target among the changes.
-struct Cursor {
-    target: Target,
-    /// The last checkpoint that is not past the target.
-    moment: Moment,
-    /// Of the last row.
-    revision: i64,
-    /// The first checkpoint past the target.
-    next: Option<Checkpoint>,
-}
-
-impl Cursor {
-    /// Removes what the base has already, and a checkpoint past the target.
-    fn take(&mut self, mut changes: Changes) -> Changes {
-        changes.rows.retain(|row| row.revision > self.revision);
-        self.revision = changes.rows.last().map_or(self.revision, |row| row.revision);
-        // A checkpoint of the same entry changes nothing, but may be later.
-        changes
-            .checkpoint
-            .take_if(|checkpoint| checkpoint.applied_index < self.moment.applied_index);
-        self.next = changes.checkpoint.take_if(|checkpoint| match self.target {
-            Target::Latest => false,
-            Target::Time(time_ms) => {
-                checkpoint.changed_ms > time_ms && checkpoint.applied_index > self.moment.applied_index
-            }
-            Target::Revision(revision) => checkpoint.revision > revision,
-        });
-        if let Some(checkpoint) = &changes.checkpoint {
-            self.moment = self.moment.later(Moment::of(checkpoint));
-        }
-        changes
-    }
-
-    fn has_reached_target(&self) -> bool {
-        match self.target {
-            Target::Latest => false,
-            Target::Time(time_ms) => self.moment.time_ms >= time_ms,
-            Target::Revision(revision) => self.revision.max(self.moment.revision) >= revision,
-        }
-    }
-}
-
-async fn out_of_range(catalog: &Catalog<'_>, target: Target) -> anyhow::Error {
-    let wanted = match target {
-        Target::Latest => return anyhow!("{} has no base yet", catalog.store.location),
-        Target::Time(time_ms) => format_time(time_ms),
-        Target::Revision(revision) => format!("revision {revision}"),
+async fn out_of_range(catalog: &Catalog, target: Target) -> Error {
+    let ranges = match catalog.all_ranges().await {
+        Ok(ranges) => ranges,
+        Err(error) => return error,
     };
-    let ranges = catalog.ranges().await.unwrap_or_default();
     let ranges: Vec<_> = ranges
         .iter()
         .map(|range| format!("{} to {}", range.from, range.to))
         .collect();
-    if ranges.is_empty() {
-        anyhow!("the backup does not reach {wanted}: it has no base yet")
+    Error::Refused(if ranges.is_empty() {
+        format!(
+            "the backup does not reach {target}: {} has no base yet",
+            catalog.store.location
+        )
     } else {
-        anyhow!(
-            "the backup does not reach {wanted}. It covers {}",
+        format!(
+            "the backup does not reach {target}. It covers {}",
             ranges.join(", and ")
         )
-    }
+    })
 }

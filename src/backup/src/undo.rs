@@ -5,15 +5,15 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
-use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use quorate_client::{Client, Status};
 use quorate_stream::pages;
-use quorate_stream::temporary_space;
 use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::mvccpb::KeyValue;
 
 use crate::replay::Replay;
+use crate::{Error, Result};
 
 /// etcd's defaults allow 128 operations and 1.5 MiB.
 const TXN_OPS_MAX: usize = 128;
@@ -24,8 +24,17 @@ pub enum Action {
     Create,
     Overwrite,
     Delete,
-    /// The key had a lease that has ended since, so it would never expire.
-    Skip,
+    Skip(Reason),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The key would never expire.
+    EndedLease,
+    /// A running client owns the key. A lock would get a second holder, or one that has released it.
+    LiveLease,
+    /// A client has written the key since the comparison.
+    Busy,
 }
 
 #[derive(Debug)]
@@ -34,6 +43,8 @@ pub struct Difference {
     pub action: Action,
     /// 0 if the key does not exist now.
     mod_revision: i64,
+    /// The key has a lease now.
+    is_leased: bool,
 }
 
 /// The keys at the moment. Their values are in a temporary file.
@@ -52,10 +63,10 @@ struct Stored {
 
 impl Past {
     /// `range`: start and end, as in a request.
-    pub fn read(replay: &Replay<'_>, range: (Bytes, Bytes)) -> anyhow::Result<Self> {
-        let values = tempfile::tempfile().with_context(temporary_space)?;
+    pub fn read(replay: &Replay<'_>, range: (Bytes, Bytes)) -> Result<Self> {
+        let values = tempfile::tempfile().map_err(Error::temporary_file)?;
         let mut keys = BTreeMap::new();
-        let mut writer = BufWriter::new(values.try_clone()?);
+        let mut writer = BufWriter::new(&values);
         let mut offset = 0;
         replay.read(i64::MAX, &mut |row| {
             if row.key < range.0 || range.1 != b"\0"[..] && row.key >= range.1 {
@@ -65,57 +76,70 @@ impl Past {
                 keys.remove(&row.key);
                 return Ok(());
             }
-            writer.write_all(&row.value).with_context(temporary_space)?;
+            writer.write_all(&row.value).map_err(Error::temporary_file)?;
             let length = row.value.len();
             let lease = row.lease;
             keys.insert(Bytes::copy_from_slice(&row.key), Stored { offset, length, lease });
             offset += length as u64;
             Ok(())
         })?;
-        writer.flush().with_context(temporary_space)?;
+        writer.into_inner().map_err(Error::temporary_file)?;
         Ok(Self { range, keys, values })
     }
 
-    fn value(&self, stored: Stored) -> anyhow::Result<Bytes> {
+    fn value(&self, stored: Stored) -> Result<Bytes> {
         let mut value = vec![0; stored.length];
-        self.values.read_exact_at(&mut value, stored.offset)?;
+        self.values
+            .read_exact_at(&mut value, stored.offset)
+            .map_err(Error::temporary_file)?;
         Ok(value.into())
     }
 
-    /// Compares with one revision of the cluster. Returns the differences by key, and the cluster's id.
-    pub async fn compare(&self, client: &Client) -> anyhow::Result<(Vec<Difference>, u64)> {
+    /// Whether the cluster had these keys at a revision. Unlike its lineage, that shows without the role `root`.
+    pub async fn is_history_of(&self, client: &Client, revision: i64) -> bool {
+        !self.keys.is_empty()
+            && self
+                .differences(client, revision)
+                .await
+                .is_ok_and(|found| found.is_empty())
+    }
+
+    /// `revision` 0: the newest.
+    async fn differences(&self, client: &Client, revision: i64) -> Result<Vec<Difference>> {
         let mut differences = Vec::new();
         let mut past = self.keys.iter().peekable();
-        let mut differs = |key: &Bytes, action, mod_revision| {
+        let mut differs = |key: &Bytes, action, now: Option<&KeyValue>| {
             let key = Bytes::copy_from_slice(key);
             differences.push(Difference {
                 key,
                 action,
-                mod_revision,
+                mod_revision: now.map_or(0, |kv| kv.mod_revision),
+                is_leased: now.is_some_and(|kv| kv.lease != 0),
             });
         };
-        let mut next = Some(pages::first(self.range.0.clone(), self.range.1.clone(), 0));
-        let mut cluster_id = 0;
+        let mut next = Some(pages::first(self.range.0.clone(), self.range.1.clone(), revision));
         while let Some(request) = next {
-            let page = client
-                .send(request.clone())
-                .await
-                .map_err(text)
-                .context("read the cluster")?;
+            let page = client.send(request.clone()).await.map_err(unreadable)?;
             next = pages::next(request, &page);
-            cluster_id = page.header.unwrap_or_default().cluster_id;
             for kv in page.kvs {
                 while let Some((key, _)) = past.next_if(|(key, _)| **key < kv.key) {
-                    differs(key, Action::Create, 0);
+                    differs(key, Action::Create, None);
                 }
                 match past.next_if(|(key, _)| **key == kv.key) {
-                    None => differs(&kv.key, Action::Delete, kv.mod_revision),
+                    None => differs(&kv.key, Action::Delete, Some(&kv)),
                     Some((_, stored)) if stored.lease == kv.lease && self.value(*stored)? == kv.value => {}
-                    Some(_) => differs(&kv.key, Action::Overwrite, kv.mod_revision),
+                    Some(_) => differs(&kv.key, Action::Overwrite, Some(&kv)),
                 }
             }
         }
-        past.for_each(|(key, _)| differs(key, Action::Create, 0));
+        past.for_each(|(key, _)| differs(key, Action::Create, None));
+        Ok(differences)
+    }
+
+    /// Compares with one revision of the cluster. Returns the differences by key. `force`: live leases are no reason
+    /// to skip a key.
+    pub async fn compare(&self, client: &Client, force: bool) -> Result<Vec<Difference>> {
+        let mut differences = self.differences(client, 0).await?;
         let mut is_alive = BTreeMap::from([(0, true)]);
         for difference in &mut differences {
             let id = self.keys.get(&difference.key).map_or(0, |stored| stored.lease);
@@ -124,45 +148,64 @@ impl Past {
                     client
                         .send(LeaseTimeToLiveRequest { id, keys: false })
                         .await
-                        .map_err(text)?
+                        .map_err(unreadable)?
                         .ttl
                         > 0,
                 );
             }
+            // The keys of locks and elections end with their lease's id.
+            let is_lock = id != 0 && difference.key.ends_with(format!("/{id:x}").as_bytes());
             if !is_alive[&id] {
-                difference.action = Action::Skip;
+                difference.action = Action::Skip(Reason::EndedLease);
+            } else if !force && (difference.is_leased || is_lock) {
+                difference.action = Action::Skip(Reason::LiveLease);
             }
         }
-        Ok((differences, cluster_id))
+        Ok(differences)
     }
 
-    /// Writes in several transactions. Stops before it overwrites what a client has written since the comparison.
-    pub async fn write(&self, client: &Client, differences: &[Difference]) -> anyhow::Result<()> {
+    /// Writes in several transactions. Marks the keys that a client has written since the comparison as skipped.
+    pub async fn write(&self, client: &Client, differences: &mut [Difference]) -> Result<()> {
+        let mut wanted: Vec<_> = differences
+            .iter_mut()
+            .filter(|one| !matches!(one.action, Action::Skip(_)))
+            .collect();
+        let mut rest = &mut wanted[..];
+        let mut ops_max = TXN_OPS_MAX;
+        let mut written = 0;
+        while !rest.is_empty() {
+            let txn = self.txn(&rest[..ops_max.min(rest.len())])?;
+            let count = txn.success.len();
+            let response = client.send(txn).await.map_err(|status| {
+                let advice = format!("{written} keys were put back. Run this command again for the rest");
+                Error::unavailable(status.message()).followed_by(advice)
+            })?;
+            if response.succeeded {
+                written += count;
+                ops_max = TXN_OPS_MAX.min(ops_max * 2);
+            } else if count == 1 {
+                rest[0].action = Action::Skip(Reason::Busy);
+            } else {
+                // Smaller transactions single out the busy key.
+                ops_max = count / 2;
+                continue;
+            }
+            rest = &mut rest[count..];
+        }
+        Ok(())
+    }
+
+    /// A transaction for as many of the first differences as fit.
+    fn txn(&self, differences: &[&mut Difference]) -> Result<TxnRequest> {
         let mut txn = TxnRequest::default();
         let mut bytes = 0;
-        let mut written = 0;
-        let mut commit = async |txn: TxnRequest| {
-            let count = txn.success.len();
-            let advice = format!("{written} keys were put back. Run this command again for the rest");
-            match client.send(txn).await {
-                Ok(response) if response.succeeded => written += count,
-                Ok(_) => bail!("a client has just written below the prefix. {advice}"),
-                Err(status) => bail!("{}. {advice}", status.message()),
-            }
-            Ok(())
-        };
-        for difference in differences
-            .iter()
-            .filter(|difference| difference.action != Action::Skip)
-        {
+        for difference in differences {
             let key = difference.key.clone();
             let stored = self.keys.get(&key).copied();
-            let size = 2 * key.len() + stored.map_or(0, |stored| stored.length);
-            if txn.success.len() == TXN_OPS_MAX || bytes > 0 && bytes + size > TXN_BYTES_MAX {
-                commit(std::mem::take(&mut txn)).await?;
-                bytes = 0;
+            bytes += 2 * key.len() + stored.map_or(0, |stored| stored.length);
+            if bytes > TXN_BYTES_MAX && !txn.success.is_empty() {
+                break;
             }
-            bytes += size;
             let unchanged = Compare::modified(key.clone(), CompareResult::Equal, difference.mod_revision);
             txn.compare.push(unchanged);
             txn.success.push(match stored {
@@ -170,14 +213,10 @@ impl Past {
                 None => DeleteRangeRequest::single(key).into(),
             });
         }
-        if txn.success.is_empty() {
-            Ok(())
-        } else {
-            commit(txn).await
-        }
+        Ok(txn)
     }
 }
 
-fn text(status: Status) -> anyhow::Error {
-    anyhow!("{}", status.message())
+fn unreadable(status: Status) -> Error {
+    Error::unavailable(status.message()).context("read the cluster")
 }

@@ -1,9 +1,6 @@
 //! Reads every object that a restore may need.
 
-use std::collections::BTreeSet;
-
-use anyhow::{Context, anyhow, ensure};
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use quorate_stream::Reporter;
 use quorate_types::proto::quorate::Changes;
 use tokio::runtime::Runtime;
@@ -11,61 +8,59 @@ use tokio::runtime::Runtime;
 use crate::catalog::Catalog;
 use crate::encryption::Identities;
 use crate::headers::{Segment, segment_name};
-use crate::object::{self, WrongKey};
-use crate::store::StoreFailed;
+use crate::{Error, Result, object};
 
-/// Segments that are downloaded at a time.
-pub(crate) const PARALLEL_DOWNLOADS: usize = 4;
 const PROBLEMS_SHOWN: usize = 5;
 
-/// Without `identities`, only the checksums are checked.
+/// Without `identities`, only the checksums are checked. The catalog must have all bases.
 pub fn verify(
     runtime: &Runtime,
-    catalog: &Catalog<'_>,
+    catalog: &Catalog,
     identities: Option<&Identities>,
     reporter: &dyn Reporter,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let mut problems = catalog.problems.clone();
-    let mut damaged = BTreeSet::new();
-    let mut report = |name: String, error: anyhow::Error| {
-        if error.is::<StoreFailed>() {
+    let mut lacks_key = false;
+    let mut report = |error| {
+        lacks_key |= matches!(error, Error::WrongKey(_));
+        let (Error::Corrupt(problem) | Error::WrongKey(problem)) = error else {
             return Err(error);
-        }
-        problems.push(format!("{error:#}"));
-        damaged.extend((!error.is::<WrongKey>()).then_some(name));
+        };
+        problems.push(problem);
         Ok(())
     };
     for base in &catalog.bases {
         let mut order = Order::default();
-        let read = catalog.read_base(runtime, base, identities, reporter, &mut |changes| {
-            order.check(&changes)
-        });
-        read.or_else(|error| report(base.data.clone(), error))?;
+        let mut check = |changes| order.check(&changes).map_err(|error| error.context(&base.data));
+        let read = match identities {
+            Some(identities) => catalog.read_base(runtime, base, identities, reporter, &mut check),
+            None => runtime.block_on(catalog.check_base(base)),
+        };
+        read.or_else(&mut report)?;
     }
     let first = catalog.bases.first().map_or(u64::MAX, |base| base.first_segment);
     let last = catalog.last_segment();
-    let mut segments = stream::iter(first..=last)
-        .map(|number| catalog.segment(number))
-        .buffered(PARALLEL_DOWNLOADS);
+    let mut segments = catalog.download_segments(first..=last);
     let mut previous: Option<Segment> = None;
-    for number in first..=last {
-        let mut check = || {
-            let (segment, body) = runtime.block_on(segments.next()).context("a download has vanished")??;
+    while let Some((number, downloaded)) = runtime.block_on(segments.next()) {
+        let name = segment_name(number);
+        let checked = downloaded.and_then(|(segment, body)| {
             let before = previous
                 .replace(segment.clone())
                 .filter(|before| before.chain == segment.chain);
             let mut order = Order(before.map_or(0, |before| before.revision), u32::MAX);
             let Some(identities) = identities else { return Ok(()) };
-            let mut decode = || {
-                let mut frames = catalog.frames(&body[..], identities)?;
-                while let Some(changes) = object::read_frame(&mut frames)? {
+            let decoded = catalog.frames(&body[..], identities).and_then(|mut frames| {
+                while let Some(changes) = object::read_frame(&mut frames).map_err(Error::corrupt)? {
                     order.check(&changes)?;
                 }
-                anyhow::Ok(())
-            };
-            decode().with_context(|| segment_name(number))
-        };
-        check().or_else(|error| report(segment_name(number), error))?;
+                Ok(())
+            });
+            decoded.map_err(|error| error.context(&name))
+        });
+        checked
+            .inspect_err(|error| catalog.remember(&name, error))
+            .or_else(&mut report)?;
         reporter.progress("segments", number - first + 1, last - first + 1);
     }
     // The segments of a chain are of no use before it has a base.
@@ -83,8 +78,12 @@ pub fn verify(
         count => format!("; and {} more problems", count - PROBLEMS_SHOWN),
     };
     problems.truncate(PROBLEMS_SHOWN);
-    let error = anyhow!("{}{more}", problems.join("; "));
-    Err(runtime.block_on(catalog.with_last_good(error, &|name| damaged.contains(name))))
+    let text = problems.join("; ") + &more;
+    if lacks_key {
+        return Err(Error::WrongKey(text));
+    }
+    let error = runtime.block_on(catalog.with_last_good(Error::Corrupt(text)));
+    Err(error.followed_by("`backup run` takes a new base if the latest state needs one"))
 }
 
 /// The revision and position of the last row.
@@ -92,13 +91,11 @@ pub fn verify(
 struct Order(i64, u32);
 
 impl Order {
-    fn check(&mut self, changes: &Changes) -> anyhow::Result<()> {
+    fn check(&mut self, changes: &Changes) -> Result<()> {
         for row in &changes.rows {
-            ensure!(
-                (row.revision, row.sub) > (self.0, self.1),
-                "revision {} is out of order",
-                row.revision
-            );
+            if (row.revision, row.sub) <= (self.0, self.1) {
+                return Err(Error::Corrupt(format!("revision {} is out of order", row.revision)));
+            }
             *self = Self(row.revision, row.sub);
         }
         Ok(())

@@ -1,37 +1,43 @@
 //! Keeps a backup current.
 //!
 //! ```text
-//!   change stream ─► buffer ─► a segment and the head, each interval        [`segments`]
-//!   a second stream ─► a base: first, after a gap, and from time to time    [`bases`]
+//!   change stream ─► buffer ─► a segment and the head, each interval     `changes`, `buffer`, `segments`
+//!   a second stream ─► a base: first, after a gap or corruption, and from time to time          `bases`
+//!   the store ─► the newest base and its segments are intact ─► "restorable"                    `audit`
 //! ```
 //!
 //! While the store is slow or away, the buffer fills and the stream stands still. The member then ends the stream. The
 //! writer continues from the member's history, or begins a new chain if that has been compacted.
 
+mod audit;
 mod bases;
+mod buffer;
+mod changes;
 mod claim;
+mod cluster;
+mod continuity;
 mod metrics;
 mod segments;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
-use quorate_stream::source::Source;
-use quorate_stream::{Reporter, now_ms};
+use quorate_stream::Reporter;
 use quorate_types::Backoff;
-use quorate_types::proto::inspectpb::ReportBackupRequest;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::audit::{Chain, Verified};
+use self::buffer::Buffer;
+pub use self::cluster::Cluster;
 pub use self::metrics::Metrics;
-use self::segments::Buffer;
-use crate::catalog::Catalog;
 use crate::encryption::Recipients;
-use crate::headers::{Base, Moment};
+use crate::headers::{Manifest, Moment};
 use crate::store::Store;
+use crate::{Error, Result};
 
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
 /// After a signal: how long the writer waits for the last changes, and for the store to take them. Kubernetes allows
@@ -39,7 +45,9 @@ const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration:
 const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(4);
 const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// A single run gives up after so many errors, so that it does not block the next scheduled one.
-const ONCE_ERRORS_MAX: u64 = 8;
+const ONCE_ERRORS_MAX: u32 = 8;
+/// How often the cluster is told the last restorable moment.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Options {
     /// Between two segments.
@@ -50,150 +58,170 @@ pub struct Options {
     pub recipients: Recipients,
     /// Stop when the present moment is restorable.
     pub once: bool,
+    /// Take a base at the start, even if none is due.
+    pub new_base: bool,
+    /// The first lineage gets a directory too.
+    pub per_lineage: bool,
+    /// Unix time in milliseconds. Only the retention depends on it.
+    pub clock: fn() -> i64,
 }
 
-struct Writer<'a> {
-    source: &'a Source,
-    store: &'a Store,
+struct Writer<'a, C> {
+    cluster: &'a C,
+    /// Fails soon, so that the writer can report the failure.
+    store: Store,
+    /// For bases, because a failure repeats the whole transfer.
+    retrying_store: Store,
     options: &'a Options,
     reporter: &'a dyn Reporter,
     metrics: Arc<Metrics>,
-    id: String,
+    /// The start by the monotonic clock, and by the wall clock.
+    started: (Instant, i64),
+    failures: Cell<u32>,
+    manifest: RefCell<Manifest>,
     buffer: RefCell<Buffer>,
     stored: RefCell<Stored>,
-    /// Signals each change of `buffer` or `stored`.
+    verified: RefCell<Verified>,
+    /// Signals each change of `buffer`, `stored` or `failures`.
     changed: watch::Sender<()>,
 }
 
-/// How often the cluster is told the last restorable moment.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// What the store has.
 #[derive(Default)]
 struct Stored {
     /// The chain and the last moment of the last segment.
     end: (u64, Moment),
     last_segment: u64,
-    base: Option<Base>,
-    /// Of the segments since that base.
-    segment_bytes: u64,
+    /// `None`: the next upload writes it.
+    manifest: Option<Manifest>,
+    chain: Chain,
+    /// The first segment of the last base that this writer has taken.
+    own_base: Option<u64>,
+    /// No base, audit or prune is under way.
+    is_idle: bool,
     restorable: Option<Moment>,
 }
 
 /// Runs until `stop` ends. Returns the last moment that can be restored.
 pub async fn run(
-    source: &Source,
-    store: &Store,
+    cluster: &impl Cluster,
+    location: Store,
     options: &Options,
     metrics: Arc<Metrics>,
     reporter: &dyn Reporter,
     stop: impl Future<Output = ()>,
-) -> anyhow::Result<Moment> {
+) -> Result<Moment> {
     let mut stop = std::pin::pin!(stop);
-    let start = async {
-        let lock = claim::claim(source, store, options, reporter).await?;
-        let catalog = Catalog::read(store).await?;
-        let buffer = Buffer::resume(&catalog, reporter).await?;
-        let ranges = catalog.ranges().await?;
-        anyhow::Ok((lock, catalog, buffer, ranges))
+    let writer = tokio::select! {
+        started = Writer::start(cluster, location, options, metrics, reporter) => started?,
+        () = &mut stop => return Err(Error::refused("stopped before the backup had begun")),
     };
-    let (_lock, catalog, buffer, ranges) = tokio::select! {
-        started = start => started?,
-        () = &mut stop => bail!("stopped before the backup had begun"),
-    };
-    let base = catalog
-        .bases
-        .last()
-        .filter(|base| catalog.check_size(base).is_ok())
-        .cloned();
-    // After a missing segment, only a new base makes later moments restorable.
-    let base =
-        base.filter(|base| (base.first_segment..buffer.number).all(|number| catalog.segments.contains_key(&number)));
-    let since_base = catalog
-        .segments
-        .range(base.as_ref().map_or(0, |base| base.first_segment)..);
-    let stored = Stored {
-        end: (buffer.chain, buffer.moment),
-        segment_bytes: since_base.map(|(_, bytes)| bytes).sum(),
-        base,
-        last_segment: buffer.number - 1,
-        restorable: ranges.last().map(|range| range.to),
-    };
-    let writer = Writer {
-        source,
-        store,
-        options,
-        reporter,
-        metrics,
-        id: catalog.manifest.id.clone(),
-        buffer: buffer.into(),
-        stored: stored.into(),
-        changed: watch::Sender::new(()),
-    };
-    drop(catalog);
-    writer.update(|_| {});
-    let began_ms = now_ms();
-    let is_complete = || options.once && writer.buffer.borrow().moment.time_ms >= began_ms && !writer.is_base_due();
-    let has_failed = || options.once && writer.metrics.errors.load(Ordering::Relaxed) >= ONCE_ERRORS_MAX;
-    let has_stopped = async {
-        tokio::select! {
-            () = stop => {}
-            () = writer.wait_until(is_complete) => {}
-        }
-        let stopped_ms = now_ms();
-        let has_last_changes = writer.wait_until(|| writer.buffer.borrow().moment.time_ms >= stopped_ms);
-        if timeout(LAST_CHANGES_TIMEOUT, has_last_changes).await.is_err() {
-            reporter.note("warning: the cluster has not sent its last changes");
-        }
-        writer.buffer.borrow_mut().is_last = true;
-        writer.changed.send_replace(());
-        sleep(LAST_UPLOAD_TIMEOUT).await;
-    };
+    let has_failed = || options.once && writer.failures.get() >= ONCE_ERRORS_MAX;
     let ended = tokio::select! {
-        error = writer.read_changes() => Err(error),
-        never = writer.take_bases() => match never {},
-        ended = writer.upload_segments() => ended,
+        biased;
+        ended = writer.write() => ended,
+        never = writer.stop_when_complete() => match never {},
+        error = async { stop.await; writer.stop().await } => Err(error),
+        () = writer.wait_until(has_failed) => Err(Error::Unavailable(writer.metrics.error().clone().unwrap_or_default())),
         never = writer.keep_reporting() => match never {},
-        () = writer.wait_until(has_failed) => Err(anyhow!(writer.metrics.error().clone().unwrap_or_default())),
-        () = has_stopped => Err(anyhow!("the store has not taken the last changes")),
     };
     writer.report().await;
-    let stored = writer.stored.borrow();
-    match (ended, stored.restorable) {
-        (Ok(()), Some(moment)) if stored.has_current_base() => Ok(moment),
-        (Ok(()), _) => bail!("stopped before the base was complete. {}", stored.last_good()),
-        (Err(error), _) => bail!("{error:#}. {}", stored.last_good()),
-    }
+    ended.map_err(|error| error.followed_by(writer.last_good()))
 }
 
-impl Stored {
-    fn has_current_base(&self) -> bool {
-        self.base.as_ref().is_some_and(|base| base.chain >= self.end.0)
+impl<'a, C: Cluster> Writer<'a, C> {
+    async fn start(
+        cluster: &'a C,
+        location: Store,
+        options: &'a Options,
+        metrics: Arc<Metrics>,
+        reporter: &'a dyn Reporter,
+    ) -> Result<Self> {
+        let catalog = claim::claim(cluster, location, options, reporter).await?;
+        let mut buffer = Buffer::resume(&catalog, reporter).await?;
+        if options.new_base {
+            buffer.demand_base();
+        }
+        let mut manifest = catalog.manifest;
+        // The segment with such a jump was never stored.
+        manifest.clock_jumps.retain(|jump| jump.segment < buffer.number);
+        let stored = Stored {
+            end: (buffer.chain, buffer.moment),
+            last_segment: buffer.number - 1,
+            ..Stored::default()
+        };
+        Ok(Self {
+            cluster,
+            store: catalog.store.with_short_retries()?,
+            retrying_store: catalog.store,
+            options,
+            reporter,
+            metrics,
+            started: (Instant::now(), (options.clock)()),
+            failures: Cell::new(0),
+            manifest: manifest.into(),
+            buffer: buffer.into(),
+            stored: stored.into(),
+            verified: RefCell::default(),
+            changed: watch::Sender::new(()),
+        })
     }
 
-    fn last_good(&self) -> String {
-        match self.restorable {
-            Some(moment) => format!("The last good moment is {moment}"),
-            None => "The backup has no good moment yet".to_owned(),
+    /// Returns when the last segment is stored, and has been read back.
+    async fn write(&self) -> Result<Moment> {
+        tokio::select! {
+            biased;
+            uploaded = self.upload_segments() => uploaded?,
+            error = self.read_changes() => return Err(error),
+            error = self.maintain() => return Err(error),
+        }
+        self.audit().await?;
+        let stored = self.stored.borrow();
+        match (&stored.chain, stored.restorable) {
+            (Chain::Intact { .. }, Some(moment)) => Ok(moment),
+            (Chain::Corrupt { error, .. }, _) => Err(error.clone()),
+            _ => Err(Error::refused("stopped before the base was complete")),
         }
     }
-}
 
-impl Writer<'_> {
-    async fn keep_reporting(&self) -> std::convert::Infallible {
+    /// Ends a single run. The first checkpoint of a stream has all writes from before the start, whatever the clocks say.
+    async fn stop_when_complete(&self) -> Infallible {
+        let is_complete = || self.options.once && self.buffer.borrow().is_following && self.stored.borrow().is_idle;
+        self.wait_until(|| is_complete() && !self.is_base_due()).await;
+        self.buffer.borrow_mut().is_last = true;
+        self.changed.send_replace(());
+        std::future::pending().await
+    }
+
+    /// Makes [`Writer::write`] return. Returns only if that takes too long.
+    async fn stop(&self) -> Error {
+        let last_changes = async {
+            let present = Moment::of(&self.cluster.present().await.ok()?);
+            self.wait_until(|| has_reached(self.buffer.borrow().moment, present))
+                .await;
+            Some(())
+        };
+        if timeout(LAST_CHANGES_TIMEOUT, last_changes).await != Ok(Some(())) {
+            self.reporter.note("warning: the cluster has not sent its last changes");
+        }
+        self.buffer.borrow_mut().is_last = true;
+        self.changed.send_replace(());
+        sleep(LAST_UPLOAD_TIMEOUT).await;
+        Error::unavailable("the store has not taken the last changes, or they were not read back in time")
+    }
+
+    async fn keep_reporting(&self) -> Infallible {
+        self.wait_until(|| self.stored.borrow().restorable.is_some()).await;
         loop {
             self.report().await;
             sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Tells the cluster the last restorable moment, for its console. A failure is no reason to stop the backup.
     async fn report(&self) {
-        let time_ms = self.metrics.time_ms.load(Ordering::Relaxed);
-        if let (Ok(client), 1..) = (self.source.client(), time_ms) {
-            let _ = client
-                .within(Duration::from_secs(1))
-                .send(ReportBackupRequest { time_ms })
-                .await;
+        let restorable = self.stored.borrow().restorable;
+        if let Some(moment) = restorable {
+            self.cluster.report(moment.time_ms).await;
         }
     }
 
@@ -202,46 +230,61 @@ impl Writer<'_> {
         let _ = self.changed.subscribe().wait_for(|()| is_reached()).await;
     }
 
+    /// The restorable moment advances only while the last audit has found the chain intact.
     fn update(&self, change: impl FnOnce(&mut Stored)) {
         let mut stored = self.stored.borrow_mut();
         change(&mut stored);
-        if let Some(base) = &stored.base {
-            let (chain, end) = stored.end;
-            let reached = if chain == base.chain {
-                base.moment.later(end)
-            } else {
-                base.moment
-            };
-            stored.restorable = Some(stored.restorable.unwrap_or_default().later(reached));
+        let (chain, end) = stored.end;
+        if let Chain::Intact { base, .. } = &stored.chain
+            && base.chain == chain
+        {
+            let reached = self.manifest.borrow().later(base.moment, end);
+            if stored.restorable.replace(reached) != Some(reached) {
+                *self.metrics.error() = None;
+            }
         }
         let moment = stored.restorable.unwrap_or_default();
-        if self.metrics.time_ms.swap(moment.time_ms, Ordering::Relaxed) < moment.time_ms {
-            *self.metrics.error() = None;
-        }
+        self.metrics.time_ms.store(moment.time_ms, Ordering::Relaxed);
         self.metrics.revision.store(moment.revision, Ordering::Relaxed);
         self.changed.send_replace(());
     }
 
+    fn last_good(&self) -> String {
+        match self.stored.borrow().restorable {
+            Some(moment) => format!("The last good moment is {moment}"),
+            None => "`backup verify` names the last good moment, if there is one".to_owned(),
+        }
+    }
+
+    fn report_error(&self, error: impl std::fmt::Display, next_step: &str) {
+        self.failures.set(self.failures.get().saturating_add(1));
+        self.metrics.errors.fetch_add(1, Ordering::Relaxed);
+        *self.metrics.error() = Some(error.to_string());
+        self.changed.send_replace(());
+        self.reporter
+            .note(&format!("error: {error}. {}. {next_step}", self.last_good()));
+    }
+
     /// Reports a failed attempt, and waits before the next one.
     async fn back_off(&self, error: impl std::fmt::Display, delay: Duration) {
-        self.metrics.errors.fetch_add(1, Ordering::Relaxed);
-        *self.metrics.error() = Some(format!("{error:#}"));
-        self.changed.send_replace(());
-        let last_good = self.stored.borrow().last_good();
-        self.reporter.note(&format!("error: {error:#}. {last_good}. Retrying"));
+        self.report_error(error, "Retrying");
         sleep(delay).await;
     }
 
-    async fn retry<T>(&self, name: &str, attempt: impl AsyncFn() -> anyhow::Result<T>) -> T {
+    async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> T {
         let mut backoff = BACKOFF;
         loop {
             match attempt().await {
                 Ok(done) => return done,
-                Err(error) => {
-                    self.back_off(error.context(format!("write {name}")), backoff.next_delay())
-                        .await
-                }
+                Err(error) => self.back_off(error, backoff.next_delay()).await,
             }
         }
     }
+}
+
+/// Whether a stream that is at `moment` has all changes up to a checkpoint of another stream.
+fn has_reached(moment: Moment, other: Moment) -> bool {
+    // A member of release 0.3, which knows no epochs, leaves entries without commands out of a running stream's index.
+    let is_later = moment.epoch == 0 && moment.revision >= other.revision && moment.time_ms >= other.time_ms;
+    moment.applied_index >= other.applied_index || is_later
 }

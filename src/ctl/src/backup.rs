@@ -1,25 +1,26 @@
 //! `quoratectl backup`: the commands of the package `quorate-backup`.
 //!
 //! * `run` — keeps a backup current, and serves its metrics;
-//! * `restore` — makes a data directory; `undo` — puts a prefix back.
+//! * `restore` — makes a data directory; `undo` — puts a prefix back;
+//! * `upkeep` — `list`, `verify` and `prune`.
 
 mod restore;
 mod run;
 mod undo;
+mod upkeep;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use quorate_backup::catalog::{Catalog, Range};
+use anyhow::Result;
+use quorate_backup::Target;
+use quorate_backup::catalog::{Catalog, Depth};
 use quorate_backup::encryption::Identities;
-use quorate_backup::replay::Target;
-use quorate_backup::store::Store;
-use quorate_backup::{Moment, format_time, lineages, prune, verify};
-use serde_json::json;
+use quorate_backup::family::Family;
 use tokio::runtime::Runtime;
 
-use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime, size};
+use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
 use crate::progress::Console;
 use crate::time_flags;
 
@@ -44,7 +45,7 @@ enum Command {
     Run(run::Arguments),
     /// Show the moments that can be restored
     List(Location),
-    /// Read all objects, and name those that are missing or damaged
+    /// Read all objects, and name those that are missing or corrupt
     Verify {
         #[command(flatten)]
         location: Location,
@@ -108,123 +109,53 @@ impl Arguments {
         let runtime = runtime()?;
         match self.command {
             Command::Run(arguments) => runtime.block_on(arguments.run(&self.cluster, output)),
-            Command::List(location) => {
-                runtime.block_on(list(&location.open(&runtime, Target::Latest)?, is_json, output))
+            Command::List(location) => upkeep::list(&runtime, &location.open(&runtime, Depth::All)?, is_json, output),
+            Command::Verify { location, keys } => {
+                let identities = Identities::read(&keys.identity)?;
+                upkeep::verify(&runtime, &location.open(&runtime, Depth::All)?, &identities, output)
             }
-            Command::Verify { location, keys } => verify(
-                &runtime,
-                &location.open(&runtime, Target::Latest)?,
-                &Identities::read(&keys.identity)?,
-                output,
-            ),
             Command::Restore(arguments) => arguments.run(&runtime, output),
             Command::Undo(arguments) => arguments.run(&runtime, &self.cluster, output),
             Command::Prune {
                 location,
                 retention,
                 dry_run,
-            } => runtime.block_on(prune(
-                &location.open(&runtime, Target::Latest)?,
+            } => upkeep::prune(
+                &runtime,
+                &location.open(&runtime, Depth::All)?,
                 retention,
                 dry_run,
                 output,
-            )),
+            ),
         }
     }
 }
 
 impl Location {
-    fn open(&self, runtime: &Runtime, target: Target) -> Result<Store> {
-        runtime.block_on(lineages::open(&self.location, target, &Console::default()))
+    fn open(&self, runtime: &Runtime, depth: Depth) -> Result<Family> {
+        Ok(runtime.block_on(Family::open(&self.location, depth, Arc::new(Console::default())))?)
     }
-}
 
-async fn list(store: &Store, is_json: bool, output: &mut Output) -> Result<()> {
-    let catalog = Catalog::read(store).await?;
-    let ranges = catalog.ranges().await?;
-    let problems = catalog.missing_objects();
-    if is_json {
-        let moment = |moment: Moment| json!({ "time": format_time(moment.time_ms), "revision": moment.revision });
-        let ranges = ranges
-            .iter()
-            .map(|range| json!({ "from": moment(range.from), "to": moment(range.to) }));
-        output.line(json!({
-            "clusterId": catalog.cluster_id(),
-            "encrypted": catalog.is_encrypted(),
-            "bytes": catalog.bytes(),
-            "segments": catalog.segment_count(),
-            "bases": catalog.bases.iter().map(|base| moment(base.moment)).collect::<Vec<_>>(),
-            "restorable": ranges.collect::<Vec<_>>(),
-            "problems": problems,
-        }));
-    } else {
-        output.line(format_args!(
-            "backup of cluster {}: {} bases, {} segments, {}, {}",
-            catalog.cluster_id(),
-            catalog.bases.len(),
-            catalog.segment_count(),
-            size(catalog.bytes()),
-            if catalog.is_encrypted() {
-                "encrypted"
+    fn open_for(&self, runtime: &Runtime, target: Target) -> Result<Family> {
+        self.open(
+            runtime,
+            if target == Target::Latest {
+                Depth::Newest
             } else {
-                "not encrypted"
-            }
-        ));
-        print_ranges(&ranges, output);
-    }
-    match (problems.is_empty(), ranges.last()) {
-        (true, _) => Ok(()),
-        (false, Some(range)) => bail!("{}. The last good moment is {}", problems.join("; "), range.to),
-        (false, None) => bail!("{}. The backup has no good moment", problems.join("; ")),
+                Depth::Bases
+            },
+        )
     }
 }
 
-fn print_ranges(ranges: &[Range], output: &mut Output) {
-    for (nth, range) in ranges.iter().enumerate() {
-        let gap = if nth > 0 { "after a gap, " } else { "" };
-        output.line(format_args!("{gap}restorable from {} to {}", range.from, range.to));
+/// Chooses a lineage, and names it if there are others.
+fn choose<'a>(family: &'a Family, target: Target, preferred: Option<&str>, output: &mut Output) -> Result<&'a Catalog> {
+    let catalog = family.choose(target, preferred)?;
+    if family.has_several() {
+        output.line(format_args!("using the lineage {}", family.describe(catalog)));
+        if let Some(warning) = family.left_behind(catalog).filter(|_| target == Target::Latest) {
+            output.warn(warning);
+        }
     }
-    if ranges.is_empty() {
-        output.line("nothing is restorable");
-    }
-}
-
-fn verify(runtime: &Runtime, store: &Store, identities: &Identities, output: &mut Output) -> Result<()> {
-    let catalog = runtime.block_on(Catalog::read(store))?;
-    let can_decrypt = !catalog.is_encrypted() || !identities.is_empty();
-    verify::verify(
-        runtime,
-        &catalog,
-        can_decrypt.then_some(identities),
-        &Console::default(),
-    )?;
-    output.line(format_args!(
-        "{} bases and {} segments are intact",
-        catalog.bases.len(),
-        catalog.segment_count()
-    ));
-    print_ranges(&runtime.block_on(catalog.ranges())?, output);
-    if !can_decrypt {
-        output.warn("only the checksums were checked. --identity also proves that your key decrypts the backup");
-    }
-    Ok(())
-}
-
-async fn prune(store: &Store, retention: Duration, dry_run: bool, output: &mut Output) -> Result<()> {
-    let catalog = Catalog::read(store).await?;
-    let obsolete = prune::find(&catalog, time_flags::ms_ago(retention))?;
-    if !dry_run {
-        prune::delete(&catalog, &obsolete).await?;
-    }
-    let verb = if dry_run { "would delete" } else { "deleted" };
-    output.line(format_args!(
-        "{verb} {} bases and {} segments, {}",
-        obsolete.bases,
-        obsolete.segments,
-        size(obsolete.bytes)
-    ));
-    if !dry_run {
-        print_ranges(&Catalog::read(store).await?.ranges().await?, output);
-    }
-    Ok(())
+    Ok(catalog)
 }

@@ -32,7 +32,7 @@ pub fn time(text: &str) -> Result<i64, String> {
     }
 }
 
-pub fn ms_ago(ago: Duration) -> i64 {
+fn ms_ago(ago: Duration) -> i64 {
     quorate_stream::now_ms().saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX))
 }
 

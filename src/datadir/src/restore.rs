@@ -68,11 +68,7 @@ pub enum Input<'a> {
         data_dir: PathBuf,
         wal_dir: Option<PathBuf>,
     },
-    Stream {
-        stream: &'a dyn StreamInput,
-        /// As for a snapshot.
-        bump_revision: u64,
-    },
+    Stream(&'a dyn StreamInput),
 }
 
 /// As the flags of `etcdutl snapshot restore`. With [`Input::Member`], an empty name, cluster or list of peer URLs
@@ -177,11 +173,9 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
             bump_revision,
         } => Source::of_snapshot(file, *skip_hash_check, *bump_revision)?,
         Input::Member { data_dir: old, wal_dir } => Source::of_member(old, wal_dir.as_deref(), &data_dir)?,
-        Input::Stream { stream, bump_revision } => {
+        Input::Stream(stream) => {
             let position = stream.open()?;
-            let fill = |file: &Path, cluster| {
-                stream::fill(*stream, position, *bump_revision, settings.without_auth, file, cluster)
-            };
+            let fill = |file: &Path, cluster| stream::fill(*stream, position, settings.without_auth, file, cluster);
             return create_member(&founders(settings, "")?, destination, fill);
         }
     };

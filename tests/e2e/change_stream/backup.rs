@@ -6,9 +6,10 @@ use quorate_client::StatusExt;
 use quorate_kit::{Cluster, Node, http, ports, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::LeaseRevokeRequest;
+use quorate_types::proto::etcdserverpb::request_op::Request;
 use serde_json::Value;
 
-use super::history::{Db, Generator, delete};
+use super::history::{Db, Generator, delete, put, txn};
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::support::{TestDir, binary};
 
@@ -119,8 +120,8 @@ fn generated_histories_are_restored_at_random_moments() {
     assert!(copy.events(state.revision + 1, 0).unwrap_err().is(Error::Compacted));
     state.revision += 1_000_000_000;
     assert_eq!((copy.state(), copy.v2_keys()), (state, db.v2_keys()));
-    let printed = fails(&dir, &format!("{RUN} --endpoints={}", cluster.endpoints()));
-    assert_has(&printed, &["the backup of another history"]);
+    let printed = ok(&dir, &format!("{RUN} --once --endpoints={}", cluster.endpoints()));
+    assert_has(&printed, &["this cluster's lineage is in"]);
 }
 
 #[test]
@@ -218,4 +219,34 @@ fn an_undo_puts_one_prefix_back() {
         keys,
         expected.map(|(key, value, lease)| (key.into(), value.into(), lease))
     );
+}
+
+#[test]
+fn an_undo_leaves_locks_alone_and_finishes_beside_a_busy_key() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let db = Db::of(&node);
+    let endpoints = format!("--endpoints={}", url(&node));
+    let [former, holder] = [db.grant(600), db.grant(600)];
+    let lock = |lease: i64| format!("/app/lock/{lease:x}");
+    db.put(&lock(former), "", former);
+    for batch in 0..8 {
+        db.send(txn((0..100).map(|nth| {
+            Request::RequestPut(put(&format!("/app/lost/{batch}/{nth}"), "v", 0))
+        })));
+    }
+    let revision = db.put("/app/tick", "old", 0);
+    ok(&dir, &format!("{RUN} --once {endpoints}"));
+    db.send(delete("/app/l", "/app/m"));
+    db.put(&lock(holder), "", holder);
+    let mut undo = Tool::spawn(
+        dir.path(),
+        &format!("backup undo --prefix=/app/ --revision={revision} {endpoints}"),
+    );
+    while undo.child.try_wait().unwrap().is_none() {
+        db.put("/app/tick", "new", 0);
+    }
+    assert_has(&undo.ends(true), &["skipped 2 keys", "running clients hold them"]);
+    let leases: Vec<_> = db.keys(0).iter().map(|kv| kv.lease).collect();
+    assert_eq!(leases, [vec![holder], vec![0; 801]].concat());
 }

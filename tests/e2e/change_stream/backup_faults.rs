@@ -128,11 +128,14 @@ fn an_encrypted_backup_needs_its_key_and_opens_with_age() {
     assert_has(&ok(&dir, "backup verify"), &["only the checksums"]);
     for (flags, text) in [
         ("", "give the secret key"),
+        ("--identity=AGE-SECRET-KEY-1SECRET", "the name of a file"),
         ("--identity=wrong", "no key of --identity decrypts"),
     ] {
-        assert_has(
-            &fails(&dir, &format!("backup restore --data-dir=restored {flags}")),
-            &[text, "The last good moment is"],
+        let printed = fails(&dir, &format!("backup restore --data-dir=restored {flags}"));
+        assert_has(&printed, &[text]);
+        assert!(
+            !printed.contains("last good moment") && !printed.contains("1SECRET"),
+            "{printed}"
         );
         assert!(!dir.path().join("restored").exists());
     }
@@ -213,11 +216,65 @@ fn a_cluster_that_went_back_in_time_never_continues_the_backup() {
     fs::remove_dir_all(&data_dir).unwrap();
     fs::rename(copy, data_dir).unwrap();
     node.restart();
-    for _ in 0..2 {
+    // Behind the backup, past it with the same last write, and past it without the rows to compare.
+    for round in 0..3 {
         assert_has(&fails(&dir, &line), &["has lost writes", "use a new location"]);
-        write(30, "another history");
+        fs::remove_file(dir.path().join("quorate.backup/diverged")).unwrap();
+        write(1, "another history");
+        write(30, "lost");
+        if round == 1 {
+            db.compact();
+        }
     }
     assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), backed_up);
+}
+
+#[test]
+fn a_writer_replaces_what_the_store_has_lost() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let db = Db::of(&node);
+    let root = dir.path().join("quorate.backup");
+    let line = format!("{RUN} --endpoints={}", url(&node));
+    Generator::new().write(&db, 20);
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    fs::rename(&root, dir.path().join("lost")).unwrap();
+    wait::until("a second base", TIMEOUT, || {
+        (run.printed().matches("stored a base").count() > 1).then_some(())
+    });
+    run.stop();
+    ok(&dir, "backup verify");
+
+    let once = format!("{line} --once");
+    for value in ["1", "2"] {
+        db.put("key", value, 0);
+        assert!(!ok(&dir, &once).contains("stored a base"));
+    }
+    let segments = files(&root.join("segments"));
+    fs::write(&segments[segments.len() - 2], "corrupt").unwrap();
+    assert_has(&ok(&dir, &once), &["checksum does not match", "stored a base"]);
+    assert_has(&fails(&dir, "backup list"), &["after a gap"]);
+    assert_has(&ok(&dir, &format!("{once} --new-base")), &["stored a base"]);
+    fs::remove_file(root.join("manifest")).unwrap();
+    assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+}
+
+#[test]
+fn a_full_temporary_directory_is_not_taken_for_corruption() {
+    requires!(Mounts);
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let line = format!("{RUN} --once --endpoints={}", url(&node));
+    ok(&dir, &line);
+    let revision = Db::of(&node).put("key", &"x".repeat(1_200_000), 0);
+    ok(&dir, &line);
+    let temporary = dir.path().join("temporary");
+    fs::create_dir(&temporary).unwrap();
+    let _volume = Tmpfs::mount(&temporary, 1);
+    let variables = [("TMPDIR", temporary.display().to_string())];
+    let restore = Tool::spawn_with(dir.path(), &format!("backup restore --revision={revision}"), &variables);
+    assert_has(&restore.ends(false), &["TMPDIR", "No space left"]);
 }
 
 /// A cut can't show this on ext4, whose journal commits the new directories with the next sync of any file.

@@ -5,54 +5,107 @@ use std::io::{self, BufRead, Read};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 
 use bytes::{Buf, Bytes};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use quorate_stream::Reporter;
+use quorate_types::proto::quorate::Changes;
 use tokio::runtime::Runtime;
 
-use crate::headers::Base;
-use crate::object::Checksum;
+use super::Catalog;
+use crate::encryption::Identities;
+use crate::headers::{Base, BaseData};
+use crate::object::{self, Checksum};
 use crate::store::Store;
+use crate::{Error, Result};
 
-/// The size of one request. Up to three such pieces are in memory.
-const RANGE_BYTES: u64 = 4 << 20;
+/// The size of one request.
+const RANGE_BYTES: u64 = 2 << 20;
+/// Enough for 300 MB/s at a round trip of 50 ms.
+const PARALLEL_RANGES: usize = 8;
 
-/// Calls `decode` with the content of the base. Returns its result, and that of the download and the checksum, which
-/// cover the whole object even if `decode` stops early.
-pub(super) fn read<T>(
-    runtime: &Runtime,
-    store: &Store,
-    base: &Base,
-    reporter: &dyn Reporter,
-    decode: impl FnOnce(&mut dyn BufRead) -> T,
-) -> (T, anyhow::Result<()>) {
-    let (sender, pieces) = mpsc::sync_channel(1);
-    std::thread::scope(|scope| {
-        let downloading = scope.spawn(|| download(runtime, store, base, sender));
-        let mut content = Content {
-            pieces,
-            piece: Bytes::new(),
-            received: 0,
-            total: base.bytes,
-            reporter,
+impl Catalog {
+    /// Downloads a base, and checks its checksum.
+    pub(crate) async fn check_base(&self, base: &Base) -> Result<()> {
+        self.check_size(base)?;
+        let check = async {
+            let mut pieces = pieces(&self.store, base);
+            let mut checksum = Checksum::new(base.bytes);
+            let mut header = None;
+            while let Some(piece) = pieces.try_next().await? {
+                header.get_or_insert_with(|| check_header(&mut &piece[..], base));
+                checksum.update(piece);
+            }
+            checksum
+                .verify()
+                .and(header.unwrap_or(Ok(())))
+                .map_err(|error| error.context(&base.data))
         };
-        let decoded = decode(&mut content);
-        while content.receive() {}
-        let checked = downloading.join();
-        (
-            decoded,
-            checked.unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-        )
-    })
+        check.await.inspect_err(|error| self.remember(&base.data, error))
+    }
+
+    /// Downloads a base. Its checksum is known only at the end, so the caller must discard everything after an error.
+    pub(crate) fn read_base(
+        &self,
+        runtime: &Runtime,
+        base: &Base,
+        identities: &Identities,
+        reporter: &dyn Reporter,
+        each: &mut dyn FnMut(Changes) -> Result<()>,
+    ) -> Result<()> {
+        self.check_size(base)?;
+        let mut decode = |mut content: &mut dyn BufRead| {
+            let named = |error: Error| error.context(&base.data);
+            check_header(&mut content, base).map_err(named)?;
+            let mut frames = self.frames(content, identities).map_err(named)?;
+            while let Some(changes) = object::read_frame(&mut frames).map_err(Error::corrupt).map_err(named)? {
+                each(changes)?;
+            }
+            Ok(())
+        };
+        let store = &self.store;
+        let (sender, pieces) = mpsc::sync_channel(1);
+        let read = std::thread::scope(|scope| {
+            let downloading = scope.spawn(|| download(runtime, store, base, sender));
+            let mut content = Content {
+                pieces,
+                piece: Bytes::new(),
+                received: 0,
+                total: base.bytes,
+                reporter,
+            };
+            let decoded = decode(&mut content);
+            // A failed download or a wrong checksum explains all other errors, so the rest is read in any case.
+            while content.receive() {}
+            let checked = downloading
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            checked.and(decoded)
+        });
+        read.inspect_err(|error| self.remember(&base.data, error))
+    }
 }
 
-fn download(runtime: &Runtime, store: &Store, base: &Base, pieces: SyncSender<Bytes>) -> anyhow::Result<()> {
-    let mut checksum = Checksum::new(base.bytes);
-    for start in (0..base.bytes).step_by(RANGE_BYTES as usize) {
-        let range = start..base.bytes.min(start + RANGE_BYTES);
-        // The thread must leave the runtime before it waits in `send`, because `decode` may need the runtime too.
-        let piece = runtime.block_on(store.get_range(&base.data, range))?;
-        pieces.send(checksum.update(piece))?;
+fn check_header(content: &mut impl BufRead, base: &Base) -> Result<()> {
+    let header: BaseData = object::read_header(content)?;
+    if header.id != base.id || header.name != base.data {
+        return Err(Error::corrupt("it was replaced by another base"));
     }
-    checksum.verify()
+    Ok(())
+}
+
+fn pieces(store: &Store, base: &Base) -> impl Stream<Item = Result<Bytes>> + Unpin {
+    let starts = stream::iter((0..base.bytes).step_by(RANGE_BYTES as usize));
+    let requests = starts.map(|start| store.get_range(&base.data, start..base.bytes.min(start + RANGE_BYTES)));
+    requests.buffered(PARALLEL_RANGES)
+}
+
+fn download(runtime: &Runtime, store: &Store, base: &Base, sender: SyncSender<Bytes>) -> Result<()> {
+    let mut pieces = pieces(store, base);
+    let mut checksum = Checksum::new(base.bytes);
+    // The thread must leave the runtime before it waits in `send`, because the reader may need the runtime too.
+    while let Some(piece) = runtime.block_on(pieces.try_next())? {
+        sender.send(checksum.update(piece)).map_err(Error::local)?;
+    }
+    checksum.verify().map_err(|error| error.context(&base.data))
 }
 
 struct Content<'a> {

@@ -1,7 +1,8 @@
 //! Sends the requests of `object_store` through the workspace's HTTP client.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use http_body_util::BodyExt;
@@ -9,9 +10,11 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use quorate_client::http::{Client, Direct, Location, Proxies};
+use quorate_client::http::{Client, Direct, Location, Pool, Proxies};
 use quorate_client::{ClientTls, ClientTlsOptions};
+use quorate_stream::Reporter;
 
+/// The limit of silence. A response may take longer, because S3 sends spaces for minutes while it completes an upload.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Each MiB of a request extends its timeout by this.
 const TIMEOUT_PER_MIB: Duration = Duration::from_secs(10);
@@ -19,34 +22,75 @@ const TIMEOUT_PER_MIB: Duration = Duration::from_secs(10);
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 /// Only a segment with one huge revision comes near it.
 const RESPONSE_BYTES_MAX: usize = 2 << 30;
+/// A server that has never responded gets only this many attempts, because its address is probably wrong.
+const FIRST_CONTACT_ATTEMPTS: u32 = 5;
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
-pub struct Connector;
+#[derive(Clone)]
+pub struct Connector {
+    pool: Arc<Pool>,
+    servers: Arc<Mutex<HashMap<String, Server>>>,
+    reporter: Arc<dyn Reporter>,
+}
 
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+#[derive(Default)]
+struct Server {
+    has_responded: bool,
+    failures: u32,
+    warned: Option<Instant>,
+}
+
+impl Connector {
+    pub fn new(reporter: Arc<dyn Reporter>) -> Self {
         // Without system roots, only plain HTTP works, and a request with TLS reports why.
         let tls = ClientTls::load(ClientTlsOptions::default()).ok().map(Arc::new);
         let client = Client::new(Direct::new(tls)).with_proxies(Proxies::from_env());
+        Self {
+            pool: Arc::new(Pool::new(client.with_body_limit(RESPONSE_BYTES_MAX))),
+            servers: Arc::default(),
+            reporter,
+        }
+    }
+
+    /// Warns of a failure, because `object_store` retries in silence. Returns whether the server is worth a retry.
+    fn record(&self, name: String, has_responded: bool, failure: Option<String>) -> bool {
+        let mut servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        let server = servers.entry(name.clone()).or_default();
+        server.has_responded |= has_responded;
+        if let Some(failure) = failure {
+            server.failures = server.failures.saturating_add(1);
+            if server.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL) {
+                server.warned = Some(Instant::now());
+                self.reporter
+                    .note(&format!("warning: a request to {name} has failed: {failure}. Retrying"));
+            }
+        }
+        server.has_responded || server.failures < FIRST_CONTACT_ATTEMPTS
+    }
+}
+
+impl std::fmt::Debug for Connector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connector").finish_non_exhaustive()
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let allow_http = options
             .get_config_value(&ClientConfigKey::AllowHttp)
             .unwrap_or_default();
         Ok(HttpClient::new(Service {
-            client: client.with_body_limit(RESPONSE_BYTES_MAX),
+            connector: self.clone(),
             allows_http: ["1", "true", "on", "yes", "y"].contains(&&allow_http.to_lowercase()[..]),
         }))
     }
 }
 
+#[derive(Debug)]
 struct Service {
-    client: Client,
+    connector: Connector,
     allows_http: bool,
-}
-
-impl std::fmt::Debug for Service {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Service").finish_non_exhaustive()
-    }
 }
 
 #[async_trait]
@@ -69,24 +113,29 @@ impl HttpService for Service {
             // Google requires it for an empty body too.
             head.headers.insert(http::header::CONTENT_LENGTH, body.len().into());
         }
-        let mib = if head.method == http::Method::GET {
-            8
-        } else {
-            body.len() >> 20
-        };
         let timeout = if is_metadata {
             METADATA_TIMEOUT
         } else {
-            TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX >> 8)
+            TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(body.len() >> 20).unwrap_or(u32::MAX >> 8)
         };
-        match self
-            .client
-            .send(&location.server, http::Request::from_parts(head, body), timeout)
-            .await
-        {
-            Ok(response) => Ok(response.map(Into::into)),
-            Err(error) if error.is_unsent() => Err(HttpError::new(HttpErrorKind::Connect, error)),
-            Err(error) => Err(HttpError::new(HttpErrorKind::Interrupted, error)),
-        }
+        let request = http::Request::from_parts(head, body);
+        let response = self.connector.pool.send(&location.server, request, timeout).await;
+        let failure = match response.as_ref().map(http::Response::status) {
+            Ok(status) if status.is_server_error() || status == http::StatusCode::TOO_MANY_REQUESTS => {
+                Some(status.to_string())
+            }
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        };
+        let may_retry = self
+            .connector
+            .record(location.server.to_string(), response.is_ok(), failure);
+        // This kind is retried for all methods. That is safe, because a creation recognises its own object.
+        let kind = if may_retry {
+            HttpErrorKind::Request
+        } else {
+            HttpErrorKind::Unknown
+        };
+        Ok(response.map_err(|error| HttpError::new(kind, error))?.map(Into::into))
     }
 }

@@ -1,87 +1,179 @@
-//! Keeps two histories, and two writers, out of one backup.
+//! Finds a cluster's backup at a location, and keeps unrelated clusters and a second writer out.
 //!
 //! A directory has a lock. In a bucket, a new writer waits until the head stops changing. If two writers run
 //! nevertheless, one of them fails at its next segment, because a segment is never overwritten.
 
-use std::fs::File;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
 use quorate_stream::Reporter;
-use quorate_stream::source::Source;
+use quorate_types::proto::quorate::Ancestry;
 use tokio::time::{Instant, sleep};
 
-use super::Options;
-use crate::catalog::Catalog;
-use crate::headers::{BASES, DIVERGED, FORMAT, HEAD, Head, MANIFEST, Manifest, SEGMENTS};
-use crate::object;
+use super::{BACKOFF, Cluster, ONCE_ERRORS_MAX, Options};
+use crate::catalog::{Catalog, Depth};
+use crate::family::Family;
+use crate::headers::{Ancestor, DIVERGED, FORMAT, HEAD, Head, MANIFEST, Manifest, Predecessor, lineage_name};
 use crate::store::Store;
+use crate::{Error, Result, object};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time that a live writer may need for its uploads, besides its interval.
 const UPLOAD_TIME: Duration = Duration::from_secs(3);
 
+/// The catalog's store holds the lock, and its manifest is the one to write.
 pub async fn claim(
-    source: &Source,
-    store: &Store,
+    cluster: &impl Cluster,
+    location: Store,
     options: &Options,
     reporter: &dyn Reporter,
-) -> anyhow::Result<Option<File>> {
+) -> Result<Catalog> {
+    let ancestry = read_ancestry(cluster, options, reporter).await?;
+    let family = Family::read(location, Depth::Newest).await?;
+    let own = new_manifest(cluster, ancestry.as_ref(), &family, options);
+    let existing = family.lineages.iter().rfind(|lineage| lineage.name() == own.name());
+    let store = match existing {
+        Some(lineage) => lineage.store.clone(),
+        None if family.lineages.is_empty() && family.unreadable.is_empty() && !options.per_lineage => {
+            family.root.clone()
+        }
+        None => {
+            // A member of release 0.3 knows no ancestors. Its lineage supersedes no other one by descent.
+            if ancestry.is_some() || !options.per_lineage {
+                check_related(&own, &family)?;
+            }
+            family.root.below(&own.name())
+        }
+    };
+    let store = store.for_writing().await?;
     let location = &store.location;
-    let own = Manifest {
+    if existing.is_none() && !store.create(MANIFEST, object::of_header(&own)?).await? {
+        return Err(Error::other_writer(location));
+    }
+    if store.get(DIVERGED).await?.is_some() {
+        return Err(diverged(&store));
+    }
+    if !store.is_locked() {
+        wait_for_other_writer(&store, reporter).await?;
+    }
+    let mut catalog = Catalog::read(&store, Depth::Newest).await?;
+    if catalog.is_encrypted() != own.is_encrypted {
+        return Err(Error::Refused(if own.is_encrypted {
+            format!("the backup in {location} is not encrypted: use another location for --recipient")
+        } else {
+            format!("the backup in {location} is encrypted: give --recipient")
+        }));
+    }
+    // A standby's fork moves on until its promotion.
+    if catalog.manifest.ancestors.is_empty() || own.ancestors.last().is_some_and(|parent| parent.revision > 0) {
+        catalog.manifest.ancestors = own.ancestors;
+    }
+    if *location != family.root.location {
+        reporter.note(&format!("this cluster's lineage is in {location}"));
+    }
+    Ok(catalog)
+}
+
+async fn read_ancestry(cluster: &impl Cluster, options: &Options, reporter: &dyn Reporter) -> Result<Option<Ancestry>> {
+    let mut backoff = BACKOFF;
+    let mut failures = 0;
+    loop {
+        match cluster.present().await {
+            Ok(present) => return Ok(present.ancestry),
+            Err(error) if error.is_transient() && failures < ONCE_ERRORS_MAX => {
+                reporter.note(&format!("error: {error}. Retrying"))
+            }
+            Err(error) => return Err(Error::unavailable(error)),
+        }
+        failures += u32::from(options.once);
+        sleep(backoff.next_delay()).await;
+    }
+}
+
+fn new_manifest(cluster: &impl Cluster, ancestry: Option<&Ancestry>, family: &Family, options: &Options) -> Manifest {
+    let (cluster_id, lineage) = cluster.identity();
+    let predecessors = family.lineages.iter().map(|other| Predecessor {
+        id: other.manifest.id.clone(),
+        end: other.end.stamp(),
+    });
+    let mut manifest = Manifest {
         format: FORMAT,
         id: format!("{:016x}", rand::random::<u64>()),
-        cluster_id: format!("{:x}", source.cluster_id),
-        lineage: format!("{:x}", source.lineage),
-        is_encrypted: !options.recipients.0.is_empty(),
+        cluster_id: format!("{cluster_id:x}"),
+        lineage: format!("{lineage:x}"),
+        is_encrypted: !options.recipients.keys.is_empty(),
+        ancestors: Vec::new(),
+        predecessors: ancestry.map(|_| predecessors.collect()),
+        clock_jumps: Vec::new(),
     };
-    let lock = store.lock()?;
-    let Some(manifest) = Catalog::read_manifest(store).await? else {
-        let is_empty = store.list(SEGMENTS).await?.is_empty() && store.list(BASES).await?.is_empty();
-        ensure!(
-            is_empty,
-            "{location} has objects of a backup, but no {MANIFEST}: use another location"
-        );
-        let is_created = store.create(MANIFEST, object::of_header(&own)?).await?;
-        ensure!(is_created, "another `backup run` is writing to {location}");
-        return Ok(lock);
-    };
-    ensure!(
-        (&manifest.cluster_id, &manifest.lineage) == (&own.cluster_id, &own.lineage),
-        "{location} has the backup of another history: cluster {} with lineage {}, not {} with {}. A restored cluster \
-         needs a new location",
-        manifest.cluster_id,
-        manifest.lineage,
-        own.cluster_id,
-        own.lineage
-    );
-    ensure!(store.get(DIVERGED).await?.is_none(), diverged(store));
-    match (manifest.is_encrypted, own.is_encrypted) {
-        (true, false) => bail!("the backup in {location} is encrypted: give --recipient"),
-        (false, true) => bail!("the backup in {location} is not encrypted: use another location for --recipient"),
-        _ => {}
+    if let Some(ancestry) = ancestry {
+        manifest.ancestors = ancestors(&manifest, ancestry, family);
     }
-    if lock.is_none() {
-        wait_for_other_writer(store, reporter).await?;
-    }
-    Ok(lock)
+    manifest
 }
 
-pub fn diverged(store: &Store) -> anyhow::Error {
-    anyhow!(
-        "the cluster has lost writes that the backup in {} has, so it has another history: use a new location",
+fn ancestors(own: &Manifest, ancestry: &Ancestry, family: &Family) -> Vec<Ancestor> {
+    let known = ancestry.ancestors.iter().map(|ancestor| Ancestor {
+        name: lineage_name(ancestor.cluster_id, ancestor.lineage),
+        revision: ancestor.revision,
+    });
+    let mut ancestors: Vec<_> = known.filter(|ancestor| ancestor.name != own.name()).collect();
+    let Some(founder) = ancestors.last().map(|founder| founder.name.clone()) else {
+        return ancestors;
+    };
+    // A forced start keeps the epochs. The survivor has left its parent's backup where that one's last epoch ends.
+    for other in family.lineages.iter().filter(|other| other.name() != own.name()) {
+        let has_founder = names(&other.manifest).any(|name| name == founder);
+        let mut later = ancestry.epochs.iter().skip_while(|epoch| epoch.id != other.end.epoch);
+        if let Some(next) = later.nth(1).filter(|_| has_founder) {
+            ancestors.retain(|ancestor| ancestor.name != other.name());
+            ancestors.push(Ancestor {
+                name: other.name(),
+                revision: next.revision,
+            });
+        }
+    }
+    ancestors
+}
+
+/// Of a lineage and its ancestors.
+fn names(manifest: &Manifest) -> impl Iterator<Item = String> {
+    let ancestors = manifest.ancestors.iter().map(|ancestor| ancestor.name.clone());
+    ancestors.chain([manifest.name()])
+}
+
+/// Lets a new lineage join the family only if they have a common ancestor.
+fn check_related(own: &Manifest, family: &Family) -> Result<()> {
+    let location = &family.root.location;
+    let is_related = |other: &&Catalog| names(&other.manifest).any(|name| names(own).any(|own| own == name));
+    let relative = family.lineages.iter().rfind(is_related);
+    match (relative, family.lineages.last(), family.unreadable.first()) {
+        (Some(relative), ..) if relative.is_encrypted() && !own.is_encrypted => Err(Error::Refused(format!(
+            "the backup in {location} is encrypted: give --recipient"
+        ))),
+        (Some(_), ..) | (None, None, None) => Ok(()),
+        _ if planted!(StrangerAdmitted) => Ok(()),
+        (None, None, Some(error)) => Err(error.clone().followed_by("Use another location")),
+        (None, Some(other), _) => Err(Error::Refused(format!(
+            "{location} has the backup of another history, from which the cluster {} was neither restored nor recovered. \
+             If this cluster is to have those data, restore them first. Otherwise use a new location. The backup is {}",
+            own.name(),
+            family.describe(other)
+        ))),
+    }
+}
+
+pub fn diverged(store: &Store) -> Error {
+    Error::Refused(format!(
+        "the cluster has lost writes that the backup in {} has, so it has another history: restore the backup, or use a new \
+         location",
         store.location
-    )
+    ))
 }
 
-async fn wait_for_other_writer(store: &Store, reporter: &dyn Reporter) -> anyhow::Result<()> {
+async fn wait_for_other_writer(store: &Store, reporter: &dyn Reporter) -> Result<()> {
     let read = async || {
-        anyhow::Ok(
-            store
-                .get(HEAD)
-                .await?
-                .and_then(|object| Some(object::open::<Head>(&object).ok()?.0)),
-        )
+        let object = store.get(HEAD).await?;
+        Ok::<_, Error>(object.and_then(|object| Some(object::open::<Head>(&object).ok()?.0)))
     };
     let Some(first) = read().await?.filter(|head| head.interval_ms > 0) else {
         return Ok(());
@@ -92,7 +184,7 @@ async fn wait_for_other_writer(store: &Store, reporter: &dyn Reporter) -> anyhow
         sleep(POLL_INTERVAL).await;
         match read().await? {
             Some(head) if head.interval_ms == 0 => break,
-            Some(head) if head != first => bail!("another `backup run` is writing to {}", store.location),
+            Some(head) if head != first => return Err(Error::other_writer(&store.location)),
             _ => {}
         }
     }

@@ -52,12 +52,12 @@ impl Metrics {
         for (name, help, counter) in [
             (
                 "quorate_backup_gaps_total",
-                "Times that a compaction has overtaken the backup.",
+                "Times that the backup could not continue, usually because a compaction has overtaken it.",
                 &self.gaps,
             ),
             (
                 "quorate_backup_errors_total",
-                "Failed attempts to read the cluster or write to the store.",
+                "Failed requests to the cluster or the store, and checks that have found corruption.",
                 &self.errors,
             ),
             (

@@ -4,14 +4,14 @@ use std::cell::{Cell, OnceCell};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow};
-use quorate_backup::catalog::Catalog;
 use quorate_backup::encryption::Identities;
 use quorate_backup::replay::{Replay, with_older_bases};
+use quorate_backup::{Error, format_time};
 use quorate_datadir::restore::{self, Input, StreamInput, StreamPosition};
 use quorate_types::proto::quorate::{Checkpoint, Row};
 use tokio::runtime::Runtime;
 
-use super::{Keys, Location, MomentFlags};
+use super::{Keys, Location, MomentFlags, choose};
 use crate::common::Output;
 use crate::new_member::{NewMember, report};
 use crate::progress::Console;
@@ -28,8 +28,8 @@ pub struct Arguments {
     moment: MomentFlags,
     #[command(flatten)]
     keys: Keys,
-    /// Increase the revision and the v2 index by this number, and mark the history as compacted, so that clients read
-    /// again. 0 keeps both
+    /// Increase the revision and the v2 index by this number, or by the multiple of it that passes all other lineages,
+    /// and mark the history as compacted, so that clients read again. 0 keeps both
     #[arg(long, default_value_t = 1_000_000_000, value_name = "NUMBER")]
     bump_revision: u64,
     /// Where to make the data directory. By default NAME.etcd
@@ -45,21 +45,20 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self, runtime: &Runtime, output: &mut Output) -> Result<()> {
         let target = self.moment.target();
-        let store = self.location.open(runtime, target)?;
         let identities = Identities::read(&self.keys.identity)?;
-        let catalog = runtime.block_on(Catalog::read(&store))?;
+        let family = self.location.open_for(runtime, target)?;
+        let catalog = choose(&family, target, None, output)?;
         let console = Console::default();
-        let open = || Replay::open(runtime, &catalog, &identities, &console, target);
-        let (stream, restored) = with_older_bases(&catalog, target, &console, || {
+        let open = || Ok(Replay::open(runtime, catalog, &identities, &console, target)?);
+        let bump = |revision| family.bump(catalog, revision, self.bump_revision);
+        let (stream, restored) = with_older_bases(catalog, target, &console, || {
             let stream = LazyReplay {
                 open: &open,
+                bump: &bump,
                 replay: OnceCell::new(),
                 has_failed: Cell::new(false),
             };
-            let input = Input::Stream {
-                stream: &stream,
-                bump_revision: self.bump_revision,
-            };
+            let input = Input::Stream(&stream);
             let data_dir = self.data_dir.clone();
             let wal_dir = self.wal_dir.clone();
             let restored = restore::restore(&self.member.clone().settings(input, data_dir, wal_dir));
@@ -68,11 +67,17 @@ impl Arguments {
                     Some(replay) => anyhow!("{error:#}. The last good moment is {}", replay.moment),
                     None => error,
                 })?;
-            Ok((stream, restored))
+            anyhow::Ok((stream, restored))
         })?;
         let replay = stream.replay()?;
-        replay.warnings.iter().for_each(|warning| output.warn(warning));
+        replay.warning.iter().for_each(|warning| output.warn(warning));
         output.line(format_args!("the restored state is that of {}", replay.moment));
+        if restored.members.len() > 1 && self.moment.time.is_none() && !replay.is_settled() {
+            output.line(format_args!(
+                "if the backup is still running, restore the other members with --time={} to get the same state",
+                format_time(replay.moment.time_ms)
+            ));
+        }
         output.moment = Some(replay.moment);
         report("restored", &restored, output);
         Ok(())
@@ -82,8 +87,9 @@ impl Arguments {
 /// Downloads nothing before the flags and the data directory have been checked.
 struct LazyReplay<'a, 'b> {
     open: &'b dyn Fn() -> Result<Replay<'a>>,
+    bump: &'b dyn Fn(i64) -> u64,
     replay: OnceCell<Replay<'a>>,
-    /// The replay has returned an error, which names the last good moment already.
+    /// The backup could not be read, so the replay's moment is not known to be good.
     has_failed: Cell<bool>,
 }
 
@@ -101,12 +107,14 @@ impl StreamInput for LazyReplay<'_, '_> {
             revision: replay.moment.revision,
             compacted: replay.moment.compacted,
             fingerprint: replay.fingerprint(),
+            bump: (self.bump)(replay.moment.revision),
         })
     }
 
     fn read(&self, compacted: i64, each: &mut dyn FnMut(Row) -> Result<()>) -> Result<Checkpoint> {
-        self.replay()?
-            .read(compacted, each)
-            .inspect_err(|_| self.has_failed.set(true))
+        let read = self
+            .replay()?
+            .read(compacted, &mut |row| each(row).map_err(Error::local));
+        Ok(read.inspect_err(|error| self.has_failed.set(!matches!(error, Error::Local(_))))?)
     }
 }

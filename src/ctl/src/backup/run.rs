@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use axum::Router;
 use axum::routing::get;
+use futures_util::TryFutureExt;
 use quorate_backup::encryption::Recipients;
-use quorate_backup::lineages;
-use quorate_backup::store::Store;
+use quorate_backup::family::Family;
 use quorate_backup::writer::{self, Metrics, Options};
 use quorate_runtime::metrics::CONTENT_TYPE;
 use quorate_stream::{Reporter, is_denied};
@@ -42,7 +42,10 @@ pub struct Arguments {
     /// Stop as soon as the present moment is restorable
     #[arg(long)]
     once: bool,
-    /// Write below LOCATION, to a directory for the cluster's lineage. The other commands find it there
+    /// Take a base at the start, even if none is due
+    #[arg(long)]
+    new_base: bool,
+    /// Give the first lineage a directory below LOCATION, as all later ones have
     #[arg(long)]
     per_lineage: bool,
     /// Serve /metrics and /status at this address, such as 127.0.0.1:2382
@@ -58,6 +61,9 @@ impl Arguments {
             retention: self.retention,
             recipients: Recipients::parse(&self.recipient)?,
             once: self.once,
+            new_base: self.new_base,
+            per_lineage: self.per_lineage,
+            clock: quorate_stream::now_ms,
         };
         let console = Arc::new(Console::default());
         let metrics = Arc::new(Metrics::default());
@@ -77,18 +83,10 @@ impl Arguments {
             source.is_quorate(),
             "a continuous backup needs Quorate 0.3 or later: use `snapshot save`, or back up a standby of this cluster"
         );
-        let location = if self.per_lineage {
-            lineages::location(&self.location.location, &source)
-        } else {
-            self.location.location
-        };
-        let store = Store::open(&location, true)?;
+        let store = Family::open_root(&self.location.location, console.clone()).await?;
         let mut stop = StopSignal::new()?;
-        let stopped = async {
-            console.note(&format!("backing up to {}. Ctrl-C or SIGTERM stops", store.location));
-            stop.received().await;
-        };
-        let moment = writer::run(&source, &store, &options, metrics, &*console, stopped).await?;
+        console.note(&format!("backing up to {}. Ctrl-C or SIGTERM stops", store.location));
+        let moment = writer::run(&source, store, &options, metrics, &*console, stop.received()).await?;
         output.line(format_args!("stopped; the last restorable moment is {moment}"));
         output.moment = Some(moment);
         Ok(())
@@ -96,8 +94,14 @@ impl Arguments {
 }
 
 async fn serve_metrics(address: &str, metrics: Arc<Metrics>) -> Result<()> {
-    let all_interfaces = if address.starts_with(':') { "0.0.0.0" } else { "" };
-    let listener = TcpListener::bind(format!("{all_interfaces}{address}")).await;
+    let listener = if address.starts_with(':') {
+        // The first serves both families, unless the machine has no IPv6.
+        TcpListener::bind(format!("[::]{address}"))
+            .or_else(|_| TcpListener::bind(format!("0.0.0.0{address}")))
+            .await
+    } else {
+        TcpListener::bind(address).await
+    };
     let listener = listener.with_context(|| format!("listen at {address} for --listen-metrics"))?;
     let of_status = metrics.clone();
     let status = async move || {

@@ -4,13 +4,14 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Result, bail};
-use quorate_backup::catalog::Catalog;
 use quorate_backup::encryption::Identities;
+use quorate_backup::lineage_name;
 use quorate_backup::replay::{Replay, with_older_bases};
-use quorate_backup::undo::{Action, Past};
+use quorate_backup::undo::{Action, Past, Reason};
+use quorate_types::proto::quorate::ReplicationStatusRequest;
 use tokio::runtime::Runtime;
 
-use super::{Keys, Location, MomentFlags};
+use super::{Keys, Location, MomentFlags, choose};
 use crate::common::{GlobalFlags, Output};
 use crate::key_copier::range_of;
 use crate::progress::Console;
@@ -35,7 +36,7 @@ pub struct Arguments {
     /// Only show the difference
     #[arg(long)]
     dry_run: bool,
-    /// Write even if the backup is of another cluster, or has only an earlier state than --time
+    /// Write even if the backup is of another lineage or has only an earlier state than --time, and keys of live leases too
     #[arg(long)]
     force: bool,
 }
@@ -43,25 +44,33 @@ pub struct Arguments {
 impl Arguments {
     pub fn run(self, runtime: &Runtime, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
         let client = runtime.block_on(source_flags::client(cluster, "serving"))?;
-        let store = self.location.open(runtime, self.moment.target())?;
-        let identities = Identities::read(&self.keys.identity)?;
-        let catalog = runtime.block_on(Catalog::read(&store))?;
-        let console = Console::default();
         let target = self.moment.target();
-        let (replay, past) = with_older_bases(&catalog, target, &console, || {
-            let replay = Replay::open(runtime, &catalog, &identities, &console, target)?;
+        let identities = Identities::read(&self.keys.identity)?;
+        let family = self.location.open_for(runtime, target)?;
+        let status = runtime.block_on(client.send(ReplicationStatusRequest {}));
+        let serving = status.map(|status| lineage_name(status.cluster_id, status.lineage));
+        let catalog = choose(&family, target, serving.as_deref().ok(), output)?;
+        let console = Console::default();
+        let (replay, past) = with_older_bases(catalog, target, &console, || {
+            let replay = Replay::open(runtime, catalog, &identities, &console, target)?;
             let (start, end) = range_of(self.prefix.as_bytes());
             let past = Past::read(&replay, (start.into(), end.into()))?;
-            Ok((replay, past))
+            anyhow::Ok((replay, past))
         })?;
-        let (differences, cluster_id) = runtime.block_on(past.compare(&client))?;
+        let mut differences = runtime.block_on(past.compare(&client, self.force))?;
         // The v3 keys of a revision are always exact.
-        let mut doubts = self.moment.time.map_or(Vec::new(), |_| replay.warnings.clone());
-        if format!("{cluster_id:x}") != catalog.cluster_id() {
-            let backed_up = catalog.cluster_id();
-            doubts.push(format!(
-                "the backup is of cluster {backed_up}, and --endpoints lead to {cluster_id:x}"
-            ));
+        let mut doubts = Vec::from_iter(self.moment.time.and(replay.warning.clone()));
+        let backed_up = catalog.name();
+        match serving {
+            Ok(serving) if serving == backed_up => {}
+            Ok(serving) => doubts.push(format!(
+                "the backup is of cluster {backed_up}, and --endpoints lead to {serving}"
+            )),
+            Err(_) if runtime.block_on(past.is_history_of(&client, replay.moment.revision)) => {}
+            Err(status) => doubts.push(format!(
+                "the backup is of cluster {backed_up}, and the one at --endpoints does not tell its lineage: {}",
+                status.message()
+            )),
         }
         if !(doubts.is_empty() || self.dry_run || self.force) {
             bail!(
@@ -71,20 +80,20 @@ impl Arguments {
         }
         doubts.iter().for_each(|doubt| output.warn(doubt));
         if !self.dry_run {
-            runtime.block_on(past.write(&client, &differences))?;
+            runtime.block_on(past.write(&client, &mut differences))?;
         }
         for difference in &differences {
             let verb = match difference.action {
                 Action::Create => "create",
                 Action::Overwrite => "overwrite",
                 Action::Delete => "delete",
-                Action::Skip => "skip",
+                Action::Skip(_) => "skip",
             };
             output.line(format_args!("{verb:9} {}", difference.key.escape_ascii()));
         }
         let skipped = differences
             .iter()
-            .filter(|difference| difference.action == Action::Skip)
+            .filter(|difference| matches!(difference.action, Action::Skip(_)))
             .count();
         let verb = if self.dry_run { "would put" } else { "put" };
         output.line(format_args!(
@@ -92,8 +101,24 @@ impl Arguments {
             differences.len() - skipped,
             replay.moment
         ));
-        if skipped > 0 {
-            output.warn(format_args!("skipped {skipped} keys, because their leases have ended"));
+        for (reason, text) in [
+            (Reason::EndedLease, "their leases have ended"),
+            (
+                Reason::LiveLease,
+                "running clients hold them with a lease (--force writes them, and can give a lock two holders)",
+            ),
+            (Reason::Busy, "clients have written them meanwhile"),
+        ] {
+            let mut keys = differences
+                .iter()
+                .filter(|difference| difference.action == Action::Skip(reason));
+            if let Some(first) = keys.next() {
+                let count = 1 + keys.count();
+                output.warn(format_args!(
+                    "skipped {count} keys, such as {}, because {text}",
+                    first.key.escape_ascii()
+                ));
+            }
         }
         Ok(())
     }

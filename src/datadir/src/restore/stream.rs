@@ -21,6 +21,8 @@ pub struct StreamPosition {
     pub compacted: i64,
     /// Equal for all who read the same state.
     pub fingerprint: u64,
+    /// Increases the revision and the v2 index, and marks the history as compacted. 0: does neither.
+    pub bump: u64,
 }
 
 pub trait StreamInput {
@@ -36,11 +38,11 @@ pub trait StreamInput {
 pub(super) fn fill(
     stream: &dyn StreamInput,
     position: StreamPosition,
-    bump: u64,
     without_auth: bool,
     file: &Path,
     cluster: ClusterInit,
 ) -> anyhow::Result<Filled> {
+    let bump = position.bump;
     let revision = position
         .revision
         .checked_add_unsigned(bump)
@@ -107,6 +109,7 @@ fn system_tables(checkpoint: Checkpoint) -> anyhow::Result<SystemTables> {
             .into_iter()
             .map(lease)
             .collect(),
+        ancestors: checkpoint.ancestry.unwrap_or_default().ancestors,
         ..SystemTables::default()
     };
     tables.set_users(&checkpoint.users.unwrap_or_default());

@@ -179,7 +179,7 @@ fn without_access_to_restores(release: &Release) -> String {
 }
 
 /// MinIO keeps each object in a directory of its name.
-pub(super) fn remove_base_data(location: &Path) {
+fn remove_base_data(location: &Path) {
     for lineage in std::fs::read_dir(location).unwrap() {
         std::fs::remove_dir_all(lineage.unwrap().path().join("base-data")).unwrap();
     }

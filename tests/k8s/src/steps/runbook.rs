@@ -76,15 +76,20 @@ pub fn tasks(settings: &Settings) -> String {
     let mut s3 = Server::s3(settings);
     let release = Release::empty_namespace(settings, "task-advice", "quoratecluster");
     release.secret("s3", &s3_credentials("correct-key"));
-    let backup = |location: &str| {
-        let store = json!({ "url": format!("s3://backups/{location}"), "credentialsSecret": "s3" });
+    let backup = |location: &str, recipients: &[&str]| {
+        let url = format!("s3://backups/{location}");
+        let store = json!({ "url": url, "credentialsSecret": "s3", "recipients": recipients });
         release.declare(
             "QuorateBackup",
             location,
             json!({ "store": store, "trialRestoreSchedule": "* * * * *" }),
         );
     };
-    backup("first");
+    // Its trial has no secret key.
+    backup(
+        "first",
+        &["age14zsnuc6x3uy8864v7u3pjkpy8fkzhvzfhhuc3kk2uxxdmn9reg6qq5wtzk"],
+    );
     release.wait_reason("quoratebackup/first", "NoCluster");
     release.apply(&json!({ "replicas": 1 }));
     release.wait_reason("quoratebackup/first", "Running");
@@ -111,10 +116,9 @@ pub fn tasks(settings: &Settings) -> String {
     s3.restart();
     release.wait_reason("quoratebackup/first", "Running");
 
-    super::backup::remove_base_data(&s3.dir.join("backups/first"));
     release.wait_reason("quoratebackup/first", "TrialFailed");
     release.kubectl(&["delete", "quoratebackup", "first"]);
-    backup("second");
+    backup("second", &[]);
     release.wait_reason("quoratebackup/second", "Restored");
 
     release.set_replicas(0);
