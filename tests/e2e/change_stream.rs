@@ -3,6 +3,7 @@
 //! - [`migration`]: exact imports; [`inexact`]: the others; [`apiserver`]: one under a running kube-apiserver;
 //! - [`standby`]: an import that keeps running; [`v2`]: imports and snapshots of v2 data;
 //! - [`backup`]: restores of generated histories; [`backup_faults`]: damaged backups, other writers, full disks;
+//!   [`backup_lineages`]: restored and unrelated clusters, and the last release;
 //!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them.
 //!
 //! [`history`] generates the writes and compares the states.
@@ -10,6 +11,7 @@
 mod apiserver;
 mod backup;
 mod backup_faults;
+mod backup_lineages;
 mod history;
 mod inexact;
 mod migration;
@@ -79,9 +81,18 @@ impl Tool {
     }
 
     fn spawn_with(dir: &Path, line: &str, variables: &[(&str, String)]) -> Self {
+        Self::spawn_program(
+            quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")),
+            dir,
+            line,
+            variables,
+        )
+    }
+
+    fn spawn_program(program: impl AsRef<Path>, dir: &Path, line: &str, variables: &[(&str, String)]) -> Self {
         let log = dir.join(unique("quoratectl.log"));
         let file = File::create(&log).unwrap();
-        let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
+        let mut command = Command::new(program.as_ref());
         command
             .args(line.split_whitespace())
             .envs(variables.iter().cloned())

@@ -1,0 +1,177 @@
+//! A location holds one family of lineages, and no command guesses among them.
+
+use std::fs;
+
+use quorate_kit::Node;
+use quorate_kit::tools::{self, require};
+use serde_json::Value;
+
+use super::backup::restore;
+use super::history::{Db, Generator};
+use super::{Tool, assert_has, config, fails, member_flags, ok, start, url};
+use crate::support::{TestDir, binary};
+
+fn once(node: &Node) -> String {
+    format!("backup run --once --endpoints={}", url(node))
+}
+
+/// Returns the revision.
+fn write_and_back_up(dir: &TestDir, node: &Node, value: &str) -> i64 {
+    let revision = Db::of(node).put("state", value, 0);
+    ok(dir, &once(node));
+    revision
+}
+
+fn state(node: &Node) -> String {
+    String::from_utf8(Db::of(node).keys(0)[0].value.to_vec()).unwrap()
+}
+
+#[test]
+fn the_latest_state_follows_restores_until_two_clusters_live_side_by_side() {
+    let dir = TestDir::new();
+    let original = start(&dir);
+    let first = write_and_back_up(&dir, &original, "first");
+    write_and_back_up(&dir, &original, "second");
+    let seen = write_and_back_up(&dir, &restore(&dir, ""), "restored");
+    assert_eq!(state(&restore(&dir, "")), "restored");
+
+    let again = restore(&dir, &format!("--revision={first}"));
+    assert!(Db::of(&again).revision() > seen);
+    write_and_back_up(&dir, &again, "restored again");
+    assert_has(&ok(&dir, "backup restore"), &["lacks the writes after revision 2"]);
+    assert_eq!(state(&restore(&dir, "")), "restored again");
+
+    let last = write_and_back_up(&dir, &original, "went on");
+    assert_has(
+        &fails(&dir, "backup restore --name=b"),
+        &["is ambiguous", "1 keys", "forked from"],
+    );
+    assert_eq!(state(&restore(&dir, &format!("--revision={last}"))), "went on");
+    let list: Value = serde_json::from_str(ok(&dir, "backup list -w json").lines().next().unwrap()).unwrap();
+    let locations = [0, 1, 2].map(|nth| list["lineages"][nth]["location"].as_str().unwrap());
+    assert_eq!(
+        locations.map(|location| state(&restore(&dir, location))),
+        ["went on", "restored", "restored again"]
+    );
+
+    let chosen = restore(&dir, locations[1]);
+    ok(&dir, &format!("{} {}", once(&chosen), locations[1]));
+    assert_eq!(ok(&dir, "backup verify").matches("are intact").count(), 4);
+    fs::remove_dir_all(dir.path().join(locations[1]).join("base-data")).unwrap();
+    assert_has(
+        &fails(&dir, "backup verify"),
+        &[&format!("{}: base-data/", locations[1])],
+    );
+}
+
+#[test]
+fn a_recovered_or_copied_cluster_continues_and_a_recreated_one_is_stopped() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let plain = node.config.clone();
+    write_and_back_up(&dir, &node, "first");
+    node.kill();
+    let mut node = Node::start(plain.clone().flag("--force-new-cluster"));
+    write_and_back_up(&dir, &node, "forced");
+    assert_has(&ok(&dir, "backup list"), &[" at revision 2"]);
+
+    ok(&dir, &format!("snapshot save file --endpoints={}", url(&node)));
+    let of_snapshot = config(&dir, binary());
+    ok(&dir, &format!("snapshot restore file {}", member_flags(&of_snapshot)));
+    let of_snapshot = Node::start(of_snapshot);
+    write_and_back_up(&dir, &of_snapshot, "of a snapshot");
+
+    let imported = start(&dir);
+    ok(
+        &dir,
+        &format!(
+            "import --stop-writes --from={} --endpoints={}",
+            url(&of_snapshot),
+            url(&imported)
+        ),
+    );
+    write_and_back_up(&dir, &imported, "imported");
+
+    node.kill();
+    node.wipe();
+    let recreated = Node::start(plain);
+    for flags in ["", "--per-lineage"] {
+        assert_has(
+            &fails(&dir, &format!("{} {flags}", once(&recreated))),
+            &["another history", "restore them first"],
+        );
+    }
+    let undo = format!("backup undo --prefix= --revision=2 --endpoints={}", url(&recreated));
+    assert_has(&fails(&dir, &undo), &["--force"]);
+    assert_eq!(state(&restore(&dir, "")), "imported");
+}
+
+#[test]
+fn both_releases_continue_and_restore_one_backup() {
+    let Some(release) = require(tools::LastRelease) else {
+        return;
+    };
+    let dir = TestDir::new();
+    let old_tool = release.path.with_file_name("quoratectl");
+    let run_old = |line: &str| Tool::spawn_program(&old_tool, dir.path(), line, &[]).ends(true);
+    let mut node = Node::start(config(&dir, release.clone()));
+    let db = Db::of(&node);
+    let mut history = Generator::new();
+    let mut states = Vec::new();
+    // The member is upgraded, downgraded and upgraded again.
+    for next in [binary(), release, binary(), binary()] {
+        history.write(&db, 10);
+        run_old(&once(&node));
+        if states.is_empty() {
+            let manifest = dir.path().join("quorate.backup/manifest");
+            let expired = dir.path().join("expired");
+            fs::rename(&manifest, &expired).unwrap();
+            assert_eq!(Db::of(&restore(&dir, "--bump-revision=0")).state(), db.state());
+            fs::rename(expired, manifest).unwrap();
+        }
+        ok(&dir, &once(&node));
+        node.terminate();
+        node.config.binary = next;
+        node.restart();
+        history.write(&db, 10);
+        states.push((db.revision(), db.keys(0)));
+        history.write(&db, 10);
+        ok(&dir, &once(&node));
+    }
+    for (revision, keys) in states {
+        assert_eq!(Db::of(&restore(&dir, &format!("--revision={revision}"))).keys(0), keys);
+    }
+    let restored = config(&dir, binary());
+    run_old(&format!("backup restore --bump-revision=0 {}", member_flags(&restored)));
+    assert_eq!(Db::of(&Node::start(restored)).state(), db.state());
+}
+
+#[test]
+fn a_rollback_is_found_in_a_backup_of_the_last_release() {
+    let Some(release) = require(tools::LastRelease) else {
+        return;
+    };
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let db = Db::of(&node);
+    let data_dir = node.config.data_dir();
+    let copy = dir.path().join("copy");
+    node.terminate();
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([&data_dir, &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
+    node.restart();
+    db.put("state", "lost", 0);
+    Tool::spawn_program(release.path.with_file_name("quoratectl"), dir.path(), &once(&node), &[]).ends(true);
+    node.kill();
+    fs::remove_dir_all(&data_dir).unwrap();
+    fs::rename(copy, data_dir).unwrap();
+    node.restart();
+    (0..10).for_each(|_| _ = db.put("state", "other", 0));
+    assert_has(&fails(&dir, &once(&node)), &["has lost writes"]);
+}
