@@ -15,6 +15,8 @@ use crate::{background, rpc};
 
 /// A healthy member responds sooner. The limit keeps one that does not respond from delaying the results of the others.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// For requests that read all data. A member hashes with spare CPU time, and a repeated request starts over.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(10);
 
 impl Cluster {
@@ -24,7 +26,12 @@ impl Cluster {
     }
 
     fn statuses(&mut self, members: &[usize]) -> Vec<Option<StatusResponse>> {
-        let responses = self.query(members, "/etcdserverpb.Maintenance/Status", &StatusRequest::default());
+        let responses = self.query(
+            members,
+            "/etcdserverpb.Maintenance/Status",
+            &StatusRequest::default(),
+            RESPONSE_TIMEOUT,
+        );
         responses.into_iter().map(Result::ok).collect()
     }
 
@@ -34,6 +41,7 @@ impl Cluster {
         members: &[usize],
         path: &'static str,
         request: &(impl Message + Clone + 'static),
+        timeout: Duration,
     ) -> Vec<Result<A, Status>> {
         let connections: Vec<rpc::Rpc> = members
             .iter()
@@ -56,10 +64,8 @@ impl Cluster {
         background::wait_for(async move {
             join_all(connections.iter().map(|connection| async {
                 let response = connection.unary(path, &request);
-                let late = |_| Err(Status::deadline_exceeded("no response within a second"));
-                tokio::time::timeout(RESPONSE_TIMEOUT, response)
-                    .await
-                    .unwrap_or_else(late)
+                let late = |_| Err(Status::deadline_exceeded(format!("no response within {timeout:?}")));
+                tokio::time::timeout(timeout, response).await.unwrap_or_else(late)
             }))
             .await
         })
@@ -118,7 +124,7 @@ impl Cluster {
             ..RangeRequest::default()
         };
         self.wait_for("the learner to hold the leader's keys", |cluster| {
-            let responses = cluster.query::<RangeResponse>(&[leader, learner], RANGE, &everything);
+            let responses = cluster.query::<RangeResponse>(&[leader, learner], RANGE, &everything, SCAN_TIMEOUT);
             let responses = responses.into_iter().collect::<Result<Vec<_>, _>>();
             let responses = responses.map_err(|status| status.to_string())?;
             let differ = || format!("{:?} and {:?} differ", responses[0].header, responses[1].header);
@@ -133,7 +139,7 @@ impl Cluster {
             running.retain(|member| !apart.contains(member));
             let request = HashKvRequest::default(); // revision 0 asks for the latest
             let path = "/etcdserverpb.Maintenance/HashKV";
-            let responses = cluster.query::<HashKvResponse>(&running, path, &request);
+            let responses = cluster.query::<HashKvResponse>(&running, path, &request, SCAN_TIMEOUT);
             let hashes: Vec<Option<(i64, i64, u32)>> = responses
                 .iter()
                 .map(|response| {
