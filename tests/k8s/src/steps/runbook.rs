@@ -78,14 +78,19 @@ pub fn tasks(settings: &Settings) -> String {
     release.secret("s3", &s3_credentials("correct-key"));
     let backup = |location: &str, recipients: &[&str]| {
         let url = format!("s3://backups/{location}");
-        let store = json!({ "url": url, "credentialsSecret": "s3", "recipients": recipients });
+        let mut store = json!({ "url": url, "credentialsSecret": "s3" });
+        if !recipients.is_empty() {
+            store["recipients"] = recipients.into();
+            store["identitySecret"] = "no-key".into();
+        }
         release.declare(
             "QuorateBackup",
             location,
             json!({ "store": store, "trialRestoreSchedule": "* * * * *" }),
         );
     };
-    // Its trial has no secret key.
+    // Its trial gets no valid secret key.
+    release.secret("no-key", &json!({ "identity": "lost" }));
     backup(
         "first",
         &["age14zsnuc6x3uy8864v7u3pjkpy8fkzhvzfhhuc3kk2uxxdmn9reg6qq5wtzk"],
