@@ -137,6 +137,10 @@ impl Store {
         probed.map(|()| self)
     }
 
+    pub(crate) fn is_directory(&self) -> bool {
+        matches!(self.kind, Kind::Directory { .. })
+    }
+
     pub(crate) fn is_locked(&self) -> bool {
         matches!(self.kind, Kind::Directory { lock: Some(_), .. })
     }

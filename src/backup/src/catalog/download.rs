@@ -18,8 +18,8 @@ use crate::store::Store;
 use crate::{Error, Result};
 
 /// The size of one request.
-const RANGE_BYTES: u64 = 2 << 20;
-/// Enough for 300 MB/s at a round trip of 50 ms.
+const RANGE_BYTES: u64 = 1 << 20;
+/// Enough for 160 MB/s at a round trip of 50 ms.
 const PARALLEL_RANGES: usize = 8;
 
 impl Catalog {
@@ -95,7 +95,8 @@ fn check_header(content: &mut impl BufRead, base: &Base) -> Result<()> {
 fn pieces(store: &Store, base: &Base) -> impl Stream<Item = Result<Bytes>> + Unpin {
     let starts = stream::iter((0..base.bytes).step_by(RANGE_BYTES as usize));
     let requests = starts.map(|start| store.get_range(&base.data, start..base.bytes.min(start + RANGE_BYTES)));
-    requests.buffered(PARALLEL_RANGES)
+    // The kernel reads ahead in a file, and each further thread would keep its buffers in an arena of its own.
+    requests.buffered(if store.is_directory() { 1 } else { PARALLEL_RANGES })
 }
 
 fn download(runtime: &Runtime, store: &Store, base: &Base, sender: SyncSender<Bytes>) -> Result<()> {
