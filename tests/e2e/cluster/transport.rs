@@ -72,7 +72,8 @@ fn the_longest_request_gets_to_all_members() {
 #[test]
 fn a_member_that_writes_for_long_keeps_its_connection() {
     requires!(Mounts);
-    let _permit = concurrency::shared();
+    // The leader has one election timeout to encode and send 68 MiB, which takes a fair share of a core.
+    let _permit = concurrency::alone();
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("disk");
     std::fs::create_dir(&at).unwrap();
