@@ -99,7 +99,7 @@ pub async fn directories(client: &dyn Client, prefix: &Path) -> object_store::Re
             .any(|object| object.location.prefix_matches(&segments));
         paths.extend(page.result.common_prefixes);
         paths.extend(page.result.objects.into_iter().map(|object| object.location));
-        options.page_token = page.page_token;
+        options.page_token = page.page_token.filter(|token| !token.is_empty());
         if options.page_token.is_none() || has_segments {
             return Ok(paths);
         }

@@ -119,7 +119,14 @@ impl HttpService for Service {
             TIMEOUT + TIMEOUT_PER_MIB * u32::try_from(body.len() >> 20).unwrap_or(u32::MAX >> 8)
         };
         let request = http::Request::from_parts(head, body);
-        let response = self.connector.pool.send(&location.server, request, timeout).await;
+        let mut response = self.connector.pool.send(&location.server, request, timeout).await;
+        // S3 reports a stalled upload with 400, which the library would not retry.
+        if let Ok(response) = &mut response
+            && response.status() == http::StatusCode::BAD_REQUEST
+            && String::from_utf8_lossy(response.body()).contains("<Code>RequestTimeout</Code>")
+        {
+            *response.status_mut() = http::StatusCode::GATEWAY_TIMEOUT;
+        }
         let failure = match response.as_ref().map(http::Response::status) {
             Ok(status) if status.is_server_error() || status == http::StatusCode::TOO_MANY_REQUESTS => {
                 Some(status.to_string())
