@@ -52,12 +52,17 @@ fn fail_without_quorum(cluster: &mut Cluster) -> usize {
         .client_of(&[left])
         .within(Duration::from_millis(1500))
         .without_retries();
-    wait_for(async move {
-        for _ in 0..3 {
+    for count in 1..=3 {
+        let client = client.clone();
+        wait_for(async move {
             client.put("key", "value").await.unwrap_err();
             client.get("key").await.unwrap_err();
-        }
-    });
+        });
+        // In etcd, all gets that arrive while one ReadIndex is pending share the next one.
+        wait::until("the ReadIndex to time out", LIMIT, || {
+            (figure(&cluster[left], FIGURES[4]) >= f64::from(count)).then_some(())
+        });
+    }
     left
 }
 
