@@ -10,6 +10,7 @@
 //! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
 //! * `lineage` — which history of writes this member belongs to;
+//! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
 //! * `quota` — refuses writes beyond the quotas of backend, memory and prefixes;
@@ -36,6 +37,7 @@ mod peer;
 mod quota;
 mod request_limits;
 mod run;
+mod standby;
 mod tls;
 
 pub use entrypoint::exec_named_program;

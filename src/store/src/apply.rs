@@ -308,6 +308,7 @@ impl Writer {
         // Readers see the new revision only now, when its rows are in the backend.
         shared.publish(done.revision, entry.index);
         if done.unpublished.v3 {
+            shared.publish_partial_after();
             self.sink.replaced();
         } else if !done.batches.is_empty() {
             self.sink.publish(done.batches);

@@ -9,8 +9,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 pub use self::class::{
-    AUTH_KNOWN, COPIES_SENT, DOWNGRADES_KNOWN, Effect, FIRST_LEVEL, FOUNDERS_KNOWN, LEAVES_GRANTED, LEVEL_MAX, Op,
-    STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
+    AUTH_KNOWN, COPIES_SENT, CUTOVERS_KNOWN, DOWNGRADES_KNOWN, Effect, FIRST_LEVEL, FOUNDERS_KNOWN, LEAVES_GRANTED,
+    LEVEL_MAX, Op, STANDBYS_KNOWN, TOKENS_BOUND, V2_KNOWN, level_of,
 };
 pub use self::principal::Principal;
 pub use self::quick::is_quick;

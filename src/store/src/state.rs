@@ -111,6 +111,8 @@ pub(crate) struct Shared {
     pub auth: AtomicU64,
     /// The version of the v2 users while v2 authentication is enabled, else 0, for the same reason.
     pub v2_users: AtomicU64,
+    /// See [`crate::tables::standby::StandbyState::partial_after`]. Every read checks it.
+    pub partial_after: AtomicI64,
     /// The compacting thread and its waiters. They stay the same when a snapshot replaces the file.
     pub compaction: Arc<Compaction>,
     pub range_bytes_max: usize,
@@ -123,6 +125,19 @@ impl Shared {
     /// The users and roles by which this member authorizes requests, of v3 and v2.
     pub fn users(&self) -> (u64, u64) {
         (self.auth.load(Ordering::Acquire), self.v2_users.load(Ordering::Acquire))
+    }
+
+    /// Whether the state at this revision is a part of a standby's newer base.
+    pub fn is_partial(&self, revision: i64) -> bool {
+        revision > self.partial_after.load(Ordering::Acquire)
+    }
+
+    /// Call it after [`Shared::publish`].
+    pub fn publish_partial_after(&self) {
+        // Under the index lock, because a reader checks the revision that it has taken under that lock.
+        let revision = self.tables.read().standby.partial_after();
+        let _mvcc = self.mvcc.write();
+        self.partial_after.store(revision, Ordering::Release);
     }
 
     pub fn revision(&self) -> i64 {

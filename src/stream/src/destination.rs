@@ -104,7 +104,7 @@ impl Destination {
     }
 
     pub(crate) async fn promote(&self, writer: u64) -> Result<ReplicationStatus, Error> {
-        let step = Some(Step::Promote(Promote {}));
+        let step = Some(Step::Promote(Promote::default()));
         self.send(Replicate { writer, step }).await
     }
 }

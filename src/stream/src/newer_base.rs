@@ -121,6 +121,7 @@ impl NewerBase {
                 range_end: b"\0"[..].into(),
                 limit: pages::NAMES_MAX,
                 keys_only: true,
+                revision: self.revision,
                 ..Default::default()
             };
             let page = destination.send(request).await?;

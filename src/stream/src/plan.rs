@@ -83,6 +83,7 @@ pub async fn decide(
         source: standby.source,
         revision: standby.revision,
         v2_index: standby.v2_index,
+        source_digest: standby.source_digest,
     };
     let mut promotions = [last].into_iter().chain(standby.earlier);
     let finished =

@@ -87,11 +87,12 @@ catalogue! {
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
     /// Not in etcd, whose members keep serving data that differ. Clients try another endpoint.
     MemberQuarantined = Unavailable, "this member's data differ from the cluster's, so it serves none: ask another member";
-    /// This and the next four are not in etcd, which has no standbys.
+    /// This and the next five are not in etcd, which has no standbys.
     Standby = FailedPrecondition, "this cluster is a read-only standby: finish its import, or run `quoratectl standby promote`";
     NotStandby = FailedPrecondition, "this cluster is not a standby";
     StandbyRefused = FailedPrecondition, "this cluster has data, or is a standby of another source";
     StandbyTakenOver = Aborted, "another command has taken over writing to this standby";
+    StandbyIncomplete = Unavailable, "this standby has only a part of its source's data: let `quoratectl standby run` or the import load the rest";
     InvalidChanges = InvalidArgument, "the changes are malformed, or do not continue those of this standby";
     NotSupportedForLearner = FailedPrecondition, "etcdserver: rpc not supported for learner";
     BadLeaderTransferee = FailedPrecondition, "etcdserver: bad leader transferee";

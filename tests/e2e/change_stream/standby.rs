@@ -218,7 +218,7 @@ fn malformed_and_repeated_steps_change_nothing() {
         }),
     )
     .unwrap();
-    assert!(send(2, Step::Promote(Promote {})).is_err(), "it has no checkpoint yet");
+    assert!(send(2, Step::Promote(Promote::default())).is_err(), "it has no checkpoint yet");
     let snapshot = fails(&dir, &format!("snapshot save file --endpoints={}", url(&node)));
     for refusal in [&snapshot, db.follow(FollowRequest::default()).unwrap_err().message()] {
         assert_has(refusal, &["only a part of its source's data"]);
@@ -261,7 +261,7 @@ fn malformed_and_repeated_steps_change_nothing() {
     for _ in 0..2 {
         assert_eq!(send(2, part(2, &whole[5..], false)).unwrap().revision, 3);
     }
-    send(2, Step::Promote(Promote {})).unwrap();
+    send(2, Step::Promote(Promote::default())).unwrap();
     assert!(
         send(2, part(3, &encoded(&[4], None), false))
             .unwrap_err()

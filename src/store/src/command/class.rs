@@ -15,7 +15,7 @@ pub const FIRST_LEVEL: u32 = 1;
 ///
 /// An older member can't decode a new kind of command, and drops a new field of an old one. So a new kind or field gets
 /// a new level, and is proposed only after all members have reported that level.
-pub const LEVEL_MAX: u32 = STANDBYS_KNOWN;
+pub const LEVEL_MAX: u32 = CUTOVERS_KNOWN;
 
 /// The feature level of the commands that change v2 keys.
 pub const V2_KNOWN: u32 = 2;
@@ -41,6 +41,9 @@ pub const TOKENS_BOUND: u32 = 7;
 /// The feature level of the command that copies the changes of another cluster.
 pub const STANDBYS_KNOWN: u32 = 8;
 
+/// The feature level of the commands that record a standby's cutover or divergence.
+pub const CUTOVERS_KNOWN: u32 = 9;
+
 /// The feature level that a member needs to apply this command.
 pub fn level_of(command: &Command) -> u32 {
     match command {
@@ -62,7 +65,11 @@ pub fn level_of(command: &Command) -> u32 {
         Command::LevelRaise(_) | Command::V2Write(_) => V2_KNOWN,
         Command::Downgrade(_) => DOWNGRADES_KNOWN,
         Command::AuthWrite(_) => AUTH_KNOWN,
-        Command::Replicate(_) => STANDBYS_KNOWN,
+        Command::Replicate(replicate) => match replicate.step {
+            Some(Step::Claim(_) | Step::Advance(_) | Step::Diverge(_)) => CUTOVERS_KNOWN,
+            Some(Step::Promote(promote)) if promote.source_digest != 0 => CUTOVERS_KNOWN,
+            Some(Step::Begin(_) | Step::Part(_) | Step::Promote(_) | Step::Bump(_)) | None => STANDBYS_KNOWN,
+        },
     }
 }
 
@@ -90,7 +97,8 @@ impl Effect {
             Command::Replicate(replicate) => match replicate.step {
                 Some(Step::Part(_)) => Self::Grows,
                 Some(Step::Bump(_)) => Self::Frees,
-                Some(Step::Begin(_) | Step::Promote(_)) | None => Self::Administers,
+                Some(Step::Begin(_) | Step::Promote(_) | Step::Claim(_) | Step::Advance(_) | Step::Diverge(_))
+                | None => Self::Administers,
             },
             Command::Txn(txn) if validate::txn_cost(txn) > 0 => Self::Grows,
             Command::Txn(_) | Command::DeleteRange(_) | Command::Compact(_) | Command::LeaseRevoke(_) => Self::Frees,

@@ -66,6 +66,7 @@ impl Restored {
         index.each_newest(|key, newest| tables.leases.attach(key, newest.lease));
         let level = AtomicU32::new(tables.members.level());
         let auth = AtomicU64::new(tables.auth_in_force());
+        let partial_after = AtomicI64::new(tables.standby.partial_after());
         let v2_users = AtomicU64::new(tables.auth.v2.in_force());
         let membership = view.system(SystemTable::Cluster, RAFT_MEMBERSHIP_RECORD)?;
         drop(view);
@@ -95,6 +96,7 @@ impl Restored {
             level,
             auth,
             v2_users,
+            partial_after,
             compaction,
             range_bytes_max: options.range_bytes_max,
             installed: recovered.installed,

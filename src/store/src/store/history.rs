@@ -44,10 +44,10 @@ impl Store {
         let shared = self.shared();
         let (view, newest, own) = {
             let mvcc = shared.mvcc.read();
-            if from.0 < mvcc.compacted {
+            let newest = shared.revision();
+            if from.0 < mvcc.compacted || shared.is_partial(newest) {
                 return Err(ApiError::Compacted.into());
             }
-            let newest = shared.revision();
             // The index has all versions of a single key, so there is no need to scan the rows of other keys.
             let own = range.is_single().then(|| {
                 let versions = mvcc.index.versions_from(&range.start, from.0);
@@ -132,7 +132,15 @@ impl History for Store {
     }
 
     fn compacted(&self) -> i64 {
-        Store::compacted(self)
+        // A standby's newer base has tombstones that stand for compacted changes, and tells its compaction only at its end.
+        let shared = self.root.current.load();
+        let mvcc = shared.mvcc.read();
+        let newest = shared.revision();
+        if shared.is_partial(newest) {
+            newest + 1
+        } else {
+            mvcc.compacted
+        }
     }
 
     fn read(
@@ -193,7 +201,7 @@ impl Store {
     fn history_error(&self, error: Error) -> HistoryError {
         match error {
             Error::Refused(ApiError::Compacted) => HistoryError::Compacted {
-                at: Store::compacted(self),
+                at: History::compacted(self).max(1),
             },
             other => HistoryError::Failed(other.to_string()),
         }

@@ -82,6 +82,10 @@ impl Store {
             None => revision,
             Some(requested) => validate::readable(requested.0, revision, mvcc.compacted)?,
         };
+        // The standby's writer names the newest revision, because it continues a base from those keys.
+        if shared.is_partial(at) && request.revision != revision {
+            return Err(ApiError::StandbyIncomplete.into());
+        }
         let begun = shared.begin(mvcc, request, revision, at, taken)?;
         Ok(if begun.seen {
             Selection::Done(begun.finish()?)
@@ -98,6 +102,9 @@ impl Store {
             // Pin under the index lock. Compaction looks for pins under that lock too, so it can't miss this one.
             let _mvcc = shared.mvcc.read();
             let revision = shared.revision();
+            if shared.is_partial(revision) {
+                return Err(ApiError::StandbyIncomplete.into());
+            }
             (revision, shared.reads.pin(revision))
         };
         let mut succeeded = true;

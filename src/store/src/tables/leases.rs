@@ -150,14 +150,14 @@ impl Leases {
 
     /// Takes over the leases of a standby's source. A lease stays while it has keys, because a source's list of leases
     /// may be older than its keys.
-    pub fn replicate(&mut self, table: &LeaseTable, system: &mut Vec<SystemWrite>) {
+    pub fn replicate(&mut self, table: &LeaseTable, may_exceed_ttl: bool, system: &mut Vec<SystemWrite>) {
         let mut revoked: BTreeSet<i64> = self.by_id.keys().copied().take_while(|_| table.is_whole).collect();
         for lease in table.leases.iter().filter(|lease| lease.id != 0) {
             if lease.is_revoked {
                 revoked.insert(lease.id);
             } else {
                 revoked.remove(&lease.id);
-                self.set(lease, system);
+                self.set(lease, may_exceed_ttl, system);
             }
         }
         for id in revoked {
@@ -167,9 +167,10 @@ impl Leases {
         }
     }
 
-    fn set(&mut self, new: &wire::Lease, system: &mut Vec<SystemWrite>) {
+    fn set(&mut self, new: &wire::Lease, may_exceed_ttl: bool, system: &mut Vec<SystemWrite>) {
         let ttl_secs = new.ttl_secs.clamp(1, TTL_SECS_MAX);
-        let remaining_secs = Some(new.remaining_secs).filter(|left| (1..ttl_secs).contains(left));
+        let limit = if may_exceed_ttl { TTL_SECS_MAX } else { ttl_secs };
+        let remaining_secs = Some(new.remaining_secs).filter(|left| (1..limit).contains(left) && *left != ttl_secs);
         let lease = self.by_id.entry(new.id).or_insert_with(|| Lease {
             ttl_secs: 0,
             remaining_secs: None,

@@ -7,9 +7,11 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::auth_write::Change;
+use quorate_types::proto::quorate::cutover::Phase;
 use quorate_types::proto::quorate::replicate::Step;
-use quorate_types::proto::quorate::{Standby, StandbySource};
+use quorate_types::proto::quorate::{Cutover, Standby, StandbySource};
 
 use crate::backend::{SystemTable, SystemWrite};
 use crate::command::{Command, Effect};
@@ -31,6 +33,64 @@ impl StandbyState {
     /// The source, until the promotion.
     pub fn source(&self) -> Option<StandbySource> {
         self.record.filter(|record| !record.is_promoted)?.source
+    }
+
+    /// While a newer base is being loaded, the source never had the states after this revision. Otherwise `i64::MAX`.
+    pub fn partial_after(&self) -> i64 {
+        let is_reloading = |record: &Standby| !record.is_complete && record.revision > 0;
+        self.record
+            .filter(is_reloading)
+            .map_or(i64::MAX, |record| record.revision)
+    }
+
+    /// Whether a running cutover belongs to another process than this writer's.
+    pub fn is_claimed_against(&self, writer: u64) -> bool {
+        let cutover = self.unpromoted().ok().and_then(|record| record.cutover);
+        cutover.is_some_and(|cutover| cutover.phase() != Phase::Ended && cutover.owner != writer as u32)
+    }
+
+    pub fn claim(&mut self, new: Cutover, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
+        let mut record = self.unpromoted()?;
+        let old = record.cutover.unwrap_or_default();
+        if new == old {
+            return Ok(());
+        }
+        if old.sequence.checked_add(1) != Some(new.sequence) {
+            return Err(ApiError::StandbyTakenOver);
+        }
+        record.writer = next_writer(record.writer, new.owner);
+        record.cutover = Some(new);
+        self.set(record, system);
+        Ok(())
+    }
+
+    pub fn advance(&mut self, new: Cutover, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
+        let mut record = self.unpromoted()?;
+        let old = record.cutover.filter(|old| old.owner == new.owner);
+        let old = old.ok_or(ApiError::StandbyTakenOver)?;
+        if new.sequence <= old.sequence {
+            return Ok(());
+        }
+        if new.phase() == Phase::Aborting {
+            // A promotion that is still on its way must fail.
+            record.writer = next_writer(record.writer, new.owner);
+        }
+        record.cutover = Some(new);
+        self.set(record, system);
+        Ok(())
+    }
+
+    pub fn diverge(&mut self, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
+        let mut record = self.unpromoted()?;
+        record.has_diverged = true;
+        self.set(record, system);
+        Ok(())
+    }
+
+    fn unpromoted(&self) -> Result<Standby, ApiError> {
+        self.record
+            .filter(|record| !record.is_promoted)
+            .ok_or(ApiError::NotStandby)
     }
 
     /// Whether the command would change data that belong to the source.
@@ -91,6 +151,11 @@ impl StandbyState {
         self.pieces.push(Bytes::copy_from_slice(value));
         is_next
     }
+}
+
+/// A writer's number has a generation in its upper half, and the id of its process in the lower one.
+fn next_writer(writer: u64, owner: u32) -> u64 {
+    ((writer >> 32) + 1) << 32 | u64::from(owner)
 }
 
 fn piece_name(nth: usize) -> Bytes {

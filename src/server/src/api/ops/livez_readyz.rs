@@ -11,13 +11,24 @@ use quorate_edge::http::response::{method_not_allowed, nosniff, plain, plain_err
 use super::Ops;
 use super::node_state_trait::{Alarm, Check, NodeState, Probe};
 
+/// A check of `/readyz` that etcd lacks, so the response shows it only if it fails.
+const STANDBY: &str = "standby";
+
 /// Responds to `/livez` or `/readyz`: runs all checks of the probe except the excluded ones.
 pub(super) async fn handle_all(probe: Probe, State(ops): State<Arc<Ops>>, request: Request) -> Response {
     let query = Query::of(request.uri());
-    for name in query.all("exclude") {
+    for name in query.all("exclude").filter(|name| *name != STANDBY) {
         if !probe.checks().iter().any(|check| check.name() == name) {
             tracing::warn!(probe = probe.name(), "a health check to exclude does not exist");
         }
+    }
+    let checks_standby = probe == Probe::Readyz
+        && request.method() == Method::GET
+        && !is_from_kubelet(&request)
+        && !query.all("exclude").any(|name| name == STANDBY);
+    if checks_standby && let Err(status) = ops.node.check_standby() {
+        let line = format!("[-]{STANDBY} failed: {}\n", status.message);
+        return plain_error(StatusCode::SERVICE_UNAVAILABLE, &line);
     }
     let checks: Vec<Check> = probe
         .checks()
@@ -26,6 +37,12 @@ pub(super) async fn handle_all(probe: Probe, State(ops): State<Arc<Ops>>, reques
         .filter(|check| !query.all("exclude").any(|name| name == check.name()))
         .collect();
     handle(probe, &checks, &ops, request.method() == Method::GET, &query).await
+}
+
+/// If all pods of a standby were unready, its Service would lock out the commands that update or promote it.
+fn is_from_kubelet(request: &Request) -> bool {
+    let agent = request.headers().get(http::header::USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"kube-probe/"))
 }
 
 /// Responds to the path of a single check.

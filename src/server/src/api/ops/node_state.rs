@@ -13,7 +13,7 @@ use quorate_runtime::metrics::Registry;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::Store;
 use quorate_types::proto::etcdserverpb::{self as pb, AlarmType, RangeRequest};
-use quorate_types::{ClusterId, Error, MemberId, version};
+use quorate_types::{ClusterId, Error, MemberId, Status, version};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -125,11 +125,16 @@ impl State {
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads a single key, the cheapest read. A range would count all its keys, whatever its limit.
-fn probe() -> RangeRequest {
-    RangeRequest {
+fn probe(member: &Member) -> Result<(), Status> {
+    let request = RangeRequest {
         key: vec![0].into(),
         keys_only: true,
         ..Default::default()
+    };
+    match member.store.range(&request) {
+        // The member is healthy, and needs its writer to reach it.
+        Ok(_) | Err(quorate_store::Error::Refused(Error::StandbyIncomplete)) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -157,6 +162,11 @@ impl NodeState for State {
         self.member().is_some_and(|member| member.node.leader().is_some())
     }
 
+    fn check_standby(&self) -> Result<(), Status> {
+        self.member()
+            .map_or(Ok(()), |member| crate::standby::check_current(&member.store))
+    }
+
     fn is_learner(&self) -> bool {
         self.member().is_some_and(|member| member.is_learner())
     }
@@ -165,8 +175,7 @@ impl NodeState for State {
         Box::pin(async {
             let member = self.member().ok_or(Error::Timeout)?;
             member.linearize().await?;
-            member.store.range(&probe())?;
-            Ok(())
+            probe(member)
         })
     }
 
@@ -174,7 +183,7 @@ impl NodeState for State {
         Box::pin(async {
             // The process is alive before the member is ready, so the probe succeeds although there is nothing to read.
             if let Some(member) = self.member() {
-                member.store.range(&probe())?;
+                probe(member)?;
             }
             Ok(())
         })

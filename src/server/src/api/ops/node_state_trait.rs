@@ -96,6 +96,11 @@ pub trait NodeState: Send + Sync + 'static {
     /// Whether this member is a learner, which has no vote.
     fn is_learner(&self) -> bool;
 
+    /// Fails if the cluster is an incomplete or stale standby.
+    fn check_standby(&self) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// Tests a linearizable read of the smallest key, without its value and without a check of permissions. Dropped
     /// when the client disconnects.
     fn probe_linearizable(&self) -> ProbeFuture<'_>;

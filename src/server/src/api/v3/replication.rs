@@ -1,12 +1,12 @@
 //! The service `quorate.Replication`: sends this cluster's change stream, and applies that of another cluster.
 
 use super::{decode, decode_command, reply};
-use crate::access;
 use crate::member::Member;
+use crate::{access, standby};
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{Caller, Method, Outgoing, Reply};
-use quorate_store::command::{Command, STANDBYS_KNOWN};
+use quorate_store::command::{CUTOVERS_KNOWN, Command, STANDBYS_KNOWN, level_of};
 use quorate_store::{FEED_PART_BYTES, Feed, FeedStart};
 use quorate_types::error::transport;
 use quorate_types::proto::quorate::replicate::Step;
@@ -24,6 +24,8 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A client that reads nothing for this long loses its stream, because the stream holds back compaction.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same within a base, which cannot be resumed. A backup reads nothing while it retries an upload.
+const BASE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Memory that a stream takes besides its journal: the parts that are being read, waiting and being sent.
 const HELD_BYTES: usize = 4 * FEED_PART_BYTES;
@@ -50,6 +52,8 @@ fn status_of(member: &Member) -> ReplicationStatus {
         request_bytes_max: member.limits.request_bytes as u64,
         can_replicate: member.node.can_reach_level(STANDBYS_KNOWN),
         has_older_member: member.node.has_member_below(STANDBYS_KNOWN),
+        can_record: member.node.can_reach_level(CUTOVERS_KNOWN),
+        accepts_certificates: Some(member.users.accepts_certificates()),
     }
 }
 
@@ -66,12 +70,13 @@ pub async fn replicate(member: &Arc<Member>, caller: Caller<'_>, message: Bytes)
             member.check_size(request.encoded_len(), &principal)?;
             member.check_quota(part.data.len() as u64)?;
         }
-        Some(Step::Begin(_) | Step::Promote(_) | Step::Bump(_)) => {}
+        Some(_) => {}
     }
-    if !member.reach_level(STANDBYS_KNOWN).await? {
+    let command = Command::Replicate(request);
+    if !member.reach_level(level_of(&command)).await? {
         return Err(Error::NotCapable.into());
     }
-    member.propose(&principal, &Command::Replicate(request)).await?.result?;
+    member.propose(&principal, &command).await?.result?;
     reply(&status_of(member))
 }
 
@@ -94,7 +99,7 @@ pub async fn follow(
         if member.node.is_quarantined() {
             return Err(Error::MemberQuarantined.into());
         }
-        check_complete(member)?;
+        standby::check_complete(&member.store)?;
         if ![(0, 0), (member.cluster.0, lineage(member))].contains(&(request.cluster_id, request.lineage)) {
             let text = "the cluster has another lineage now: it was restored, founded again or started by force";
             return Err(Status::new(Code::FailedPrecondition, text));
@@ -106,6 +111,11 @@ pub async fn follow(
     let journal_bytes = member.memory_quota.journal_bytes();
     let opened = tokio::task::spawn_blocking(move || store.feed(start, journal_bytes, now_ms)).await;
     let mut feed = opened.map_err(|_| Status::from(Error::Stopped))??;
+    let mut stall_timeout = if request.with_base {
+        BASE_STALL_TIMEOUT
+    } else {
+        STALL_TIMEOUT
+    };
     let mut heartbeat = Instant::now();
     loop {
         if feed.has_changes() || heartbeat <= Instant::now() {
@@ -113,24 +123,15 @@ pub async fn follow(
             let time_ms = now_ms();
             check_source().await?;
             let check = || {
-                check_complete(member)?;
+                standby::check_complete(&member.store)?;
                 access::recheck(member, caller, Method::ReplicationFollow, &request, &principal)
             };
-            let standby = member.store.standby().filter(|_| member.store.is_v3_standby());
-            let source_time_ms = standby.map(|standby| standby.time_ms);
-            feed = send_changes(feed, time_ms, source_time_ms, &mut outgoing, check).await?;
+            let source_time_ms = standby::following(&member.store).map(|standby| standby.time_ms);
+            feed = send_changes(feed, time_ms, source_time_ms, &mut outgoing, stall_timeout, check).await?;
+            stall_timeout = STALL_TIMEOUT;
         }
         sleep(CHECKPOINT_INTERVAL).await;
     }
-}
-
-/// A standby that is loading a base has a state that its source never had, so it must not be copied.
-pub(super) fn check_complete(member: &Member) -> Result<(), Status> {
-    if member.store.standby().is_some_and(|standby| !standby.is_complete) {
-        let text = "this standby has only a part of its source's data: let `quoratectl standby run` or the import load the rest";
-        return Err(Status::new(Code::Unavailable, text));
-    }
-    Ok(())
 }
 
 /// Sends what the feed has, up to its next checkpoint. A standby has all writes only up to `source_time_ms`.
@@ -139,6 +140,7 @@ async fn send_changes(
     time_ms: i64,
     source_time_ms: Option<i64>,
     outgoing: &mut Outgoing,
+    stall_timeout: Duration,
     check: impl Fn() -> Result<(), Status>,
 ) -> Result<Feed, Status> {
     let (sender, mut responses) = mpsc::channel(1);
@@ -163,7 +165,7 @@ async fn send_changes(
     while let Some(response) = responses.recv().await {
         check()?;
         let len = response.len();
-        let sent = timeout(STALL_TIMEOUT, pace.keep(outgoing.send(response))).await;
+        let sent = timeout(stall_timeout, pace.keep(outgoing.send(response))).await;
         sent.map_err(|_| too_slow())???;
         pace.sent(len);
     }

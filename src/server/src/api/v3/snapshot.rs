@@ -9,9 +9,9 @@
 //! The file is generated while it is sent. While the client reads it, the store can't reuse the space of the data in
 //! it. So a client that reads too slowly loses the call.
 
-use super::replication::check_complete;
 use crate::access;
 use crate::member::Member;
+use crate::standby;
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message as _;
@@ -44,7 +44,7 @@ pub async fn send(
 ) -> Result<(), Status> {
     let request = pb::SnapshotRequest::decode(message).map_err(transport::bad_stream_message)?;
     let principal = access::admit(member, caller, Method::MaintenanceSnapshot, &request).await?;
-    check_complete(member)?;
+    standby::check_current(&member.store)?;
     let _held = member.memory.reserve(HELD_BYTES).await?;
     let begun = Instant::now();
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
@@ -63,7 +63,7 @@ pub async fn send(
             Part::Size(size) => {
                 // The image is fixed by now, and may be newer than the first check.
                 access::recheck(member, caller, Method::MaintenanceSnapshot, &request, &principal)?;
-                check_complete(member)?;
+                standby::check_complete(&member.store)?;
                 remaining = size;
                 info!("total-bytes" = remaining, "sending database snapshot to client");
                 continue;

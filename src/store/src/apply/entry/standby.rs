@@ -1,5 +1,7 @@
 //! Applies the changes of another cluster, with their original revisions.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_types::proto::quorate::replicate::Step as ReplicateStep;
@@ -28,7 +30,10 @@ impl Step<'_> {
         match command.step {
             Some(ReplicateStep::Begin(source)) => self.begin_standby(command.writer, source)?,
             Some(ReplicateStep::Part(part)) => self.apply_part(command.writer, part)?,
-            Some(ReplicateStep::Promote(_)) => return self.promote(command.writer),
+            Some(ReplicateStep::Promote(promote)) => return self.promote(command.writer, promote.source_digest),
+            Some(ReplicateStep::Claim(cutover)) => self.tables.standby.claim(cutover, &mut self.system)?,
+            Some(ReplicateStep::Advance(cutover)) => self.tables.standby.advance(cutover, &mut self.system)?,
+            Some(ReplicateStep::Diverge(_)) => self.tables.standby.diverge(&mut self.system)?,
             Some(ReplicateStep::Bump(bump)) => self.bump(bump)?,
             None => return Err(ApiError::InvalidChanges.into()),
         }
@@ -36,6 +41,9 @@ impl Step<'_> {
     }
 
     fn begin_standby(&mut self, writer: u64, source: StandbySource) -> Result<(), ApiError> {
+        if self.tables.standby.is_claimed_against(writer) {
+            return Err(ApiError::StandbyTakenOver);
+        }
         let standby = match self.tables.standby.record() {
             Some(old) if writer == old.writer => return Ok(()),
             Some(old) if writer < old.writer => return Err(ApiError::StandbyTakenOver),
@@ -53,6 +61,7 @@ impl Step<'_> {
                         source: old.source,
                         revision: old.revision,
                         v2_index: old.v2_index,
+                        source_digest: old.source_digest,
                     }),
                     ..Standby::default()
                 }
@@ -111,6 +120,11 @@ impl Step<'_> {
             return Err(ApiError::InvalidChanges.into());
         }
         standby.is_complete &= !is_base;
+        if source.has_v3 && !standby.is_complete && standby.revision > 0 {
+            // Before the first row. The applier resets it once readers see the revision of the whole base.
+            self.shared.partial_after.store(standby.revision, Ordering::Release);
+            self.unpublished.v3 = true;
+        }
         let mut count = 0;
         for txn in rows.chunk_by(|one, next| one.revision == next.revision) {
             if is_base || txn[0].revision != self.revision + 1 {
@@ -215,7 +229,9 @@ impl Step<'_> {
             self.compact(checkpoint.compacted)?;
         }
         if let Some(leases) = &checkpoint.leases {
-            self.tables.leases.replicate(leases, &mut self.system);
+            // Only members that know cutovers agree on this.
+            let may_exceed_ttl = standby.cutover.is_some();
+            self.tables.leases.replicate(leases, may_exceed_ttl, &mut self.system);
         }
         if users.is_some() || checkpoint.v2_users.is_some() {
             if let Some(users) = users {
@@ -240,10 +256,11 @@ impl Step<'_> {
         standby.revision = checkpoint.revision;
         standby.time_ms = checkpoint.time_ms;
         standby.is_complete = true;
+        standby.has_diverged = false;
         Ok(())
     }
 
-    fn promote(&mut self, writer: u64) -> Result<Reply, Error> {
+    fn promote(&mut self, writer: u64, source_digest: u32) -> Result<Reply, Error> {
         let standby = self.standby_of(writer)?;
         if standby.is_promoted {
             return Ok(Reply::Done);
@@ -253,6 +270,7 @@ impl Step<'_> {
         }
         let promoted = Standby {
             is_promoted: true,
+            source_digest,
             revision: self.revision,
             ..standby
         };
