@@ -8,6 +8,7 @@
 //! * [`process`]: statistics and limits of this process.
 //! * [`usage`]: CPU time and memory of any process.
 //! * [`exec`]: replaces this process without losing a signal.
+//! * [`signals`]: the signals that this process ignores.
 //! * [`systemd`]: the sockets for notifications and for the journal.
 //! * [`nss`]: host name lookups of statically linked programs.
 //! * `dns`: the system's name servers.
@@ -28,6 +29,7 @@ pub mod fs;
 pub mod machine;
 pub mod nss;
 pub mod process;
+pub mod signals;
 pub mod systemd;
 pub mod thread;
 pub mod usage;
