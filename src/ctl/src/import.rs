@@ -4,16 +4,20 @@
 //! * From a running cluster to an empty one it makes an [`exact`] copy, with the package `quorate-stream`.
 //! * Where that is impossible, it copies the current values, follows their changes, and compares both clusters at the
 //!   end: [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
+//! * All imports between running clusters check the [`logins`] first, and end with the same [`cutover`].
 
+mod cutover;
 pub mod exact;
 mod flags;
 mod live;
+mod logins;
 mod v2;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use quorate_client::Status;
 use quorate_datadir::restore::{self, Input};
 use quorate_stream::plan;
 use quorate_types::proto::quorate::Bump;
@@ -25,10 +29,6 @@ use crate::source_flags::{self, SourceFlags};
 
 /// How long an import waits for a cluster that is unavailable, unless it follows.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Without --stop-writes, an inexact import ends when the source has not changed for the first time, and fails after the
-/// second.
-const QUIET_TIME: Duration = Duration::from_millis(600);
-const QUIET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Take over the data of another cluster, of etcd or Quorate
 ///
@@ -102,7 +102,7 @@ struct LiveFlags {
     /// Delete what the destination has below --dest-prefix, once the source has been read
     #[arg(long)]
     replace: bool,
-    /// Follow the changes until Ctrl-C or SIGTERM, and only then finish
+    /// Follow the changes until Ctrl-C or SIGTERM, and only then finish. SIGQUIT aborts
     #[arg(long)]
     follow: bool,
     /// At the end, let the old cluster refuse all further writes, by its alarm CORRUPT
@@ -190,6 +190,10 @@ impl Arguments {
     }
 }
 
+fn text(status: Status) -> anyhow::Error {
+    anyhow!("{}", status.message())
+}
+
 fn occupied(count: impl std::fmt::Display) -> String {
     format!("the new cluster has {count} keys there already: give another --dest-prefix, or --replace to delete them")
 }
@@ -223,7 +227,7 @@ impl Difference {
         }
     }
 
-    fn report(self, output: &mut Output) -> Result<()> {
+    fn check(&self) -> Result<()> {
         if self.count > 0 {
             let more = if self.count > self.different.len() as u64 {
                 ", ..."
@@ -236,6 +240,11 @@ impl Difference {
                 self.different.join(", ")
             );
         }
+        Ok(())
+    }
+
+    fn report(&self, output: &mut Output) -> Result<()> {
+        self.check()?;
         output.line(format_args!("{} keys are equal in both clusters", self.equal));
         Ok(())
     }

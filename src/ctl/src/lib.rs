@@ -133,6 +133,7 @@ pub fn run(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut
 
 /// Like [`run`], with the program's name first. Under the name `etcdutl`, it behaves as that program.
 pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> ExitCode {
+    signals::end_first_process_on_signals();
     let name = words.next().unwrap_or_default();
     let is_named = |wanted: &str| Path::new(&name).file_name().is_some_and(|name| name == wanted);
     let words: Vec<_> = words.collect();
@@ -196,6 +197,10 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
     let _ = print(err, &output.warnings);
     match result {
         Ok(()) if printed.is_ok() => 0,
+        Ok(()) if output.has_cut_over => {
+            let _ = print(err, &output.text);
+            0
+        }
         Ok(()) => FAILED,
         Err(error) => {
             let _ = print(err, &(Dialect::Quoratectl.error(&format!("{error:#}")) + "\n"));

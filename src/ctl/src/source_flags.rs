@@ -71,10 +71,24 @@ pub async fn client(settings: &GlobalFlags, whose: &str) -> Result<Client> {
 
 /// The inner error is the cluster's response.
 pub async fn source(settings: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Result<Result<Source, Status>> {
+    Ok(Source::connect(client_per_endpoint(settings).await?, reporter).await)
+}
+
+pub async fn client_per_endpoint(settings: &GlobalFlags) -> Result<Vec<Client>> {
     let endpoints = settings.endpoints().await?.into_iter();
     let clients = endpoints.map(|endpoint| patient(settings.client_for(vec![endpoint])?, settings));
-    let clients = clients.collect::<Result<_, _>>()?;
-    Ok(Source::connect(clients, reporter).await)
+    Ok(clients.collect::<Result<_, _>>()?)
+}
+
+/// The same endpoints and certificates, without a user or a token.
+pub async fn without_login(settings: &GlobalFlags) -> Result<GlobalFlags> {
+    let endpoints = settings.endpoints().await?;
+    Ok(GlobalFlags {
+        user: None,
+        password: None,
+        auth_jwt_token: None,
+        ..settings.with_endpoints(endpoints.join(","))
+    })
 }
 
 pub async fn destination(
@@ -83,14 +97,12 @@ pub async fn destination(
     patience: Duration,
 ) -> Result<Destination> {
     let mut second = None;
-    if let Some(Credentials::Password { user, password }) = source.map(GlobalFlags::credentials).transpose()? {
-        let endpoints = settings.endpoints().await?;
-        let as_source = GlobalFlags {
-            user: Some(user),
-            password: Some(password),
-            auth_jwt_token: None,
-            ..settings.with_endpoints(endpoints.join(","))
-        };
+    if let Some(source) = source {
+        let mut as_source = without_login(settings).await?;
+        if let Credentials::Password { user, password } = source.credentials()? {
+            as_source.user = Some(user);
+            as_source.password = Some(password);
+        }
         second = Some(client(&as_source, "new").await?);
     }
     Ok(Destination::new(client(settings, "new").await?, second, patience))

@@ -4,19 +4,24 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use quorate_backup::format_time;
-use quorate_client::StatusExt;
-use quorate_stream::plan::Plan;
-use quorate_stream::{Error, Reporter, cutover, now_ms};
+use quorate_stream::plan::{NOT_ROOT, Plan};
+use quorate_stream::{Error, Reporter, is_transient, now_ms, promotion};
+use quorate_types::proto::etcdserverpb::AlarmRequest;
 use quorate_types::proto::quorate::Standby;
-use quorate_types::{ClusterId, Error as ApiError};
+use quorate_types::proto::quorate::cutover::Phase;
+use quorate_types::{Backoff, ClusterId, Error as ApiError};
 
 use crate::common::{Dialect, GlobalFlags, Output, UsageError, runtime};
 use crate::import::exact::{self, Pair};
+use crate::progress::Console;
 use crate::signals::StopSignal;
 use crate::source_flags::{self, SourceFlags};
 
 /// How long a promotion waits for a cluster that is unavailable.
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(15);
+
+const DIVERGED: &str =
+    "the source has had another history since then, as after a restore. This cluster has the former one";
 
 /// Keep a read-only copy of another cluster, and promote it
 #[derive(Debug, clap::Args)]
@@ -76,14 +81,52 @@ impl Arguments {
 
 async fn connect(from: &GlobalFlags, to: &GlobalFlags, patience: Duration) -> Result<Pair> {
     let pair = Pair::connect(from, to, false, patience).await?;
-    pair.map_err(|reason| anyhow!("a standby is not possible, because {reason}"))
+    pair.map_err(|reason| match reason {
+        NOT_ROOT => anyhow!(
+            "{NOT_ROOT}. A standby has the users that it last copied, so if root's password has changed since, give the \
+             former one with --user"
+        ),
+        _ => anyhow!("a standby is not possible, because {reason}"),
+    })
+}
+
+/// Waits for both clusters. Returns `None` if the standby is promoted while its source is away.
+async fn connect_patiently(from: &GlobalFlags, to: &GlobalFlags) -> Result<Option<Pair>> {
+    let mut backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
+    loop {
+        let error = match connect(from, to, Duration::MAX).await {
+            Ok(pair) => return Ok(Some(pair)),
+            Err(error) => error,
+        };
+        match error.downcast_ref() {
+            Some(Error::Source(status) | Error::Destination(status)) if is_transient(status) => {
+                Console::default().note(&format!("{error:#}; retrying"));
+            }
+            _ => return Err(error),
+        }
+        let status = source_flags::destination(to, Some(from), Duration::ZERO)
+            .await?
+            .status()
+            .await;
+        let standby = status.ok().and_then(|status| status.standby).unwrap_or_default();
+        if standby.is_promoted && standby.source.is_some_and(|source| source.has_v3) {
+            return Ok(None);
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
 }
 
 async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Result<()> {
     const PROMOTED: &str = "the standby has been promoted, so nothing is copied any more";
+    let pair = connect_patiently(from, to).await?;
     let mut stop = StopSignal::new()?;
-    let pair = connect(from, to, Duration::MAX).await?;
-    let Plan::Exact(scope) = pair.plan else {
+    let Some(
+        pair @ &Pair {
+            plan: Plan::Exact(scope),
+            ..
+        },
+    ) = pair.as_ref()
+    else {
         output.line(PROMOTED);
         return Ok(());
     };
@@ -98,18 +141,17 @@ async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Re
             .note("following the changes. Ctrl-C or SIGTERM stops, and leaves the standby read-only");
         std::future::pending().await
     };
-    let followed = replicator.during(async {
-        tokio::select! {
-            () = exact::report_until(&replicator, stop.received()) => Ok(()),
-            never = announce => never,
-        }
-    });
-    match followed.await {
+    let followed = tokio::select! {
+        error = exact::follow_with_reports(&replicator) => Err(error),
+        () = stop.received() => Ok(()),
+        never = announce => never,
+    };
+    match followed {
         Ok(()) => output.line(format_args!(
             "stopped at revision {}",
             replicator.progress().status.revision
         )),
-        Err(Error::Destination(status)) if status.is(ApiError::NotStandby) => output.line(PROMOTED),
+        Err(error) if error.is_refusal(ApiError::NotStandby) => output.line(PROMOTED),
         Err(error) => return Err(error.into()),
     }
     Ok(())
@@ -131,6 +173,21 @@ async fn status(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
         )),
         (false, true) => output.line(format_args!("standby of cluster {source}: {}", position(&standby))),
     }
+    if standby.is_promoted {
+        return Ok(());
+    }
+    if standby.has_diverged {
+        output.warn(DIVERGED);
+    }
+    let cutover = standby.cutover.unwrap_or_default();
+    match cutover.phase() {
+        Phase::Ended => {}
+        Phase::Switching | Phase::Aborting if cutover.fence != 0 => output.warn(
+            "a cutover has begun, and the source may refuse writes. If its command has ended, run it again to finish, or \
+             `quoratectl standby run` to go back",
+        ),
+        _ => output.line("a cutover has begun, and has not fenced the source"),
+    }
     Ok(())
 }
 
@@ -150,12 +207,20 @@ async fn promote(from: &GlobalFlags, to: &GlobalFlags, stop_writes: bool, output
     }
     let pair = connect(from, to, PROMOTION_PATIENCE).await;
     let pair = pair.map_err(|error| anyhow!("{error:#}. If the source is gone, leave --from out"))?;
-    pair.finish(false, stop_writes, output).await
+    pair.finish(from, false, stop_writes, output).await
 }
 
 async fn promote_alone(settings: &GlobalFlags, output: &mut Output) -> Result<()> {
     let destination = source_flags::destination(settings, None, PROMOTION_PATIENCE).await?;
-    let (standby, was_standby) = cutover::promote_alone(&destination).await?;
+    let (standby, was_standby) = promotion::promote_alone(&destination).await?;
+    output.has_cut_over = true;
+    let listed = settings.client().await?.send(AlarmRequest::default()).await;
+    for alarm in listed.iter().flat_map(|listed| &listed.alarms) {
+        let name = alarm.alarm().as_str_name();
+        output.warn(format_args!(
+            "the cluster refuses writes because of its alarm {name}: mend the cause, and run `quoratectl alarm disarm`"
+        ));
+    }
     if !was_standby {
         output.line(format_args!(
             "the standby was promoted already, at revision {}",
@@ -164,6 +229,9 @@ async fn promote_alone(settings: &GlobalFlags, output: &mut Output) -> Result<()
         return Ok(());
     }
     output.line(format_args!("promoted at {}", position(&standby)));
+    if standby.has_diverged {
+        output.warn(DIVERGED);
+    }
     output.warn(
         "later writes of the source are not here. Keep it stopped, and restart clients that cache keys, such as \
          kube-apiserver, because they may have seen later revisions",

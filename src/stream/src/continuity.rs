@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::anyhow;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_client::{Client, StatusExt};
@@ -75,18 +74,11 @@ async fn compare(
 }
 
 pub fn differs(revision: i64) -> Error {
-    other_history(format!("the clusters differ at revision {revision}"))
+    Error::OtherHistory(format!("the clusters differ at revision {revision}"))
 }
 
 pub fn behind(source: i64, standby: i64) -> Error {
-    other_history(format!(
+    Error::OtherHistory(format!(
         "the source is at revision {source}, behind the standby's {standby}"
-    ))
-}
-
-fn other_history(evidence: String) -> Error {
-    Error::Other(anyhow!(
-        "{evidence}, so the source has another history, as after a restore. The destination keeps the former one, which \
-         `quoratectl standby promote` makes writable. To follow the source, start the destination with empty data directories"
     ))
 }

@@ -1,6 +1,6 @@
 //! Writes changes to a standby.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ pub struct Destination {
     current: Cell<usize>,
     /// How long the destination may be unavailable.
     patience: Duration,
+    failure: RefCell<Option<String>>,
 }
 
 impl Destination {
@@ -37,11 +38,17 @@ impl Destination {
             clients: [client].into_iter().chain(with_source_credentials).collect(),
             current: 0.into(),
             patience,
+            failure: None.into(),
         }
     }
 
+    /// The error of a request that is being retried.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.borrow().clone()
+    }
+
     /// The client whose credentials work now.
-    pub(crate) async fn client(&self) -> Result<&Client, Error> {
+    pub async fn client(&self) -> Result<&Client, Error> {
         self.status().await?;
         Ok(&self.clients[self.current.get()])
     }
@@ -66,8 +73,14 @@ impl Destination {
         let begun = Instant::now();
         loop {
             match self.send_once(request.clone()).await {
-                Err(status) if is_transient(&status) && begun.elapsed() < self.patience => sleep(RETRY_DELAY).await,
-                response => return response.map_err(Error::Destination),
+                Err(status) if is_transient(&status) && begun.elapsed() < self.patience => {
+                    self.failure.replace(Some(status.message().to_owned()));
+                    sleep(RETRY_DELAY).await;
+                }
+                response => {
+                    self.failure.take();
+                    return response.map_err(Error::Destination);
+                }
             }
         }
     }
@@ -103,8 +116,18 @@ impl Destination {
         self.send(Replicate { writer: 0, step }).await
     }
 
-    pub(crate) async fn promote(&self, writer: u64) -> Result<ReplicationStatus, Error> {
-        let step = Some(Step::Promote(Promote::default()));
+    /// For the steps that need no writer.
+    pub(crate) async fn record(&self, step: Step) -> Result<(), Error> {
+        self.send(Replicate {
+            writer: 0,
+            step: Some(step),
+        })
+        .await
+        .map(drop)
+    }
+
+    pub(crate) async fn promote(&self, writer: u64, source_digest: u32) -> Result<ReplicationStatus, Error> {
+        let step = Some(Step::Promote(Promote { source_digest }));
         self.send(Replicate { writer, step }).await
     }
 }

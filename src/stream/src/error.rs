@@ -6,12 +6,22 @@ use quorate_types::Error as ApiError;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Only a new base can continue the stream.
-    #[error("the source has compacted revisions that were not copied yet")]
+    #[error("the source has compacted revisions that were not copied yet, or is too far ahead")]
     Gap,
     #[error("the source: {}", .0.message())]
     Source(Status),
     #[error("the destination: {}{}", .0.message(), advice(.0))]
     Destination(Status),
+    /// With the evidence.
+    #[error(
+        "{0}, so the source has another history, as after a restore. The destination keeps the former one, which \
+         `quoratectl standby promote` makes writable. To follow the source, start the destination with empty data directories"
+    )]
+    OtherHistory(String),
+    #[error("the old cluster keeps changing")]
+    KeepsChanging,
+    #[error("aborted before the new cluster took over")]
+    Aborted,
     #[error("{0:#}")]
     Other(anyhow::Error),
 }
@@ -30,6 +40,11 @@ impl Error {
         } else {
             Self::Source(status)
         }
+    }
+
+    /// Whether the destination has responded with this error.
+    pub fn is_refusal(&self, error: ApiError) -> bool {
+        matches!(self, Self::Destination(status) if status.is(error))
     }
 
     /// Whether the source may respond a little later, or at another endpoint.

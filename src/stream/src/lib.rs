@@ -11,7 +11,8 @@
 //! * [`plan`] — decides whether an exact import is possible;
 //! * [`replicator`] — keeps a standby current; [`destination`] — writes to it; `newer_base` — repairs it after a gap;
 //! * `continuity` — proves that the source still has the standby's history;
-//! * [`cutover`] — stops the source with the [`fence`], compares both clusters (`verify`), and promotes the standby.
+//! * [`cutover`] — moves the writes to the new cluster, behind the [`fence`]; `owner` — records that in a standby;
+//! * [`promotion`] — the steps of a standby's cutover; `verify` — compares it with its source.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -21,8 +22,10 @@ pub mod destination;
 mod error;
 pub mod fence;
 mod newer_base;
+mod owner;
 pub mod pages;
 pub mod plan;
+pub mod promotion;
 pub mod replicator;
 pub mod source;
 pub mod tables;

@@ -23,19 +23,19 @@ pub fn first(key: Bytes, range_end: Bytes, revision: i64) -> RangeRequest {
 
 pub fn next(request: RangeRequest, page: &RangeResponse) -> Option<RangeRequest> {
     let last = page.kvs.last().filter(|_| page.more)?;
-    let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-    let limit = if bytes < PAGE_BYTES {
-        request.limit * 2
-    } else {
-        request.limit / 2
-    };
     Some(RangeRequest {
         key: [&last.key[..], b"\0"].concat().into(),
-        limit: limit.clamp(1, KEYS_MAX),
+        limit: next_limit(request.limit, page),
         revision: match request.revision {
             0 => page.header.unwrap_or_default().revision,
             revision => revision,
         },
         ..request
     })
+}
+
+pub(crate) fn next_limit(limit: i64, page: &RangeResponse) -> i64 {
+    let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+    let limit = if bytes < PAGE_BYTES { limit * 2 } else { limit / 2 };
+    limit.clamp(1, KEYS_MAX)
 }

@@ -5,14 +5,15 @@ use std::time::Duration;
 use anyhow::anyhow;
 use quorate_client::Code;
 use quorate_types::MemberId;
+use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::{Promotion, ReplicationStatus, ReplicationStatusRequest, StandbySource};
 use tokio::time::{Instant, sleep};
 
 use crate::destination::Destination;
-use crate::source::Source;
-use crate::verify::Comparison;
-use crate::{Error, fence, is_denied, verify};
+use crate::source::{Source, leases, users};
+use crate::{Error, continuity, fence, is_denied, pages, verify};
 
+pub const NOT_ROOT: &str = "--user is not root in the new cluster";
 pub const SAME_CLUSTER: &str = "--from and --endpoints lead to the same cluster";
 
 /// How long a new cluster may take until all of its members have reported their feature level.
@@ -23,12 +24,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub enum Plan {
     /// The destination is empty, or a standby of this source.
     Exact(StandbySource),
-    /// An earlier import has ended at this revision, and the source has not changed since.
-    Done(i64),
+    /// An earlier import has ended, and the source has not changed since.
+    Done(Finished),
     /// An earlier import has ended, and the source has changed since.
     Outdated,
     /// The reason why only the current values can be copied.
     Inexact(&'static str),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Finished {
+    pub revision: i64,
+    pub is_fenced: bool,
+    pub keys: ImportedKeys,
+}
+
+/// What clients have done to the new cluster since its import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportedKeys {
+    Unchanged,
+    /// It has all keys of the source, and clients have written others.
+    Extended,
+    Changed,
 }
 
 /// The destination's status, or the reason why it cannot become a standby.
@@ -42,7 +59,7 @@ pub async fn inspect(destination: &Destination) -> Result<Result<ReplicationStat
             Ok(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             Ok(_) => return Err(anyhow!("a member of the new cluster is not running: start or remove it").into()),
             Err(status) if status.code() == Code::Unimplemented => return Ok(Err(TOO_OLD)),
-            Err(status) if is_denied(&status) => return Ok(Err("--user is not root in the new cluster")),
+            Err(status) if is_denied(&status) => return Ok(Err(NOT_ROOT)),
             Err(status) => return Err(Error::Destination(status)),
         }
     }
@@ -93,9 +110,20 @@ pub async fn decide(
     } else {
         status.is_v3_empty
     };
+    let is_fenced =
+        finished.is_some() && !only_v2 && fence::is_any_raised(source.client()?).await.map_err(Error::Source)?;
     Ok(match finished {
-        Some(promotion) if is_unchanged(source, destination, promotion, only_v2).await? => {
-            Plan::Done(promotion.revision)
+        Some(promotion) if is_unchanged(source, destination, promotion, is_fenced, only_v2).await? => {
+            let keys = match status.v2_index {
+                _ if !only_v2 => imported_keys(source, destination, promotion.revision, status.revision).await?,
+                index if index == promotion.v2_index => ImportedKeys::Unchanged,
+                _ => ImportedKeys::Changed,
+            };
+            Plan::Done(Finished {
+                revision: promotion.revision,
+                is_fenced,
+                keys,
+            })
         }
         Some(_) if !is_empty => Plan::Outdated,
         _ if unfinished.is_some() => Plan::Inexact("the new cluster is a standby for the other API"),
@@ -113,6 +141,7 @@ async fn is_unchanged(
     source: &Source,
     destination: &Destination,
     promotion: Promotion,
+    is_fenced: bool,
     only_v2: bool,
 ) -> Result<bool, Error> {
     let (revision, v2_index) = source.position().await?;
@@ -122,11 +151,55 @@ async fn is_unchanged(
     let client = source.client()?;
     // Behind the fence, only the expiry of v2 keys moves the index.
     let has_v2_changed = promotion.source.is_some_and(|scope| scope.has_v2) && v2_index != promotion.v2_index;
-    if has_v2_changed && !fence::is_raised(client).await.map_err(Error::Source)? {
+    if has_v2_changed && !is_fenced {
         return Ok(false);
     }
+    let leases = leases::list(client).await.map_err(Error::Source)?;
+    let has_same_tables = match promotion.source_digest {
+        // Release 0.3 has recorded nothing about them, and neither does a promotion without the source.
+        0 if is_fenced => true,
+        0 => {
+            let copy = destination.client().await?;
+            let theirs = users::list(client).await.map_err(Error::Source)?;
+            leases.is_subset(&leases::list(copy).await.map_err(Error::Destination)?)
+                && (theirs == users::Listing::default()
+                    || theirs == users::list(copy).await.map_err(Error::Destination)?)
+        }
+        recorded => recorded == verify::digest(&leases, users::version(client).await.map_err(Error::Source)?.number),
+    };
     // All etcd clusters that were founded with the same flags have the same id.
-    let hash = verify::hash(client, 0).await.map_err(Error::Source)?;
-    let comparison = verify::history(client, destination.client().await?, hash).await?;
-    Ok(!matches!(comparison, Comparison::Different(_)))
+    match continuity::check(client, destination, revision).await {
+        Ok(()) | Err(Error::Gap) => Ok(has_same_tables),
+        Err(Error::OtherHistory(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn imported_keys(
+    source: &Source,
+    destination: &Destination,
+    promoted: i64,
+    newest: i64,
+) -> Result<ImportedKeys, Error> {
+    if newest == promoted {
+        return Ok(ImportedKeys::Unchanged);
+    }
+    let mut untouched = 0;
+    let mut next = Some(pages::first(b"\0"[..].into(), b"\0"[..].into(), 0));
+    while let Some(mut request) = next {
+        request.keys_only = true;
+        request.limit = pages::NAMES_MAX;
+        let page = destination.send(request.clone()).await?;
+        untouched += page.kvs.iter().filter(|kv| kv.mod_revision <= promoted).count() as i64;
+        next = pages::next(request, &page);
+    }
+    let counted = source
+        .client()?
+        .send(RangeRequest::range("\0", "\0").count_only())
+        .await;
+    Ok(if untouched == counted.map_err(Error::Source)?.count {
+        ImportedKeys::Extended
+    } else {
+        ImportedKeys::Changed
+    })
 }

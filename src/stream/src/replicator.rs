@@ -7,29 +7,43 @@ use std::time::Duration;
 use anyhow::anyhow;
 use prost::Message;
 use quorate_client::Status;
-use quorate_types::proto::quorate::{Changes, ReplicationStatus, StandbySource};
+use quorate_types::proto::etcdserverpb::StatusRequest;
+use quorate_types::proto::quorate::replicate::Step;
+use quorate_types::proto::quorate::{Changes, Diverge, ReplicationStatus, StandbySource};
 use quorate_types::{Backoff, Error as ApiError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::destination::{Destination, Writer};
 use crate::newer_base::NewerBase;
-use crate::source::{Request, Source, Start};
-use crate::{Error, Reporter, continuity, tables};
+use crate::owner::{Owner, last_cutover};
+use crate::source::{Purpose, Request, Source, Start};
+use crate::{Error, Reporter, continuity, tables, verify};
 
 /// Changes that may wait for the destination. Most have 256 KiB or less.
 const QUEUED_CHANGES: usize = 32;
 /// From this many revisions on, a base is cheaper for etcd than a watch. It reads a watch's whole backlog for each 1,000
 /// revisions that it sends, and blocks its writes meanwhile.
 const ETCD_BACKLOG_MAX: i64 = 20_000;
+/// The same for more than one such batch of large values.
+const ETCD_BATCH_REVISIONS: i64 = 1000;
+const ETCD_BACKLOG_BYTES_MAX: i64 = 128 << 20;
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     /// The standby after the last write.
     pub status: ReplicationStatus,
-    /// Writes with a checkpoint, since the call of [`Replicator::during`].
+    /// Writes with a checkpoint, since the replication or its current step began.
     pub checkpoints: u64,
+    /// The number with which this process has written last. The status may show a successor already.
+    pub(crate) writer: u64,
+}
+
+impl Progress {
+    pub(crate) fn has_reached(&self, revision: i64) -> bool {
+        self.status.revision >= revision && self.status.standby.is_some_and(|standby| standby.is_complete)
+    }
 }
 
 pub struct Replicator<'a> {
@@ -39,8 +53,8 @@ pub struct Replicator<'a> {
     pub reporter: &'a dyn Reporter,
     /// How long the source may be unavailable.
     patience: Duration,
-    /// The lower half of this process's writer numbers.
-    id: u32,
+    pub(crate) owner: Owner<'a>,
+    has_seen_standby: Cell<bool>,
     has_begun: Cell<bool>,
     /// No stream has failed since the last checkpoint, so the source still has the standby's history.
     is_connected: Cell<bool>,
@@ -61,7 +75,8 @@ impl<'a> Replicator<'a> {
             scope,
             reporter,
             patience,
-            id: rand::random(),
+            owner: Owner::new(source, destination, reporter),
+            has_seen_standby: false.into(),
             has_begun: false.into(),
             is_connected: false.into(),
             progress: watch::Sender::default(),
@@ -72,7 +87,7 @@ impl<'a> Replicator<'a> {
         *self.progress.borrow()
     }
 
-    /// Waits for a state of the standby. Only useful within [`Replicator::during`].
+    /// Waits for a state of the standby. Only useful while the replicator runs.
     pub async fn wait_for(&self, is_reached: impl FnMut(&Progress) -> bool) -> Progress {
         let mut receiver = self.progress.subscribe();
         let reached = receiver.wait_for(is_reached).await;
@@ -80,32 +95,58 @@ impl<'a> Replicator<'a> {
         reached.map(|progress| *progress).unwrap_or_default()
     }
 
+    /// Replicates until an error, and yields to the cutovers of other commands.
+    pub async fn follow(&self) -> Result<Infallible, Error> {
+        self.unpromoted_status().await?;
+        loop {
+            let last = self.owner.wait_for_others().await?;
+            self.has_begun.set(false);
+            let error = self.run(Purpose::Follow).await;
+            // Two followers would take the standby from each other for ever.
+            if !error.is_refusal(ApiError::StandbyTakenOver) || last_cutover(&self.unpromoted_status().await?) == last {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Fails if the standby has been promoted since this process first saw it.
+    pub(crate) async fn unpromoted_status(&self) -> Result<ReplicationStatus, Error> {
+        let status = self.destination.status().await?;
+        let is_standby = status.standby.is_some_and(|standby| !standby.is_promoted);
+        let is_promoted = status.standby.is_some() && !is_standby;
+        if is_promoted && (self.has_seen_standby.get() || self.has_begun.get()) {
+            return Err(refusal(ApiError::NotStandby));
+        }
+        self.has_seen_standby.set(is_standby);
+        Ok(status)
+    }
+
     /// Replicates from a new stream until `work` ends.
-    pub async fn during<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.progress.send_modify(|progress| progress.checkpoints = 0);
         tokio::select! {
-            error = self.run(false) => Err(error),
+            error = self.run(Purpose::Follow) => Err(error),
             done = work => done,
         }
     }
 
     /// Copies the source's current state, with the time that each lease has left. Other streams leave those times out,
     /// because they report no renewals.
-    pub(crate) async fn copy_last_changes(&self) -> Result<ReplicationStatus, Error> {
+    pub(crate) async fn copy_last_changes(&self, purpose: Purpose) -> Result<ReplicationStatus, Error> {
         self.progress.send_modify(|progress| progress.checkpoints = 0);
         tokio::select! {
-            error = self.run(true) => Err(error),
+            error = self.run(purpose) => Err(error),
             progress = self.wait_for(|progress| progress.checkpoints > 0) => Ok(progress.status),
         }
     }
 
-    async fn run(&self, with_remaining_times: bool) -> Error {
+    async fn run(&self, purpose: Purpose) -> Error {
         let mut has_gap = false;
         let mut backoff = BACKOFF;
         let mut failing_since = Instant::now();
         loop {
             let before = self.progress().checkpoints;
-            let Err(error) = self.run_stream(has_gap, with_remaining_times).await;
+            let Err(error) = self.run_stream(has_gap, purpose).await;
             self.is_connected.set(false);
             if self.progress().checkpoints > before {
                 has_gap = false;
@@ -113,6 +154,9 @@ impl<'a> Replicator<'a> {
                 failing_since = Instant::now();
             }
             match error {
+                Error::OtherHistory(_) => return self.record_divergence().await.err().unwrap_or(error),
+                // A base takes long, and the standby could not be promoted if the fence's timeout interrupted it.
+                Error::Gap if purpose.is_behind_fence() => return error,
                 Error::Gap => {
                     self.reporter.note(&format!("{error}; continuing from a new base"));
                     has_gap = true;
@@ -127,16 +171,21 @@ impl<'a> Replicator<'a> {
         }
     }
 
-    async fn run_stream(&self, has_gap: bool, with_remaining_times: bool) -> Result<Infallible, Error> {
-        let before = self.destination.status().await?;
-        if let Some(standby) = before.standby.filter(|_| self.has_begun.get()) {
-            let refusal = |error: ApiError| Error::Destination(Status::aborted(error.text()));
-            if standby.is_promoted {
-                return Err(refusal(ApiError::NotStandby));
-            }
-            if standby.writer as u32 != self.id {
-                return Err(refusal(ApiError::StandbyTakenOver));
-            }
+    async fn record_divergence(&self) -> Result<(), Error> {
+        if self.destination.status().await?.can_record {
+            self.destination.record(Step::Diverge(Diverge {})).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_stream(&self, has_gap: bool, purpose: Purpose) -> Result<Infallible, Error> {
+        let before = self.unpromoted_status().await?;
+        if self.has_begun.get()
+            && before
+                .standby
+                .is_some_and(|standby| standby.writer as u32 != self.owner.id)
+        {
+            return Err(refusal(ApiError::StandbyTakenOver));
         }
         // Before the standby gets a new writer, because a source that is away must not keep it from being promoted.
         let (newest, _) = self.source.position().await?;
@@ -147,16 +196,24 @@ impl<'a> Replicator<'a> {
             || !before
                 .standby
                 .is_some_and(|standby| standby.is_complete && !standby.is_promoted);
+        // In a base, the keys that the source has lost would look deleted. Only a comparison can clear the record.
+        if needs_base
+            && before
+                .standby
+                .is_some_and(|standby| standby.has_diverged && !standby.is_promoted)
+        {
+            return Err(Error::OtherHistory("an earlier comparison has failed".to_owned()));
+        }
         if self.scope.has_v3 && !needs_base && !self.is_connected.get() {
             continuity::check(self.source.client()?, self.destination, before.revision).await?;
             let backlog = newest - before.revision;
-            if !self.source.is_quorate() && backlog > ETCD_BACKLOG_MAX {
+            if !self.source.is_quorate() && self.is_backlog_large(backlog, newest - before.compacted).await? {
                 self.reporter
                     .note(&format!("{backlog} revisions behind; continuing from a new base"));
                 needs_base = true;
             }
         }
-        let mut writer = self.destination.begin(self.scope, &before, self.id).await?;
+        let mut writer = self.destination.begin(self.scope, &before, self.owner.id).await?;
         self.has_begun.set(true);
         let standby = writer
             .status
@@ -169,7 +226,8 @@ impl<'a> Replicator<'a> {
                 true => Start::Base,
             },
             users_version: standby.users_version,
-            with_remaining_times: with_remaining_times && self.scope.has_v3,
+            compacted: writer.status.compacted,
+            purpose: if self.scope.has_v3 { purpose } else { Purpose::Follow },
         };
         let is_base = request.start == Start::Base || !standby.is_complete;
         let mut newer_base = None;
@@ -181,6 +239,21 @@ impl<'a> Replicator<'a> {
             error = self.source.read(request, &sender) => Err(error),
             ended = self.write(&mut writer, Queue { receiver, held: None }, is_base, newer_base, newest) => ended,
         }
+    }
+
+    /// `revisions`: those that etcd still has, as far as the standby knows.
+    async fn is_backlog_large(&self, backlog: i64, revisions: i64) -> Result<bool, Error> {
+        if backlog <= ETCD_BATCH_REVISIONS {
+            return Ok(false);
+        }
+        let status = self
+            .source
+            .client()?
+            .send(StatusRequest {})
+            .await
+            .map_err(Error::Source)?;
+        let rows = revisions + verify::keys(self.destination.client().await?).await?.cast_signed();
+        Ok(backlog > ETCD_BACKLOG_MAX || status.db_size_in_use / rows.max(1) * backlog > ETCD_BACKLOG_BYTES_MAX)
     }
 
     async fn write(
@@ -205,6 +278,13 @@ impl<'a> Replicator<'a> {
             }
             changes.rows.retain(|row| !row.key.is_empty());
             let has_checkpoint = changes.checkpoint.is_some();
+            if let Some(table) = changes
+                .checkpoint
+                .as_ref()
+                .and_then(|checkpoint| checkpoint.leases.as_ref())
+            {
+                self.source.lease_times.observe(table);
+            }
             writer.write(changes, is_base).await?;
             if is_base && self.scope.has_v3 {
                 let done = writer.status.revision.min(newest);
@@ -213,12 +293,17 @@ impl<'a> Replicator<'a> {
             }
             self.progress.send_modify(|progress| {
                 progress.status = writer.status;
+                progress.writer = writer.number;
                 progress.checkpoints += u64::from(has_checkpoint);
             });
             is_base &= !has_checkpoint;
             self.is_connected.set(self.is_connected.get() || has_checkpoint);
         }
     }
+}
+
+fn refusal(error: ApiError) -> Error {
+    Error::Destination(Status::aborted(error.text()))
 }
 
 /// Merges the changes that have arrived during a write, so that a long round trip does not limit the throughput.

@@ -5,9 +5,9 @@
 //! * `leases`, `users` — read those through the client API.
 
 mod etcd;
-pub(crate) mod leases;
+pub mod leases;
 mod quorate;
-pub(crate) mod users;
+pub mod users;
 pub mod v2;
 
 use std::cell::Cell;
@@ -15,12 +15,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_client::{Client, Code, Status};
-use quorate_types::proto::etcdserverpb::{AuthUserListRequest, RangeRequest, ResponseHeader};
+use quorate_types::proto::etcdserverpb::{AuthUserListRequest, RangeRequest, ResponseHeader, StatusRequest};
 use quorate_types::proto::quorate::{Changes, ReplicationStatusRequest};
 use tokio::sync::mpsc;
 
+use self::etcd::users::UserPoller;
+use self::leases::LeaseTimes;
 use self::v2::V2Api;
+use crate::fence::Alarm;
 use crate::{Error, Reporter, is_transient};
+
+/// etcd hashes or sends a database of this size within a few dozen milliseconds.
+const SMALL_DATABASE_BYTES: i64 = 16 << 20;
 
 /// Where a stream begins. Its first checkpoint has all tables whole, except for users that have not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +44,26 @@ pub struct Request {
     pub start: Start,
     /// The `users_version` that the reader has; 0 if none.
     pub users_version: u64,
+    /// The compacted revision that the reader knows of. Finding it in etcd takes dozens of round trips.
+    pub compacted: i64,
+    pub purpose: Purpose,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Follow,
     /// The first checkpoint has the time that each lease has left.
-    pub with_remaining_times: bool,
+    Finish,
+    /// The same while clients wait. `with_grace`: see [`leases::GRACE_SECS`].
+    FinishBehindFence {
+        with_grace: bool,
+    },
+}
+
+impl Purpose {
+    pub(crate) fn is_behind_fence(self) -> bool {
+        matches!(self, Self::FinishBehindFence { .. })
+    }
 }
 
 impl From<Start> for Request {
@@ -47,7 +71,8 @@ impl From<Start> for Request {
         Self {
             start,
             users_version: 0,
-            with_remaining_times: false,
+            compacted: 0,
+            purpose: Purpose::Follow,
         }
     }
 }
@@ -66,8 +91,8 @@ pub struct Source {
     /// One for each endpoint, because the requests of a stream must see one member's state.
     clients: Vec<Client>,
     current: Cell<usize>,
-    /// See [`Source::recheck_passwords`].
-    rechecks_passwords: Cell<bool>,
+    pub(crate) users: UserPoller,
+    pub(crate) lease_times: LeaseTimes,
     reporter: Arc<dyn Reporter>,
 }
 
@@ -84,7 +109,8 @@ impl Source {
                         kind,
                         clients,
                         current: current.into(),
-                        rechecks_passwords: false.into(),
+                        users: UserPoller::default(),
+                        lease_times: LeaseTimes::default(),
                         reporter,
                     });
                 }
@@ -102,7 +128,8 @@ impl Source {
             kind: Kind::V2(api),
             clients: Vec::new(),
             current: 0.into(),
-            rechecks_passwords: false.into(),
+            users: UserPoller::default(),
+            lease_times: LeaseTimes::default(),
             reporter,
         }
     }
@@ -129,9 +156,14 @@ impl Source {
         self.current.set((self.current.get() + 1) % self.clients.len().max(1));
     }
 
-    /// Lets the next checkpoint read the users again if the source is etcd 3.4, which does not tell of new passwords.
-    pub(crate) fn recheck_passwords(&self) {
-        self.rechecks_passwords.set(true);
+    pub(crate) fn alarm(&self, id: u64) -> Result<Alarm, Error> {
+        self.client()?;
+        Ok(Alarm::with_id(self.clients.clone(), id))
+    }
+
+    pub(crate) async fn is_small(&self) -> Result<bool, Error> {
+        let status = self.client()?.send(StatusRequest {}).await.map_err(Error::Source)?;
+        Ok(status.db_size <= SMALL_DATABASE_BYTES)
     }
 
     /// The current revision and v2 index. Each is 0 if the stream does not carry those data.

@@ -1,29 +1,32 @@
 //! Compares a standby with its source, through the client API of both.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_client::{Client, Status, StatusExt};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{HashKvRequest, RangeRequest};
 use quorate_types::proto::quorate::V2Node;
 
+use crate::continuity::differs;
+use crate::replicator::Replicator;
 use crate::source::v2::V2Api;
-use crate::source::{leases, users};
 use crate::{Error, pages};
 
 /// A hash reads the whole database.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Hash {
-    pub revision: i64,
+struct Hash {
+    revision: i64,
     /// At least 1, because a compaction at revision 1 removes nothing and cannot be detected.
-    pub compacted: i64,
-    pub value: u32,
+    compacted: i64,
+    value: u32,
 }
 
 /// `revision` 0: the newest.
-pub async fn hash(client: &Client, revision: i64) -> Result<Hash, Status> {
+async fn hash(client: &Client, revision: i64) -> Result<Hash, Status> {
     let response = client.within(HASH_TIMEOUT).send(HashKvRequest { revision }).await?;
     Ok(Hash {
         revision: match response.hash_revision {
@@ -52,40 +55,70 @@ async fn hash_like(destination: &Client, source: Hash) -> Result<Option<Hash>, E
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Comparison {
-    EqualHashes,
-    /// The hashes differ, but all keys have equal values, revisions, versions and leases.
-    EqualKeys,
-    /// With the destination's hash.
-    Different(u32),
-    /// One of the clusters has compacted meanwhile.
-    Spoiled,
+pub enum Evidence {
+    /// The hashes of the history are equal up to this revision.
+    Hashes(i64),
+    /// Each key has had an equal value, revisions, version and lease in both clusters.
+    Keys,
 }
 
-pub async fn history(source: &Client, destination: &Client, hash: Hash) -> Result<Comparison, Error> {
-    let Some(own) = hash_like(destination, hash).await? else {
-        return Ok(Comparison::Spoiled);
-    };
-    if own.value == hash.value {
-        return Ok(Comparison::EqualHashes);
-    }
-    if hash.compacted == 1 {
-        return Ok(Comparison::Different(own.value));
-    }
-    // After a compaction, etcd may hash rows that no client can read: the marker of `--bump-revision`, rows that it has
-    // yet to remove, and tombstones, which its versions treat differently.
-    let mut next = Some(pages::first(b"\0"[..].into(), b"\0"[..].into(), hash.revision));
-    while let Some(request) = next {
-        let (theirs, copy) = match tokio::join!(source.send(request.clone()), destination.send(request.clone())) {
-            (Err(status), _) | (_, Err(status)) if status.is(ApiError::Compacted) => return Ok(Comparison::Spoiled),
-            (theirs, copy) => (theirs.map_err(Error::Source)?, copy.map_err(Error::Destination)?),
-        };
-        if (&theirs.kvs, theirs.more) != (&copy.kvs, copy.more) {
-            return Ok(Comparison::Different(own.value));
+/// Call it while the replicator runs.
+pub async fn history(replicator: &Replicator<'_>) -> Result<Evidence, Error> {
+    let source = replicator.source;
+    // An etcd member applies no writes while it hashes.
+    if source.is_quorate() || source.is_small().await? {
+        let theirs = hash(source.client()?, 0).await.map_err(Error::Source)?;
+        replicator
+            .wait_for(|progress| {
+                progress.has_reached(theirs.revision) && progress.status.compacted.max(1) >= theirs.compacted
+            })
+            .await;
+        match hash_like(replicator.destination.client().await?, theirs).await? {
+            Some(own) if own == theirs => return Ok(Evidence::Hashes(theirs.revision)),
+            Some(_) if theirs.compacted == 1 => return Err(differs(theirs.revision)),
+            // After a compaction, etcd may hash rows that no client can read: the marker of `--bump-revision`, rows that
+            // it has yet to remove, and tombstones, which its versions treat differently.
+            _ => {}
         }
-        next = pages::next(request, &theirs);
     }
-    Ok(Comparison::EqualKeys)
+    compare_keys(replicator).await?;
+    Ok(Evidence::Keys)
+}
+
+/// Compares each page at the source's newest revision, so that a compaction can spoil only one page.
+async fn compare_keys(replicator: &Replicator<'_>) -> Result<(), Error> {
+    let mut names = pages::first(b"\0"[..].into(), b"\0"[..].into(), 0);
+    names.keys_only = true;
+    let mut done = 0;
+    loop {
+        // The standby tells where the page ends, because etcd would count all later keys for each page.
+        let listed = replicator.destination.send(names.clone()).await?;
+        let end = listed.kvs.last().filter(|_| listed.more);
+        let end = end.map(|last| Bytes::from([&last.key[..], b"\0"].concat()));
+        let mut request = RangeRequest::range(names.key.clone(), end.clone().unwrap_or(names.range_end.clone()));
+        let theirs = replicator
+            .source
+            .client()?
+            .send(request.clone())
+            .await
+            .map_err(Error::Source)?;
+        let revision = theirs.header.unwrap_or_default().revision;
+        replicator.wait_for(|progress| progress.has_reached(revision)).await;
+        request.revision = revision;
+        let copy = match replicator.destination.send(request).await {
+            Err(error) if error.is_refusal(ApiError::Compacted) => continue,
+            response => response?,
+        };
+        if theirs.kvs != copy.kvs {
+            return Err(differs(revision));
+        }
+        let total = done + listed.count.unsigned_abs();
+        done += listed.kvs.len() as u64;
+        replicator.reporter.progress("keys compared", done, total);
+        let Some(end) = end else { return Ok(()) };
+        names.key = end;
+        names.limit = pages::next_limit(names.limit, &theirs);
+    }
 }
 
 /// The number of v3 keys.
@@ -99,19 +132,13 @@ pub async fn keys(destination: &Client) -> Result<u64, Error> {
         .unsigned_abs())
 }
 
-/// The number of the source's leases, and of those that only the destination has; `None` if it lacks one. Some versions
-/// of etcd leave keys with a lease that has ended, and the destination creates it for them.
-pub async fn leases(source: &Client, destination: &Client) -> Result<Option<(usize, usize)>, Error> {
-    let theirs = leases::list(source).await.map_err(Error::Source)?;
-    let own = leases::list(destination).await.map_err(Error::Destination)?;
-    Ok(theirs.is_subset(&own).then(|| (theirs.len(), own.len() - theirs.len())))
-}
-
-/// The number of the source's users; `None` if users or roles differ. `are_copied`: the destination should have them.
-pub async fn users(source: &Client, destination: &Client, are_copied: bool) -> Result<Option<usize>, Error> {
-    let theirs = users::list(source).await.map_err(Error::Source)?;
-    let are_equal = !are_copied || theirs == users::list(destination).await.map_err(Error::Destination)?;
-    Ok(are_equal.then_some(theirs.roles_of_users.len()))
+/// A hash of the state that changes without a revision. Never 0.
+pub fn digest(leases: &BTreeSet<i64>, users_version: u64) -> u32 {
+    let users = crc32c::crc32c(&users_version.to_le_bytes());
+    leases
+        .iter()
+        .fold(users, |sum, id| crc32c::crc32c_append(sum, &id.to_le_bytes()))
+        .max(1)
 }
 
 /// The number of v2 keys and empty directories; `None` if they differ.
@@ -126,7 +153,7 @@ pub async fn v2_keys(api: &dyn V2Api) -> Result<Option<u64>, Error> {
     };
     let are_equal = theirs.len() == own.len() && theirs.iter().all(|(path, node)| is_equal(path, node));
     let has_children = |path: &[u8]| {
-        let below = bytes::Bytes::from([path, b"/"].concat());
+        let below = Bytes::from([path, b"/"].concat());
         theirs
             .range(below.clone()..)
             .next()

@@ -240,16 +240,12 @@ fn replace_deletes_nothing_before_all_checks_have_passed() {
         false,
         "role root",
     );
+    let as_root = "--replace --from-user=root:pw --user=root:pw --stop-writes";
+    expect(&import(&old, &new, as_root), false, "everyone could read the keys");
     assert_eq!(v3(&new, "get --from-key /"), "/keep\n1\n");
-    let printed = ok(&words(&import(
-        &old,
-        &new,
-        "--replace --from-user=root:pw --stop-writes",
-    )));
-    assert!(
-        printed.contains("v2 keys") && printed.contains("authentication is off in the new one"),
-        "{printed}"
-    );
+    v3(&new, "user add root:pw");
+    v3(&new, "auth enable");
+    expect(&import(&old, &new, as_root), true, "v2 keys");
 }
 
 #[test]

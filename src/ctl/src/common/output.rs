@@ -22,6 +22,9 @@ pub struct Output {
     pub logged: Vec<&'static str>,
     /// The moment that was backed up or restored.
     pub moment: Option<quorate_backup::Moment>,
+    /// The exit code tells which cluster accepts writes, so it stays 0 if the text cannot be printed. The Ctrl-C that
+    /// begins a cutover also ends a `tee` behind the command.
+    pub has_cut_over: bool,
 }
 
 impl Output {

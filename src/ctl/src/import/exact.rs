@@ -3,22 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_client::StatusExt;
-use quorate_stream::cutover::{self, Summary};
+use quorate_stream::cutover::Transfer;
 use quorate_stream::destination::Destination;
-use quorate_stream::plan::{self, Plan};
+use quorate_stream::plan::{self, Finished, ImportedKeys, Plan};
+use quorate_stream::promotion::{Evidence, Promotion, Summary};
 use quorate_stream::replicator::Replicator;
 use quorate_stream::source::Source;
-use quorate_stream::{Error, Reporter, fence, is_denied};
+use quorate_stream::source::leases::{self, Expiry};
+use quorate_stream::{Error, is_denied};
 use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::StandbySource;
 
-use super::live::text;
-use super::{LiveFlags, PATIENCE, v2};
+use super::cutover::Cutover;
+use super::{LiveFlags, PATIENCE, logins, v2};
 use crate::common::{GlobalFlags, Output};
 use crate::progress::Console;
-use crate::signals::StopSignal;
 use crate::source_flags;
 use crate::v2::has_v2_data;
 
@@ -28,6 +29,10 @@ const V2_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OUTDATED: &str = "the old cluster has changed since the cutover, and the new one has keys there already. Import \
     into an empty cluster, or overwrite the keys of this one with `import --replace`";
+
+const REHEARSED: &str = "keys or leases of the new cluster have changed since its import, so it no longer has the old \
+    one's data. To start over, import into an empty cluster. To overwrite this one, disarm any alarm of the old cluster, \
+    and run `import --replace`";
 
 /// Two clusters, of which one is a standby of the other or can become one.
 pub struct Pair {
@@ -60,9 +65,19 @@ impl Pair {
                     "--from-user is not root in the old cluster, so it gets no snapshot",
                 ));
             }
-            other => other.map_err(text).context("read the old cluster")?,
+            other => other.map_err(Error::Source).context("read the old cluster")?,
         };
-        Ok(match plan::decide(&source, &destination, &status, only_v2).await? {
+        let plan = plan::decide(&source, &destination, &status, only_v2).await?;
+        match plan {
+            Plan::Exact(scope) if scope.has_v3 => {
+                logins::check_access_stays(source.client()?, &status, from, to).await?
+            }
+            Plan::Exact(_) if !source.is_quorate() && logins::v2_requires_logins(from, "").await? => {
+                ensure!(logins::v2_requires_logins(to, "").await?, logins::WOULD_BE_OPEN);
+            }
+            _ => {}
+        }
+        Ok(match plan {
             Plan::Inexact(reason) => Err(reason),
             plan => Ok(Self {
                 source,
@@ -79,64 +94,98 @@ impl Pair {
     }
 
     /// Cuts over as soon as the standby has caught up, or with `follow` after a signal.
-    pub async fn finish(&self, follow: bool, stop_writes: bool, output: &mut Output) -> Result<()> {
+    pub async fn finish(&self, from: &GlobalFlags, follow: bool, stop_writes: bool, output: &mut Output) -> Result<()> {
         let scope = match self.plan {
             Plan::Exact(scope) => scope,
             Plan::Outdated | Plan::Inexact(_) => bail!(OUTDATED),
-            Plan::Done(revision) => {
-                if stop_writes {
-                    let client = self.source.client()?;
-                    fence::raise(client)
-                        .await
-                        .map_err(text)
-                        .context("stop writes to the old cluster")?;
-                    if self.source.position().await?.0 != revision {
-                        fence::lift(client)
-                            .await
-                            .map_err(text)
-                            .context("disarm the alarm of the old cluster")?;
-                        bail!(OUTDATED);
-                    }
-                }
-                output.line("the new cluster has all data of the old one already, so nothing was copied");
-                return Ok(());
-            }
+            Plan::Done(finished) => return self.confirm(finished, from, stop_writes, output).await,
+        };
+        let mut cutover = if scope.has_v3 {
+            Cutover::of_v3(from, stop_writes).await?
+        } else {
+            Cutover::of_v2()
         };
         let replicator = self.replicator(scope);
-        let (interrupt, interrupted) = tokio::sync::oneshot::channel::<StopSignal>();
-        let start = async {
-            if follow {
+        if follow {
+            let operator = async {
                 replicator.wait_for(|progress| progress.checkpoints > 0).await;
-                let mut stop = StopSignal::new().map_err(anyhow::Error::new)?;
-                self.console.note("following the changes. Ctrl-C or SIGTERM finishes");
-                report_until(&replicator, stop.received()).await;
-                let _ = interrupt.send(stop);
+                cutover.wait_for_operator(&*self.console).await
+            };
+            tokio::select! {
+                error = follow_with_reports(&replicator) => return Err(error.into()),
+                begun = operator => begun?,
             }
-            Ok::<_, Error>(())
+        }
+        let mut promotion = Promotion::new(&replicator, cutover.fence().map(|alarm| alarm.id));
+        let outcome = tokio::select! {
+            never = promotion.send_heartbeats() => match never {},
+            outcome = cutover.run(&mut promotion, &*self.console) => outcome?,
         };
-        let second_signal = async {
-            match interrupted.await {
-                Ok(mut stop) => stop.received().await,
-                Err(_) => std::future::pending().await,
-            }
-        };
-        let summary = tokio::select! {
-            summary = cutover::run(&replicator, start, stop_writes) => summary?,
-            () = second_signal => bail!(
-                "interrupted during the cutover: run this command again to finish it. If the old cluster refuses writes, \
-                 `etcdctl alarm disarm` there allows them again"
-            ),
-        };
-        report(&summary, scope, output);
+        report(&promotion.summary, scope, output);
+        outcome.report(promotion.summary.expiry, output);
+        Ok(())
+    }
+
+    async fn confirm(
+        &self,
+        finished: Finished,
+        from: &GlobalFlags,
+        stop_writes: bool,
+        output: &mut Output,
+    ) -> Result<()> {
+        if stop_writes && !finished.is_fenced {
+            ensure!(finished.keys != ImportedKeys::Changed, REHEARSED);
+            let ids = leases::list(self.source.client()?).await.map_err(Error::Source)?;
+            let expiry = Expiry::of_copies(self.destination.client().await?, ids).await;
+            let expiry = expiry.map_err(Error::Destination)?.context(REHEARSED)?;
+            let cutover = Cutover::of_v3(from, true).await?;
+            let outcome = cutover
+                .run(&mut Copied(&self.source, finished.revision), &*self.console)
+                .await?;
+            outcome.report(expiry, output);
+        }
+        output.line(format_args!("{}, so nothing was copied", state_of(finished)));
         Ok(())
     }
 }
 
-/// Prints the standby's position from time to time.
-pub async fn report_until(replicator: &Replicator<'_>, stop: impl Future<Output = ()>) {
+fn state_of(finished: Finished) -> &'static str {
+    match finished.keys {
+        ImportedKeys::Unchanged | ImportedKeys::Extended => "the new cluster has all data of the old one already",
+        ImportedKeys::Changed => "the import has ended already, and only the new cluster has changed since",
+    }
+}
+
+/// A source that an earlier import has copied up to this revision, and has not fenced.
+struct Copied<'a>(&'a Source, i64);
+
+impl Transfer for Copied<'_> {
+    async fn prepare(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn position(&mut self) -> Result<u64, Error> {
+        Ok(self.0.position().await?.0.unsigned_abs())
+    }
+
+    async fn copy_rest(&mut self) -> Result<bool, Error> {
+        if self.position().await? != self.1.unsigned_abs() {
+            return Err(anyhow!(OUTDATED).into());
+        }
+        Ok(true)
+    }
+}
+
+/// Replicates, and prints the standby's position from time to time.
+pub async fn follow_with_reports(replicator: &Replicator<'_>) -> Error {
     let report = async {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
+            if let Some(failure) = replicator.destination.failure() {
+                replicator
+                    .reporter
+                    .note(&format!("the destination: {failure}; retrying"));
+            }
             let status = replicator.progress().status;
             let Some(standby) = status.standby.filter(|standby| standby.is_complete) else {
                 continue;
@@ -150,7 +199,7 @@ pub async fn report_until(replicator: &Replicator<'_>, stop: impl Future<Output 
         }
     };
     tokio::select! {
-        () = stop => {}
+        Err(error) = replicator.follow() => error,
         never = report => never,
     }
 }
@@ -169,13 +218,18 @@ pub(super) async fn import(
     };
     match (live.dry_run, &pair.plan) {
         (_, Plan::Outdated) if live.replace => return Ok(Some("the new cluster has data of an earlier import")),
-        (_, Plan::Outdated) => bail!(OUTDATED),
-        (false, _) => pair.finish(live.follow, live.stop_writes, output).await?,
+        (_, Plan::Outdated | Plan::Inexact(_)) => bail!(OUTDATED),
+        (_, Plan::Done(done)) if live.replace && !done.is_fenced && done.keys != ImportedKeys::Unchanged => {
+            return Ok(Some("the new cluster has data of an earlier import"));
+        }
+        // Behind a fence, those changes are probably the only copy of what clients have written since the cutover.
+        (_, Plan::Done(done)) if live.replace && done.keys == ImportedKeys::Changed => bail!(REHEARSED),
+        (false, _) => pair.finish(from, live.follow, live.stop_writes, output).await?,
         (true, Plan::Exact(_)) => {
             preview(&pair.source, live.v2, output).await?;
             live.preview(0, None, output);
         }
-        (true, _) => output.line("would copy nothing, because the new cluster has all data of the old one already"),
+        (true, Plan::Done(done)) => output.line(format_args!("would copy nothing, because {}", state_of(*done))),
     }
     if let Plan::Exact(scope) = pair.plan {
         warn_of_omissions(&pair.source, scope, from, output).await;
@@ -225,20 +279,22 @@ fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {
     if let Some(keys) = summary.keys {
         output.line(format_args!("{keys} keys are equal in both clusters"));
     }
-    if let Some(hashed) = summary.hashed_revision {
-        output.line(if summary.has_compared_keys {
-format!(
-                "all keys are equal at revision {hashed}, with their revisions and leases. The hashes differ, as they do \
-                 after `etcdutl snapshot restore --bump-revision`, so the older versions were not compared"
-            )
-} else {
-format!("the hashes of the history are equal up to revision {hashed}")
-});
-        if hashed < standby.revision {
-            output.line(format_args!(
-                "the {} later revisions were copied without a gap",
-                standby.revision - hashed
-            ));
+    if let Some(evidence) = summary.evidence {
+        match evidence {
+            Evidence::Keys => {
+                output.line("all keys are equal with their revisions and leases; no hash covers the older versions")
+            }
+            Evidence::Hashes(hashed) => {
+                output.line(format_args!(
+                    "the hashes of the history are equal up to revision {hashed}"
+                ));
+                if hashed < standby.revision {
+                    output.line(format_args!(
+                        "the {} later revisions were copied without a gap",
+                        standby.revision - hashed
+                    ));
+                }
+            }
         }
         if standby.has_source_users || *users == 0 {
             output.line(format_args!("{leases} leases and {users} users are equal"));
@@ -266,14 +322,4 @@ format!("the hashes of the history are equal up to revision {hashed}")
     output.line(format_args!(
         "the new cluster accepts writes now{at}: point the clients at it, and stop the old one"
     ));
-    match summary.pause {
-        Some(pause) => {
-            output.line(format_args!("writes paused for {:.2} s", pause.as_secs_f64()));
-            output.line(
-                "to go back before clients have written here, run `etcdctl alarm disarm` in the old cluster. Later, \
-                 restore a `snapshot save` of the new one",
-            );
-        }
-        None => output.warn("the old cluster still accepts writes, and they are no longer copied"),
-    }
 }

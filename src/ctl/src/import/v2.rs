@@ -4,28 +4,25 @@
 //! names them.
 
 mod listing;
+mod mirror;
 mod target;
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use http::Method;
-use quorate_stream::Reporter;
 use quorate_stream::plan::SAME_CLUSTER;
 use quorate_types::proto::quorate::Bump;
-use tokio::time::{Duration, Instant, sleep};
 
 pub use self::listing::source;
+use self::mirror::Mirror;
 use self::target::{Destination, Target};
-use super::{Difference, LiveFlags, QUIET_TIME, QUIET_TIMEOUT, bump, occupied};
+use super::cutover::Cutover;
+use super::{Difference, LiveFlags, bump, logins, occupied};
 use crate::common::{GlobalFlags, Output};
 use crate::progress::{Console, note};
-use crate::signals::StopSignal;
 use crate::v2::client::{Body, Client, Error};
 use crate::v2::keys::{Node, parse_response, path};
-
-/// Between two listings. A watch would miss the refreshes of TTLs, and fall behind a busy server.
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub const UNREADABLE: &str = "not copied: hidden keys (names that begin with _) and the users of the v2 API, which the \
                               old cluster does not list. `import --data-dir` takes them";
@@ -180,7 +177,17 @@ pub async fn run(
         .context("read the old cluster")?;
     let target = Target::new(destination, prefix, new_prefix, live.replace);
     let present = target.entries().await.context("read the new cluster");
-    let inexact = format!("the import is not exact, because {reason}. The keys get new indexes");
+    note(format_args!(
+        "warning: the import is not exact, because {reason}. The keys get new indexes"
+    ));
+    note(format_args!("warning: {UNREADABLE}"));
+    if present.is_ok() && logins::v2_requires_logins(source, prefix).await? {
+        let is_closed = match &target.destination {
+            Destination::V2(_) => logins::v2_requires_logins(settings, new_prefix).await?,
+            Destination::V3(client) => logins::v3_requires_logins(client).await?,
+        };
+        ensure!(is_closed, logins::WOULD_BE_OPEN);
+    }
     if live.dry_run {
         list(&entries, &target, output);
         match present.map(|present| present.len()) {
@@ -191,8 +198,6 @@ pub async fn run(
             ),
             Err(error) => live.preview(0, Some(format!("{error:#}")), output),
         }
-        output.warn(inexact);
-        output.warn(UNREADABLE);
         return Ok(());
     }
     let present = present?;
@@ -221,13 +226,17 @@ pub async fn run(
         target,
         copied: Entries::new(),
         index,
+        changes: 0,
     };
     mirror.copy(entries).await?;
     note(format_args!("copied the keys of index {index}"));
+    let mut cutover = Cutover::of_v2();
+    let console = Console::default();
     if live.follow {
-        mirror.follow().await?;
+        mirror.follow(cutover.wait_for_operator(&console)).await?;
     }
-    mirror.copy_until_quiet().await?;
+    let ended = cutover.run(&mut mirror, &console).await;
+    ended.map_err(|error| anyhow!("{error}. The next run needs --replace"))?;
     // The name of a new entry of a queue is the index, so it must be higher than those of the copied ones.
     let v2_index = mirror.index;
     if !live.v2_to_v3
@@ -240,8 +249,6 @@ pub async fn run(
     let found = compare(&mirror.copied, &mirror.target)
         .await
         .context("compare the clusters")?;
-    output.warn(inexact);
-    output.warn(UNREADABLE);
     found.report(output)
 }
 
@@ -250,81 +257,6 @@ fn list(entries: &Entries, target: &Target<'_>, output: &mut Output) {
         let kind = entry.value.as_ref().map_or(", an empty directory", |_| "");
         let ttl = entry.ttl.map_or_else(String::new, |ttl| format!(", ends in {ttl} s"));
         output.line(format_args!("{key} -> {}{kind}{ttl}", target.renamed(key)));
-    }
-}
-
-/// Keeps the keys of the new cluster equal to the last listing of the old one.
-struct Mirror<'a> {
-    from: &'a Client,
-    prefix: &'a str,
-    /// See [`collect`].
-    inherits: bool,
-    target: Target<'a>,
-    copied: Entries,
-    index: u64,
-}
-
-impl Mirror<'_> {
-    /// Writes the difference to the last listing. Returns whether there was one.
-    async fn copy(&mut self, entries: Entries) -> Result<bool> {
-        let is_replaced = |key, old: &Entry| {
-            entries
-                .get(key)
-                .is_none_or(|new| new.value.is_some() != old.value.is_some())
-        };
-        let removed: Vec<_> = self.copied.iter().filter(|(key, old)| is_replaced(*key, old)).collect();
-        for (key, _) in &removed {
-            self.target
-                .remove(&self.target.renamed(key))
-                .await
-                .with_context(|| format!("copy the deletion of {key}"))?;
-        }
-        let is_changed = |key, new: &Entry| self.copied.get(key).is_none_or(|old| old.version != new.version);
-        let changed: Vec<_> = entries.iter().filter(|(key, new)| is_changed(*key, new)).collect();
-        let console = Console::default();
-        for (done, (key, entry)) in changed.iter().enumerate() {
-            self.target
-                .set(key, entry)
-                .await
-                .with_context(|| format!("copy {key}"))?;
-            console.progress("keys", done as u64 + 1, changed.len() as u64);
-        }
-        let has_changed = !removed.is_empty() || !changed.is_empty();
-        self.copied = entries;
-        Ok(has_changed)
-    }
-
-    async fn poll(&mut self) -> Result<bool> {
-        let (entries, index) = all(self.from, self.prefix, self.inherits)
-            .await
-            .context("follow the changes")?;
-        self.index = index;
-        self.copy(entries).await
-    }
-
-    async fn follow(&mut self) -> Result<()> {
-        let mut stop = StopSignal::new()?;
-        note(format_args!("following the changes. Ctrl-C or SIGTERM finishes"));
-        loop {
-            let begun = Instant::now();
-            self.poll().await?;
-            tokio::select! {
-                () = stop.received() => return Ok(()),
-                () = sleep(POLL_INTERVAL.max(begun.elapsed())) => {}
-            }
-        }
-    }
-
-    async fn copy_until_quiet(&mut self) -> Result<()> {
-        let deadline = Instant::now() + QUIET_TIMEOUT;
-        self.poll().await?;
-        while Instant::now() < deadline {
-            sleep(QUIET_TIME).await;
-            if !self.poll().await? {
-                return Ok(());
-            }
-        }
-        bail!("the old cluster keeps changing: stop its clients, and run this command again with --replace")
     }
 }
 

@@ -12,6 +12,7 @@
 mod polling;
 mod snapshot;
 mod spool;
+pub(super) mod users;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -54,6 +55,9 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
             let users_version = forwarder.poller.begin_snapshot().await?;
             let base = snapshot::read(client, &source.reporter, Some(out.clone())).await?;
             forwarder.revision = base.revision;
+            source
+                .users
+                .remember(users_version, base.users.clone().unwrap_or_default());
             forwarder.send_checkpoint(Checkpoint { users_version, ..base }).await?;
         }
         forwarder.run().await

@@ -8,7 +8,7 @@ use quorate_types::proto::quorate::{Changes, FollowRequest};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::{Request, Source, Start, leases, send};
+use super::{Purpose, Request, Source, Start, send};
 use crate::Error;
 use crate::tables::{self, Records};
 
@@ -30,7 +30,7 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
     let mut users = Records::default();
     let mut v2_users = Records::default();
     let mut changes = Changes::default();
-    let mut needs_remaining_times = request.with_remaining_times;
+    let mut needs_remaining_times = request.purpose != Purpose::Follow;
     loop {
         let unavailable = |text| Error::Source(Status::unavailable(text));
         let response = timeout(SILENCE_TIMEOUT, responses.message()).await;
@@ -58,10 +58,8 @@ pub async fn read(source: &Source, request: Request, out: &mpsc::Sender<Changes>
                     .iter()
                     .filter(|lease| !lease.is_revoked)
                     .map(|lease| lease.id);
-                let described = leases::describe(client, ids.collect()).await.map_err(Error::Source)?;
-                table
-                    .leases
-                    .extend(described.into_iter().filter(|lease| !lease.is_revoked));
+                let described = source.lease_times.finish(client, ids.collect(), request.purpose).await;
+                table.leases.extend(described.map_err(Error::Source)?);
             }
             needs_remaining_times = false;
         }

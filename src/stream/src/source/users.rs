@@ -34,30 +34,47 @@ pub async fn list(client: &Client) -> Result<Listing, Status> {
     })
 }
 
-/// A number that changes with the users and roles.
-#[derive(Clone, Copy, Debug)]
-pub struct Version {
-    /// Never 0.
+pub(crate) struct Version {
+    /// Changes with the users and roles. Never 0.
     pub number: u64,
-    /// A password may have changed although the number has not.
-    pub ignores_passwords: bool,
+    pub basis: Basis,
 }
 
-pub async fn version(client: &Client) -> Result<Version, Status> {
+pub(crate) enum Basis {
+    Status(AuthStatusResponse),
+    /// etcd 3.4 tells neither of new passwords nor of `auth enable`.
+    Listing(Listing),
+}
+
+pub(crate) async fn version(client: &Client) -> Result<Version, Status> {
     match client.send(AuthStatusRequest {}).await {
         // Enabling authentication does not change the revision.
         Ok(status) => Ok(Version {
             number: 1 + (status.auth_revision << 1 | u64::from(status.enabled)),
-            ignores_passwords: false,
+            basis: Basis::Status(status),
         }),
-        // etcd 3.4.
         Err(status) if status.code() == Code::Unimplemented => {
             let listing = list(client).await?;
             Ok(Version {
                 number: 1 << 63 | u64::from(crc32c::crc32c(format!("{listing:?}").as_bytes())),
-                ignores_passwords: !listing.roles_of_users.is_empty(),
+                basis: Basis::Listing(listing),
             })
         }
         Err(status) => Err(status),
+    }
+}
+
+pub async fn requires_logins(client: &Client) -> Result<bool, Status> {
+    let response = match client.send(AuthStatusRequest {}).await {
+        // etcd 3.4 tells it only to a caller that tries to log in.
+        Err(status) if status.code() == Code::Unimplemented => {
+            client.send(AuthenticateRequest::default()).await.map(|_| true)
+        }
+        response => response.map(|status| status.enabled),
+    };
+    match response {
+        Err(status) if status.is(ApiError::AuthNotEnabled) => Ok(false),
+        Err(status) if crate::is_denied(&status) => Ok(true),
+        response => response,
     }
 }

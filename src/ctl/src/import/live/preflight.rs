@@ -7,7 +7,8 @@ use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
-use super::{BUMP, ChangeStream, compare, delete_key, text};
+use super::comparison::{compare, compare_with_leases};
+use super::{BUMP, ChangeStream, delete_key, text};
 use crate::import::{LiveFlags, occupied};
 use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
 use crate::key_copier::{Copier, Pages};
@@ -53,7 +54,8 @@ impl Preflight {
         if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !is_bumped && live.replace {
             return Ok(false);
         }
-        Ok(compare(copy, 0).await.context("compare the clusters")?.count == 0)
+        let (found, _) = compare_with_leases(copy).await.context("compare the clusters")?;
+        Ok(found.count == 0)
     }
 
     /// The reason why the keys in the destination must not be deleted; `None` if they may.
@@ -93,9 +95,7 @@ impl Preflight {
             bail!(obstacle);
         }
         if self.new_keys > 0 {
-            self.validate(copy, live).await.context("nothing was deleted")?;
-        } else if live.stop_writes {
-            may_raise_alarms(&copy.from).await?;
+            self.validate(copy).await.context("nothing was deleted")?;
         }
         self.claim
             .begin(copy, live.replace)
@@ -112,20 +112,17 @@ impl Preflight {
     }
 
     /// Tries each kind of request that the import will send, without an effect.
-    async fn validate(&self, copy: &Copier, live: &LiveFlags) -> Result<()> {
+    async fn validate(&self, copy: &Copier) -> Result<()> {
         let mut pages = Pages::new(&copy.from, &copy.prefix, 0);
         let mut largest = None;
         while let Some(page) = pages.next().await.map_err(text).context("read the old cluster")? {
             let pairs = page.into_iter().filter(|kv| !is_marker(&kv.key));
             largest = pairs.chain(largest).max_by_key(|kv| kv.key.len() + kv.value.len());
         }
-        ChangeStream::new(copy, pages.revision).await?;
+        ChangeStream::new(copy, pages.revision, false).await?;
         read_leases(&copy.from)
             .await
             .context("read the leases of the old cluster")?;
-        if live.stop_writes {
-            may_raise_alarms(&copy.from).await?;
-        }
         let Some(kv) = largest else { return Ok(()) };
         let context = format!("the new cluster refuses {}", kv.key.escape_ascii());
         self.claim.validate(copy, kv).await.map_err(text).context(context)
@@ -162,7 +159,7 @@ async fn read_leases(client: &Client) -> Result<()> {
 }
 
 /// Clears an alarm that can't exist, which needs the same permission as raising one.
-async fn may_raise_alarms(client: &Client) -> Result<()> {
+pub async fn may_raise_alarms(client: &Client) -> Result<()> {
     let request = AlarmRequest {
         action: AlarmAction::Deactivate as i32,
         member_id: 0,

@@ -11,7 +11,7 @@ use quorate_types::proto::etcdserverpb::{
 };
 
 use super::{Entries, Entry, all, top_names, v2_error};
-use crate::import::live::text;
+use crate::import::text;
 use crate::key_copier::claim::{self, conflict};
 use crate::key_copier::{Pages, range_of};
 use crate::v2::client::{Body, Client, Error};

@@ -6,8 +6,7 @@ use quorate_client::{Client, Status, StatusExt};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::quorate::{Checkpoint, Lease, LeaseTable};
 
-use super::snapshot;
-use crate::source::{Request, Source, header, leases, probe, users};
+use crate::source::{Purpose, Request, Source, header, leases, probe, users};
 use crate::{Error, now_ms};
 
 pub struct Poller<'a> {
@@ -18,7 +17,7 @@ pub struct Poller<'a> {
     /// The leases that rows have named since the last poll. The reader has created them, so it must learn of their end.
     seen: BTreeSet<i64>,
     users_version: u64,
-    with_remaining_times: bool,
+    purpose: Purpose,
     compacted: i64,
 }
 
@@ -30,8 +29,8 @@ impl<'a> Poller<'a> {
             described: None,
             seen: BTreeSet::new(),
             users_version: request.users_version,
-            with_remaining_times: request.with_remaining_times,
-            compacted: 0,
+            purpose: request.purpose,
+            compacted: request.compacted,
         }
     }
 
@@ -48,19 +47,15 @@ impl<'a> Poller<'a> {
     /// The caller must send the rows up to its revision first.
     pub async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
         let time_ms = now_ms();
-        let rechecks_passwords = self.source.rechecks_passwords.get();
         // Lists of leases and users are not linearizable by themselves.
         let newest = header(self.client).await.map_err(Error::Source)?.revision;
-        let version = users::version(self.client).await.map_err(Error::Source)?;
-        let mut users = None;
-        if version.number != self.users_version || version.ignores_passwords && rechecks_passwords {
-            // Only a snapshot has the password hashes.
-            users = snapshot::read(self.client, &self.source.reporter, None).await?.users;
-            self.users_version = version.number;
-        }
-        if rechecks_passwords {
-            self.source.rechecks_passwords.set(false);
-        }
+        let polled = self
+            .source
+            .users
+            .poll(self.source, self.users_version, self.purpose)
+            .await?;
+        let (version, users) = polled.unzip();
+        self.users_version = version.unwrap_or(self.users_version);
         let leases = self.leases().await.map_err(Error::Source)?;
         self.find_compacted(newest).await.map_err(Error::Source)?;
         Ok(Checkpoint {
@@ -80,10 +75,20 @@ impl<'a> Poller<'a> {
         let listed = leases::list(self.client).await?;
         let is_whole = self.described.is_none();
         let described = self.described.take().unwrap_or_default();
-        let mut leases = leases::describe(self.client, listed.difference(&described).copied().collect()).await?;
-        if !self.with_remaining_times {
-            leases.iter_mut().for_each(|lease| lease.remaining_secs = 0);
-        }
+        let new = listed.difference(&described).copied().collect();
+        let mut leases = if is_whole && self.purpose != Purpose::Follow {
+            self.source.lease_times.finish(self.client, new, self.purpose).await?
+        } else {
+            let with_full_ttl = |lease| Lease {
+                remaining_secs: 0,
+                ..lease
+            };
+            leases::describe(self.client, new)
+                .await?
+                .into_iter()
+                .map(with_full_ttl)
+                .collect()
+        };
         let seen = std::mem::take(&mut self.seen);
         leases.extend(
             described

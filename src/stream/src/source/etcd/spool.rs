@@ -13,6 +13,9 @@ use tokio::sync::Notify;
 use crate::Error;
 use crate::temporary_space;
 
+/// A reader that falls further behind needs a new base, so that a standby's outage cannot fill the disk.
+const FILE_BYTES_MAX: u64 = 4 << 30;
+
 pub struct Spool {
     file: File,
     read: Cell<u64>,
@@ -33,6 +36,9 @@ impl Spool {
     }
 
     pub fn push(&self, rows: Vec<Row>) -> Result<(), Error> {
+        if self.written.get() > FILE_BYTES_MAX {
+            return Err(Error::Gap);
+        }
         let changes = Changes { rows, checkpoint: None };
         let mut frame = (changes.encoded_len() as u64).to_le_bytes().to_vec();
         changes.encode_raw(&mut frame);

@@ -1,0 +1,87 @@
+//! Refuses an import that would lock its operator out, or let everyone in.
+
+use anyhow::{Context, Result, bail};
+use http::Method;
+use quorate_client::{Client, Credentials};
+use quorate_runtime::tls::CertificateIdentity;
+use quorate_stream::source::users::requires_logins;
+use quorate_stream::{Error, is_denied};
+use quorate_types::proto::etcdserverpb::{AuthUserGetRequest, AuthenticateRequest};
+use quorate_types::proto::quorate::ReplicationStatus;
+
+use crate::common::GlobalFlags;
+use crate::source_flags::without_login;
+use crate::v2::client::{Body, Client as V2Client};
+use crate::v2::keys::path;
+
+pub const WOULD_BE_OPEN: &str = "the old cluster requires logins and the new one does not, and this import cannot copy the \
+    users. Nothing was copied, because everyone could read the keys. Add users to the new cluster, run `auth enable` there, \
+    and give --user";
+
+/// The source's users will replace the standby's, so one of the given credentials must be root among them.
+pub async fn check_access_stays(
+    source: &Client,
+    status: &ReplicationStatus,
+    from: &GlobalFlags,
+    to: &GlobalFlags,
+) -> Result<()> {
+    if matches!(from.credentials()?, Credentials::Password { .. })
+        || !requires_logins(source).await.map_err(Error::Source)?
+    {
+        return Ok(());
+    }
+    let is_root = async |name| match source.send(AuthUserGetRequest { name }).await {
+        Ok(user) => Ok(user.roles.iter().any(|role| role == "root")),
+        Err(status) if is_denied(&status) => Ok(false),
+        Err(status) => Err(Error::Source(status)),
+    };
+    if let Some(name) = certificate_name(to)?.filter(|_| status.accepts_certificates != Some(false))
+        && is_root(name).await?
+    {
+        return Ok(());
+    }
+    let has_access = match to.credentials()? {
+        // Only its issuer can tell.
+        Credentials::Token(_) => true,
+        Credentials::Password { user: name, password } => {
+            is_root(name.clone()).await? && source.send(AuthenticateRequest { name, password }).await.is_ok()
+        }
+        Credentials::None => false,
+    };
+    if !has_access {
+        bail!(
+            "the old cluster's users will replace the new one's, and this command could not log in as one of them. Give \
+             --from-user with the password of a root user. Or start the new cluster with --client-cert-auth, and give a \
+             --cert whose common name is such a user"
+        );
+    }
+    Ok(())
+}
+
+fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
+    let Some(file) = settings.cert.as_ref().filter(|file| !file.is_empty()) else {
+        return Ok(None);
+    };
+    let text = std::fs::read(file).with_context(|| format!("read {file}"))?;
+    let blocks = pem::parse_many(text).with_context(|| format!("read {file}"))?;
+    let leaf = blocks.iter().find(|block| block.tag() == "CERTIFICATE");
+    Ok(leaf.and_then(|leaf| CertificateIdentity::of(&leaf.contents().into())?.common_name))
+}
+
+pub async fn v3_requires_logins(client: &Client) -> Result<bool> {
+    requires_logins(client)
+        .await
+        .map_err(super::text)
+        .context("ask whether authentication is enabled")
+}
+
+/// Whether a caller without a password is denied this v2 directory.
+pub async fn v2_requires_logins(settings: &GlobalFlags, directory: &str) -> Result<bool> {
+    let guest = V2Client::of(&without_login(settings).await?).await?;
+    let path = path(&format!("{directory}/"), &[("recursive", "true".to_owned())]);
+    match guest.send(Method::GET, &path, Body::None).await {
+        Err(error) if error.is_unauthorized() => Ok(true),
+        Err(error) if !error.is_key_error() => bail!("ask whether the v2 API requires logins: {error}"),
+        _ => Ok(false),
+    }
+}
