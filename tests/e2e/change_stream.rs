@@ -1,7 +1,9 @@
 //! Everything that is built on the change stream.
 //!
 //! - [`migration`]: exact imports; [`inexact`]: the others; [`apiserver`]: one under a running kube-apiserver;
-//! - [`standby`]: an import that keeps running; [`v2`]: imports and snapshots of v2 data;
+//! - [`cutover`]: signals, crashes and rivals behind the fence; [`logins`]: users and roles;
+//! - [`standby`]: an import that keeps running; [`standby_search`]: generated actions of its operator;
+//!   [`v2`]: imports and snapshots of v2 data;
 //! - [`backup`]: restores of generated histories; [`backup_faults`]: damaged backups, other writers, full disks;
 //!   [`backup_lineages`]: restored and unrelated clusters, and the last release;
 //!   [`s3`]: a real object store; [`staging`]: restores beside a running member, as the controller runs them.
@@ -12,12 +14,15 @@ mod apiserver;
 mod backup;
 mod backup_faults;
 mod backup_lineages;
+mod cutover;
 mod history;
 mod inexact;
+mod logins;
 mod migration;
 mod s3;
 mod staging;
 mod standby;
+mod standby_search;
 mod v2;
 
 use std::fs::{self, File};

@@ -75,4 +75,12 @@ fn a_prefix_keeps_its_order_and_leases_and_watchers_are_told() {
         assert_has(&ok(&dir, &format!("{line} {flags}")), &["nothing was copied"]);
     }
     assert_eq!(new.state(), state);
+
+    ok(&dir, &format!("alarm disarm --endpoints={}", url(&old_node)));
+    old.put("/app/lock/holder", "1", 0);
+    ok(&dir, &format!("{line} --replace"));
+    assert!(
+        new.keys(0).iter().all(|kv| kv.lease != holder),
+        "the value is the same, but the lease is not"
+    );
 }

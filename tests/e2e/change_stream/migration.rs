@@ -9,7 +9,6 @@ use quorate_kit::{Binary, Node, requires, wait};
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::request_op::Request;
 use quorate_types::proto::etcdserverpb::*;
-use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatusRequest};
 
 use super::history::{Db, Generator, delete, put, txn};
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
@@ -151,83 +150,16 @@ fn leases_keep_their_remaining_time_and_expire_only_after_the_cutover() {
     assert_eq!(new.keys(0).len(), 1);
     import.stop();
     assert!((left(&old, long) - 1..=start - 5).contains(&left(&new, long)));
+    // Its client has time to move. The first renewal here ends that.
+    assert!(left(&new, short) > 30);
+    ok(
+        &dir,
+        &format!("--endpoints={} lease keep-alive --once {short:x}", url(&new_node)),
+    );
+    assert!(left(&new, short) <= 4);
     wait::until("the short lease to expire", TIMEOUT, || {
         new.keys(0).is_empty().then_some(())
     });
-}
-
-#[test]
-fn passwords_and_permissions_arrive_although_they_change_during_the_import() {
-    requires!(Etcd34, Etcd37);
-    for source in [Binary::etcd34(), Binary::oracle(), binary()] {
-        let dir = TestDir::new();
-        let cheap = |binary| Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
-        let old_node = cheap(source);
-        let new_node = cheap(binary());
-        let at_old = format!("--endpoints={} --user=root:pw", url(&old_node));
-        for line in [
-            "put /app/a 1",
-            "user add root:pw",
-            "user grant-role root root",
-            "user add app:first",
-            "role add r",
-            "role grant-permission r read /app/ --prefix",
-            "user grant-role app r",
-            "auth enable",
-        ] {
-            ok(&dir, &format!("{at_old} {line}"));
-        }
-        let line = format!(
-            "import --from={} --endpoints={} --from-user=root:pw --stop-writes",
-            url(&old_node),
-            url(&new_node)
-        );
-        let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
-        import.wait_for("following");
-        let name = "app".to_owned();
-        let password = "second".to_owned();
-        Db::login(&old_node, "root", "pw").send(AuthUserChangePasswordRequest {
-            name,
-            password,
-            ..Default::default()
-        });
-        assert_has(&import.stop(), &["2 users are equal"]);
-        assert_has(&ok(&dir, &line), &["nothing was copied"]);
-
-        let read = RangeRequest {
-            key: "/app/a".into(),
-            ..Default::default()
-        };
-        let app = Db::login(&new_node, "app", "second");
-        assert_eq!(app.send(read.clone()).kvs.len(), 1);
-        assert!(
-            Db::login(&new_node, "app", "first")
-                .try_send(read.clone())
-                .unwrap_err()
-                .is(Error::AuthFailed)
-        );
-        assert!(Db::of(&new_node).try_send(read).unwrap_err().is(Error::UserEmpty));
-        assert!(
-            app.try_send(put("/app/a", "2", 0))
-                .unwrap_err()
-                .is(Error::PermissionDenied)
-        );
-        assert!(
-            app.try_send(ReplicationStatusRequest {})
-                .unwrap_err()
-                .is(Error::PermissionDenied)
-        );
-        assert!(
-            app.try_send(Replicate::default())
-                .unwrap_err()
-                .is(Error::PermissionDenied)
-        );
-        assert!(
-            app.follow(FollowRequest::default())
-                .unwrap_err()
-                .is(Error::PermissionDenied)
-        );
-    }
 }
 
 #[test]

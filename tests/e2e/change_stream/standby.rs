@@ -6,7 +6,7 @@ use prost::Message;
 use quorate_client::StatusExt;
 use quorate_kit::{Binary, Cluster, Node, http, requires, wait};
 use quorate_types::Error;
-use quorate_types::proto::etcdserverpb::LeaseTimeToLiveRequest;
+use quorate_types::proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest};
 use quorate_types::proto::quorate::replicate::Step;
 use quorate_types::proto::quorate::{
     Changes, ChangesPart, Checkpoint, FollowRequest, Promote, Replicate, Row, StandbySource, Table, TableRecord,
@@ -124,7 +124,7 @@ fn a_promotion_with_the_source_takes_over_from_the_running_command() {
     );
     assert_eq!(new.state(), old.state());
     assert!(old.try_send(put("a", "1", 0)).unwrap_err().is(Error::Corrupt));
-    wait::until("the other command to end", TIMEOUT, || run.child.try_wait().unwrap());
+    assert_has(&run.ends(true), &["has been promoted"]);
     assert_has(&ok(&dir, &format!("standby run {flags}")), &["has been promoted"]);
 }
 
@@ -164,8 +164,70 @@ fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
         for printed in [run.ends(false), fails(&dir, &line)] {
             assert_has(&printed, &["the source has another history"]);
         }
+        old.compact();
+        assert_has(&fails(&dir, &line), &["the source has another history"]);
+        assert_has(
+            &ok(&dir, &format!("standby status --endpoints={}", url(&standby))),
+            &["another history"],
+        );
+        assert_has(
+            &http::get(standby.address(), "/readyz").unwrap().text(),
+            &["another history"],
+        );
         assert_eq!(new.state(), copied);
     }
+}
+
+#[test]
+fn no_client_sees_a_part_of_a_newer_base() {
+    let dir = TestDir::new();
+    let source = start(&dir);
+    let mut standby = Node::start(config(&dir, binary()).flag("--quota-backend-bytes=4000000"));
+    let old = Db::of(&source);
+    let new = Db::of(&standby);
+    let first = old.put("key", "first", 0);
+    let to = format!("--endpoints={}", url(&standby));
+    let line = format!("standby run --from={} {to}", url(&source));
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    let mut watcher = Tool::spawn(dir.path(), &format!("watch key --rev={first} {to}"));
+    watcher.wait_for("PUT");
+    for nth in 0..16 {
+        old.put(&format!("large/{nth}"), &"x".repeat(600_000), 0);
+    }
+    old.put("key", "second", 0);
+    old.compact();
+    assert_has(&fails(&dir, &line), &["--quota-backend-bytes"]);
+    let watched = watcher.ends(false);
+    assert!(
+        watched.contains("compacted") && !watched.contains("DELETE"),
+        "{watched}"
+    );
+
+    ok(&dir, &format!("alarm disarm {to}"));
+    standby.terminate();
+    standby.config = standby.config.clone().flag("--quota-backend-bytes=0");
+    standby.restart();
+    assert!(
+        new.try_send(RangeRequest::single("key"))
+            .unwrap_err()
+            .is(Error::StandbyIncomplete)
+    );
+    assert!(new.events(first + 1, first + 1).unwrap_err().is(Error::Compacted));
+    let probe = |path, agent| {
+        http::request(standby.address(), "GET", path, &[("User-Agent", agent)], b"")
+            .unwrap()
+            .text()
+    };
+    assert_has(&probe("/readyz", "curl"), &["only a part"]);
+    for (path, agent) in [
+        ("/livez", "curl"),
+        ("/readyz?exclude=standby", "curl"),
+        ("/readyz", "kube-probe/1.34"),
+    ] {
+        assert_eq!(probe(path, agent), "ok\n");
+    }
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    assert_eq!(new.state(), old.state());
 }
 
 #[test]
@@ -218,7 +280,10 @@ fn malformed_and_repeated_steps_change_nothing() {
         }),
     )
     .unwrap();
-    assert!(send(2, Step::Promote(Promote::default())).is_err(), "it has no checkpoint yet");
+    assert!(
+        send(2, Step::Promote(Promote::default())).is_err(),
+        "it has no checkpoint yet"
+    );
     let snapshot = fails(&dir, &format!("snapshot save file --endpoints={}", url(&node)));
     for refusal in [&snapshot, db.follow(FollowRequest::default()).unwrap_err().message()] {
         assert_has(refusal, &["only a part of its source's data"]);
@@ -261,7 +326,13 @@ fn malformed_and_repeated_steps_change_nothing() {
     for _ in 0..2 {
         assert_eq!(send(2, part(2, &whole[5..], false)).unwrap().revision, 3);
     }
+    // The time of its checkpoint is 1970.
+    let snapshot = fails(&dir, &format!("snapshot save file --endpoints={}", url(&node)));
+    for refusal in [snapshot, http::get(node.address(), "/readyz").unwrap().text()] {
+        assert_has(&refusal, &["this standby is stale"]);
+    }
     send(2, Step::Promote(Promote::default())).unwrap();
+    assert_eq!(http::get(node.address(), "/readyz").unwrap().text(), "ok\n");
     assert!(
         send(2, part(3, &encoded(&[4], None), false))
             .unwrap_err()

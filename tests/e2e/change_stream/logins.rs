@@ -1,0 +1,218 @@
+//! An import copies users and roles, and neither opens the data nor locks its operator out.
+
+use quorate_client::StatusExt;
+use quorate_kit::{Binary, Cluster, Node, requires, wait};
+use quorate_types::Error;
+use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::quorate::{FollowRequest, Replicate, ReplicationStatusRequest};
+
+use super::history::{Db, put};
+use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
+use crate::support::{TestDir, binary};
+
+const ENABLE_AUTH: [&str; 3] = ["user add root:pw", "user grant-role root root", "auth enable"];
+
+fn as_root(dir: &TestDir, node: &Node, lines: &[&str]) {
+    for line in lines {
+        ok(dir, &format!("--endpoints={} --user=root:pw {line}", url(node)));
+    }
+}
+
+#[test]
+fn passwords_and_permissions_arrive_although_they_change_during_the_import() {
+    requires!(Etcd34, Etcd37);
+    for source in [Binary::etcd34(), Binary::oracle(), binary()] {
+        let dir = TestDir::new();
+        let cheap = |binary| Node::start(config(&dir, binary).flag("--bcrypt-cost=4"));
+        let old_node = cheap(source);
+        let new_node = cheap(binary());
+        let at_old = format!("--endpoints={} --user=root:pw", url(&old_node));
+        for line in [
+            "put /app/a 1",
+            "user add root:pw",
+            "user grant-role root root",
+            "user add app:first",
+            "role add r",
+            "role grant-permission r read /app/ --prefix",
+            "user grant-role app r",
+            "auth enable",
+        ] {
+            ok(&dir, &format!("{at_old} {line}"));
+        }
+        let line = format!(
+            "import --from={} --endpoints={} --from-user=root:pw --stop-writes",
+            url(&old_node),
+            url(&new_node)
+        );
+        let mut import = Tool::spawn(dir.path(), &format!("{line} --follow"));
+        import.wait_for("following");
+        assert_eq!(
+            import.printed().contains("no longer checks the permission"),
+            old_node.config.binary.is_34()
+        );
+        let name = "app".to_owned();
+        let password = "second".to_owned();
+        Db::login(&old_node, "root", "pw").send(AuthUserChangePasswordRequest {
+            name,
+            password,
+            ..Default::default()
+        });
+        assert_has(&import.stop(), &["2 users are equal"]);
+        assert_has(&ok(&dir, &line), &["nothing was copied"]);
+
+        let read = RangeRequest {
+            key: "/app/a".into(),
+            ..Default::default()
+        };
+        let app = Db::login(&new_node, "app", "second");
+        assert_eq!(app.send(read.clone()).kvs.len(), 1);
+        assert!(
+            Db::login(&new_node, "app", "first")
+                .try_send(read.clone())
+                .unwrap_err()
+                .is(Error::AuthFailed)
+        );
+        assert!(Db::of(&new_node).try_send(read).unwrap_err().is(Error::UserEmpty));
+        assert!(
+            app.try_send(put("/app/a", "2", 0))
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.try_send(ReplicationStatusRequest {})
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.try_send(Replicate::default())
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+        assert!(
+            app.follow(FollowRequest::default())
+                .unwrap_err()
+                .is(Error::PermissionDenied)
+        );
+    }
+}
+
+#[test]
+fn only_a_change_that_may_hide_a_password_costs_a_snapshot() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let source = Node::start(
+        config(&dir, Binary::oracle())
+            .flag("--bcrypt-cost=4")
+            .flag("--log-level=info"),
+    );
+    let standby = start(&dir);
+    as_root(&dir, &source, &ENABLE_AUTH);
+    as_root(&dir, &source, &["user add app:first"]);
+    let line = format!(
+        "standby run --from={} --from-user=root:pw --endpoints={}",
+        url(&source),
+        url(&standby)
+    );
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("following");
+    let revision = |node| Db::login(node, "root", "pw").send(AuthStatusRequest {}).auth_revision;
+    let change_between_polls = |lines: &[&str]| {
+        run.signal(rustix::process::Signal::STOP);
+        as_root(&dir, &source, lines);
+        run.signal(rustix::process::Signal::CONT);
+        wait::until("the users to arrive", TIMEOUT, || {
+            (revision(&standby) == revision(&source)).then_some(())
+        });
+        source.log().matches("\"sending database snapshot to client").count()
+    };
+    let read = |password| Db::login(&standby, "app", password).try_send(RangeRequest::single("k"));
+    let grants = [
+        "role add a",
+        "role add b",
+        "role grant-permission a read k",
+        "user grant-role app a",
+        "user grant-role app b",
+    ];
+    assert_eq!(change_between_polls(&grants), 1);
+    read("first").unwrap();
+    assert_eq!(change_between_polls(&["role revoke-permission a k"]), 1);
+    assert!(read("first").unwrap_err().is(Error::PermissionDenied));
+    // In a listing, these look like two revoked roles.
+    assert_eq!(change_between_polls(&["user delete app", "user add app:second"]), 2);
+    assert!(read("first").unwrap_err().is(Error::AuthFailed));
+}
+
+#[test]
+fn an_import_without_the_users_needs_a_new_cluster_with_logins() {
+    requires!(Etcd34);
+    let dir = TestDir::new();
+    let old_node = Node::start(config(&dir, Binary::etcd34()).flag("--bcrypt-cost=4"));
+    let new_node = Node::start(config(&dir, binary()).flag("--bcrypt-cost=4"));
+    Db::of(&old_node).put("/secret", "1", 0);
+    as_root(&dir, &old_node, &ENABLE_AUTH);
+    for line in [
+        "set /v2/secret 1",
+        "user add root:pw",
+        "auth enable",
+        "--username=root:pw role remove guest",
+    ] {
+        ok(&dir, &format!("v2 --endpoints={} {line}", url(&old_node)));
+    }
+    let line = format!(
+        "import --from={} --from-user=root:pw --endpoints={}",
+        url(&old_node),
+        url(&new_node)
+    );
+    let kinds = [
+        "--prefix=/",
+        "--v2",
+        "--v2 --prefix=/v2 --dest-prefix=/copy",
+        "--v2-to-v3 --prefix=/v2",
+    ];
+    for flags in kinds {
+        assert_has(
+            &fails(&dir, &format!("{line} {flags}")),
+            &["everyone could read the keys"],
+        );
+    }
+    assert_eq!(Db::of(&new_node).revision(), 1);
+    as_root(&dir, &new_node, &ENABLE_AUTH);
+    for flags in kinds {
+        assert_has(
+            &ok(&dir, &format!("{line} {flags} --user=root:pw")),
+            &["1 keys are equal"],
+        );
+    }
+}
+
+#[test]
+fn an_import_that_could_not_log_in_afterwards_writes_nothing() {
+    requires!(Etcd37);
+    let dir = TestDir::new();
+    let old = Cluster::of(&Binary::oracle()).members(1).with_client_tls().start();
+    let new_node = start(&dir);
+    let tls = old.client_tls().unwrap();
+    let files = format!(
+        "--cacert={} --cert={} --key={}",
+        tls.ca.display(),
+        tls.client.cert.display(),
+        tls.client.key.display()
+    );
+    for line in ["user add client --no-password", "user grant-role client root"]
+        .iter()
+        .chain(&ENABLE_AUTH)
+    {
+        ok(&dir, &format!("--endpoints={} {files} {line}", old.endpoints()));
+    }
+    let line = format!(
+        "import --from={} {} --endpoints={}",
+        old.endpoints(),
+        files.replace("--", "--from-"),
+        url(&new_node)
+    );
+    for flags in ["--dry-run", "", "--user=root:wrong"] {
+        assert_has(&fails(&dir, &format!("{line} {flags}")), &["could not log in"]);
+    }
+    assert_eq!(Db::of(&new_node).send(ReplicationStatusRequest {}).standby, None);
+    assert_has(&ok(&dir, &format!("{line} --user=root:pw")), &["2 users are equal"]);
+}
