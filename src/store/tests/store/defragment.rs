@@ -357,7 +357,11 @@ fn snapshot_install_and_defrag_exclude_each_other() {
             while !ended.load(Ordering::Acquire) {
                 match store.defragment() {
                     Ok(()) => {}
-                    Err(Error::SnapshotInProgress) => gave_way += 1,
+                    Err(Error::SnapshotInProgress) => {
+                        gave_way += 1;
+                        // On one core, the next defragmentation would otherwise begin before the receiver runs.
+                        std::thread::sleep(std::time::Duration::from_millis(1));
+                    }
                     Err(error) => panic!("{error}"),
                 }
             }

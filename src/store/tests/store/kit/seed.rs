@@ -10,8 +10,11 @@ pub fn config(cases: u32) -> ProptestConfig {
     let seed = from_env("QUORATE_SEED", SEED);
     // Printed only when the test fails.
     println!("QUORATE_SEED={seed}");
+    let cases = from_env("QUORATE_CASES", cases);
     ProptestConfig {
-        cases: from_env("QUORATE_CASES", cases),
+        cases,
+        // The limit is for the whole run, and the generators reject about 15 values for each case.
+        max_local_rejects: cases.saturating_mul(1024),
         rng_seed: RngSeed::Fixed(seed),
         max_shrink_time: 60_000,
         // No regression files beside the sources, because the seed is enough to repeat a failure.
