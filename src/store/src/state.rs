@@ -113,6 +113,8 @@ pub(crate) struct Shared {
     pub v2_users: AtomicU64,
     /// See [`crate::tables::standby::StandbyState::partial_after`]. Every read checks it.
     pub partial_after: AtomicI64,
+    /// Counts the parts of a standby's newer bases. Their rows are no gap-free changes, so each ends all feeds.
+    pub reloaded_parts: AtomicU64,
     /// The compacting thread and its waiters. They stay the same when a snapshot replaces the file.
     pub compaction: Arc<Compaction>,
     pub range_bytes_max: usize,

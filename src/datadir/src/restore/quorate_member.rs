@@ -41,6 +41,12 @@ pub fn open(data_dir: &Path, wal_dir: Option<&Path>, target: &Path) -> anyhow::R
         format!("a member could not start on a copy of {source}; see `quoratectl check --data-dir={source}`")
     })?;
     replay(&wal, &mut applier).context("apply the log")?;
+    if store.is_v3_standby() && store.standby().is_some_and(|standby| !standby.is_complete) {
+        bail!(
+            "{} is of a standby that has only a part of its source's data: start it and let it load the rest, or restore a backup",
+            data_dir.display()
+        );
+    }
     let last = applier.applied().unwrap_or_default();
     let path = dir.join("db");
     let mut out = BufWriter::new(fs::File::create(&path)?);

@@ -97,6 +97,7 @@ impl Restored {
             auth,
             v2_users,
             partial_after,
+            reloaded_parts: AtomicU64::new(0),
             compaction,
             range_bytes_max: options.range_bytes_max,
             installed: recovered.installed,

@@ -10,6 +10,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -56,6 +57,7 @@ pub struct Feed {
     revision: i64,
     _pin: Pin,
     changed_ms: i64,
+    reloaded_parts: u64,
 }
 
 impl Store {
@@ -63,6 +65,7 @@ impl Store {
     /// Blocks while an entry is being applied.
     pub fn feed(&self, start: FeedStart, journal_bytes: usize, clock: fn() -> i64) -> Result<Feed, Error> {
         let shared = self.shared();
+        let reloaded_parts = shared.reloaded_parts.load(Ordering::Acquire);
         let (revision, _pin) = {
             let mvcc = shared.mvcc.read();
             let revision = match start {
@@ -86,6 +89,7 @@ impl Store {
             revision,
             _pin,
             changed_ms: 0,
+            reloaded_parts,
         })
     }
 }
@@ -124,6 +128,9 @@ impl Feed {
             journal.clear();
             (journal.position, records)
         };
+        if self.reloaded_parts != self.shared.reloaded_parts.load(Ordering::Acquire) {
+            return Err(ApiError::StandbyIncomplete.into());
+        }
         let mut parts = Parts::new(sink);
         if let (Some(FeedStart::Base), Some(image)) = (start, &image) {
             let mut yielding = Yielding::default();

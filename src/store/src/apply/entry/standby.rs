@@ -120,7 +120,8 @@ impl Step<'_> {
             return Err(ApiError::InvalidChanges.into());
         }
         standby.is_complete &= !is_base;
-        if source.has_v3 && !standby.is_complete && standby.revision > 0 {
+        let is_reloading = source.has_v3 && !standby.is_complete && standby.revision > 0;
+        if is_reloading {
             // Before the first row. The applier resets it once readers see the revision of the whole base.
             self.shared.partial_after.store(standby.revision, Ordering::Release);
             self.unpublished.v3 = true;
@@ -140,6 +141,10 @@ impl Step<'_> {
             }
             self.seal();
         }
+        // After the last release of the locks, so that it also ends the feeds that have begun meanwhile.
+        self.shared
+            .reloaded_parts
+            .fetch_add(is_reloading.into(), Ordering::Release);
         checkpoint.map_or(Ok(()), |checkpoint| self.apply_checkpoint(checkpoint, standby))
     }
 
@@ -257,6 +262,8 @@ impl Step<'_> {
         standby.time_ms = checkpoint.time_ms;
         standby.is_complete = true;
         standby.has_diverged = false;
+        standby.source_index = checkpoint.applied_index;
+        standby.source_epoch = checkpoint.epoch;
         Ok(())
     }
 
