@@ -30,6 +30,9 @@ use crate::source_flags::{self, SourceFlags};
 /// How long an import waits for a cluster that is unavailable, unless it follows.
 const PATIENCE: Duration = Duration::from_secs(120);
 
+const EMPTY_SOURCE: &str = "the old cluster has no keys there, so --replace would only delete those of the new one: check \
+    --from and --prefix, or delete them yourself";
+
 /// Take over the data of another cluster, of etcd or Quorate
 ///
 /// From a running cluster to another one:

@@ -119,7 +119,6 @@ async fn connect_patiently(from: &GlobalFlags, to: &GlobalFlags) -> Result<Optio
 async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Result<()> {
     const PROMOTED: &str = "the standby has been promoted, so nothing is copied any more";
     let pair = connect_patiently(from, to).await?;
-    let mut stop = StopSignal::new()?;
     let Some(
         pair @ &Pair {
             plan: Plan::Exact(scope),
@@ -130,10 +129,8 @@ async fn follow(from: &GlobalFlags, to: &GlobalFlags, output: &mut Output) -> Re
         output.line(PROMOTED);
         return Ok(());
     };
-    exact::warn_of_omissions(&pair.source, scope, from, output).await;
-    std::mem::take(&mut output.warnings)
-        .lines()
-        .for_each(|warning| pair.console.note(warning));
+    exact::warn_of_omissions(pair, scope, from).await?;
+    let mut stop = StopSignal::new()?;
     let replicator = pair.replicator(scope);
     let announce = async {
         replicator.wait_for(|progress| progress.checkpoints > 0).await;

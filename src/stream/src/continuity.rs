@@ -9,8 +9,11 @@ use quorate_client::{Client, StatusExt};
 use quorate_types::Error as ApiError;
 use quorate_types::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::proto::mvccpb::KeyValue;
+use quorate_types::proto::quorate::{Changes, Standby};
+use tokio::sync::mpsc;
 
 use crate::destination::Destination;
+use crate::source::{Source, Start};
 use crate::{Error, pages};
 
 /// Beyond this, only the newest values are compared, because each reconnection would otherwise read the whole source.
@@ -46,6 +49,34 @@ pub async fn check(source: &Client, destination: &Destination, revision: i64) ->
         .map_ok(drop)
         .try_collect()
         .await
+}
+
+/// For a Quorate source. Its epochs show a rollback across a compaction too, and one that has lost only v2 keys or users.
+pub async fn check_epoch(source: &Source, standby: &Standby) -> Result<(), Error> {
+    let (sender, mut receiver) = mpsc::channel::<Changes>(1);
+    let first_checkpoint = async {
+        loop {
+            // The sender outlives this loop.
+            if let Some(checkpoint) = receiver.recv().await.and_then(|changes| changes.checkpoint) {
+                return checkpoint;
+            }
+        }
+    };
+    let present = tokio::select! {
+        error = source.read(Start::Now.into(), &sender) => return Err(error),
+        checkpoint = first_checkpoint => checkpoint,
+    };
+    let epoch = present
+        .ancestry
+        .and_then(|ancestry| ancestry.epoch_at(standby.source_index));
+    let has_other_epoch = standby.source_epoch != 0 && epoch.is_some_and(|epoch| epoch != standby.source_epoch);
+    if has_other_epoch || present.applied_index < standby.source_index {
+        return Err(Error::OtherHistory(format!(
+            "the source has lost its log entry {}",
+            standby.source_index
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the standby's page.

@@ -57,7 +57,8 @@ fn advice(status: &Status) -> &'static str {
     if status.is(ApiError::NoSpace) {
         ". Raise its --quota-backend-bytes or its memory limit, disarm its alarms, and run this command again"
     } else if is_denied(status) {
-        ". A standby has its source's users, so give the source's root with --user"
+        ". A standby has its source's users, so give the source's root with --user. If its password has just changed, \
+         give the former one"
     } else {
         ""
     }

@@ -107,7 +107,7 @@ impl Fence for Alarm {
     }
 }
 
-pub(crate) async fn is_any_raised(client: &Client) -> Result<bool, Status> {
+pub async fn is_any_raised(client: &Client) -> Result<bool, Status> {
     Ok(corrupt_ids(client).await?.iter().any(|id| id >> 32 == ID_PREFIX))
 }
 

@@ -34,6 +34,7 @@ pub enum Plan {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Finished {
+    pub scope: StandbySource,
     pub revision: i64,
     pub is_fenced: bool,
     pub keys: ImportedKeys,
@@ -120,6 +121,7 @@ pub async fn decide(
                 _ => ImportedKeys::Changed,
             };
             Plan::Done(Finished {
+                scope: promotion.source.unwrap_or_default(),
                 revision: promotion.revision,
                 is_fenced,
                 keys,

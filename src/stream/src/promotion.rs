@@ -172,8 +172,8 @@ impl Transfer for Promotion<'_> {
 }
 
 async fn compare_users(replicator: &Replicator<'_>) -> Result<usize, Error> {
-    for _ in 0..COMPARISONS_MAX {
-        replicator.source.users.recheck();
+    for attempt in 0..COMPARISONS_MAX {
+        replicator.source.users.recheck(attempt > 0);
         // The first of them may have begun before the call.
         let rechecked = replicator.progress().checkpoints + 2;
         let theirs = users::list(replicator.source.client()?).await.map_err(Error::Source)?;

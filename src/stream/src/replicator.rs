@@ -192,6 +192,13 @@ impl<'a> Replicator<'a> {
         if self.scope.has_v3 && newest < before.revision {
             return Err(continuity::behind(newest, before.revision));
         }
+        if let Some(standby) = before
+            .standby
+            .filter(|standby| standby.source_index > 0 && !standby.is_promoted)
+            && !self.is_connected.get()
+        {
+            continuity::check_epoch(self.source, &standby).await?;
+        }
         let mut needs_base = has_gap
             || !before
                 .standby

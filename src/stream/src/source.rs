@@ -156,6 +156,22 @@ impl Source {
         self.current.set((self.current.get() + 1) % self.clients.len().max(1));
     }
 
+    /// If the source is a standby itself, the time up to which it has its own source's writes.
+    pub async fn standby_time_ms(&self) -> Result<Option<i64>, Error> {
+        if !self.is_quorate() {
+            return Ok(None);
+        }
+        let status = self
+            .client()?
+            .send(ReplicationStatusRequest {})
+            .await
+            .map_err(Error::Source)?;
+        let standby = status.standby.filter(|standby| !standby.is_promoted);
+        Ok(standby
+            .filter(|standby| standby.source.is_some_and(|source| source.has_v3))
+            .map(|standby| standby.time_ms))
+    }
+
     pub(crate) fn alarm(&self, id: u64) -> Result<Alarm, Error> {
         self.client()?;
         Ok(Alarm::with_id(self.clients.clone(), id))

@@ -147,6 +147,22 @@ fn a_signal_behind_the_fence_lifts_it_although_the_new_cluster_hangs() {
 }
 
 #[test]
+fn a_cutover_whose_alarm_is_disarmed_fails() {
+    // Without leases, the commit is the first request of an inexact import behind the fence.
+    for command in ["import", "import --prefix=/probe"] {
+        let clusters = Clusters::start(binary(), binary());
+        let (import, gate) = clusters.hang_behind_fence(command);
+        ok(
+            &clusters.dir,
+            &format!("alarm disarm --endpoints={}", url(&clusters.old_node)),
+        );
+        assert!(is_writable(&clusters.old));
+        gate.lock().unwrap().take();
+        assert_has(&import.ends(false), &["alarm was disarmed"]);
+    }
+}
+
+#[test]
 fn the_operator_aborts_a_following_import_without_a_fence() {
     for command in ["import", "import --prefix=/"] {
         let clusters = Clusters::start(binary(), binary());
@@ -295,6 +311,15 @@ fn a_rehearsal_is_not_taken_for_the_import() {
         let at_old = |line: &str| ok(dir, &format!("{line} --endpoints={}", url(&clusters.old_node)));
         let line = clusters.line("import --stop-writes");
         ok(dir, &clusters.line("import"));
+        assert_has(&fails(dir, &format!("{line} --follow")), &["cannot follow any more"]);
+        assert_has(
+            &fails(dir, &format!("{line} --follow --prefix=/")),
+            &["keys there already"],
+        );
+        assert_has(
+            &fails(dir, &format!("{line} --replace --prefix=/typo --dest-prefix=/")),
+            &["has no keys there"],
+        );
         let lease = old.grant(600);
         assert_has(&fails(dir, &line), &["has changed since the cutover"]);
         at_old(&format!("lease revoke {lease:x}"));

@@ -5,7 +5,7 @@ use quorate_kit::{Binary, Node, requires, wait};
 use quorate_types::Error;
 
 use super::history::{Db, delete};
-use super::{TIMEOUT, Tool, assert_has, config, ok, start, url};
+use super::{TIMEOUT, Tool, assert_has, config, fails, ok, start, url};
 use crate::support::TestDir;
 
 #[test]
@@ -75,6 +75,10 @@ fn a_prefix_keeps_its_order_and_leases_and_watchers_are_told() {
         assert_has(&ok(&dir, &format!("{line} {flags}")), &["nothing was copied"]);
     }
     assert_eq!(new.state(), state);
+
+    new.put("/app/lock/after-the-cutover", "1", 0);
+    assert_has(&fails(&dir, &format!("{line} --replace")), &["nothing was changed"]);
+    new.send(delete("/app/lock/after-the-cutover", ""));
 
     ok(&dir, &format!("alarm disarm --endpoints={}", url(&old_node)));
     old.put("/app/lock/holder", "1", 0);

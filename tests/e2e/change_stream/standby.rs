@@ -13,6 +13,7 @@ use quorate_types::proto::quorate::{
 };
 use rustix::process::Signal;
 
+use super::backup::RUN;
 use super::history::{Db, Generator, put};
 use super::{TIMEOUT, Tool, assert_has, config, fails, member_flags, ok, start, url};
 use crate::support::{TestDir, binary};
@@ -179,6 +180,70 @@ fn a_standby_never_joins_the_two_histories_of_a_restored_etcd() {
 }
 
 #[test]
+fn a_standby_keeps_the_v2_keys_that_a_rolled_back_source_has_lost() {
+    let dir = TestDir::new();
+    let mut source = start(&dir);
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    let copy = dir.path().join("copy");
+    source.terminate();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&source.config.data_dir(), &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
+    source.restart();
+    old.v2("PUT", "/lost", "value=1");
+    let copied = old.v2_keys();
+    let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    source.kill();
+    source.wipe();
+    std::fs::rename(copy, source.config.data_dir()).unwrap();
+    source.restart();
+    (0..20).for_each(|_| _ = old.v2("PUT", "/later", "value=1"));
+    assert_has(&fails(&dir, &line), &["the source has another history"]);
+    assert_eq!(Db::of(&standby).v2_keys(), copied);
+}
+
+#[test]
+fn a_newer_base_is_a_gap_in_the_backup_of_a_standby() {
+    let dir = TestDir::new();
+    let source = start(&dir);
+    let standby = start(&dir);
+    let old = Db::of(&source);
+    old.put("key", "first", 0);
+    let line = format!("standby run --from={} --endpoints={}", url(&source), url(&standby));
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    let mut backup = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&standby)));
+    backup.wait_for("stored a base");
+    let missed = old.put("key", "second", 0);
+    (0..3).for_each(|_| _ = old.put("key", "later", 0));
+    old.compact();
+    Tool::spawn(dir.path(), &line).wait_for("following");
+    wait::until("a second base", TIMEOUT, || {
+        (backup.printed().matches("stored a base").count() == 2).then_some(())
+    });
+    backup.stop();
+    fails(&dir, &format!("backup restore --data-dir=restored --revision={missed}"));
+    ok(
+        &dir,
+        &format!("backup restore --data-dir=restored --revision={}", old.revision()),
+    );
+
+    let third = start(&dir);
+    let line = format!(
+        "import --stop-writes --from={} --endpoints={}",
+        url(&standby),
+        url(&third)
+    );
+    assert_has(&fails(&dir, &line), &["is a standby itself"]);
+}
+
+#[test]
 fn no_client_sees_a_part_of_a_newer_base() {
     let dir = TestDir::new();
     let source = start(&dir);
@@ -205,6 +270,8 @@ fn no_client_sees_a_part_of_a_newer_base() {
 
     ok(&dir, &format!("alarm disarm {to}"));
     standby.terminate();
+    let import = format!("import --data-dir={} --to=copy", standby.config.data_dir().display());
+    assert_has(&fails(&dir, &import), &["only a part"]);
     standby.config = standby.config.clone().flag("--quota-backend-bytes=0");
     standby.restart();
     assert!(

@@ -53,6 +53,9 @@ pub struct Arguments {
     listen_metrics: Option<String>,
 }
 
+/// Members refuse snapshots from the same lag on.
+const STANDBY_LAG_MAX_MS: i64 = 30_000;
+
 impl Arguments {
     pub async fn run(self, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
         let options = Options {
@@ -86,8 +89,14 @@ impl Arguments {
         let store = Family::open_root(&self.location.location, console.clone()).await?;
         let mut stop = StopSignal::new()?;
         console.note(&format!("backing up to {}. Ctrl-C or SIGTERM stops", store.location));
+        let begun_ms = quorate_stream::now_ms();
+        let standby_time_ms = source.standby_time_ms().await?;
         let moment = writer::run(&source, store, &options, metrics, &*console, stop.received()).await?;
         output.line(format_args!("stopped; the last restorable moment is {moment}"));
+        ensure!(
+            !self.once || standby_time_ms.is_none() || begun_ms - moment.time_ms <= STANDBY_LAG_MAX_MS,
+            "the backup does not reach the present, because this cluster is a stale standby: see `quoratectl standby status`"
+        );
         output.moment = Some(moment);
         Ok(())
     }

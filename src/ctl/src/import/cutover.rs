@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use quorate_stream::cutover::{self, Failure, FenceState, Transfer};
+use quorate_stream::cutover::{self, Failure, Fence, FenceState, Transfer};
 use quorate_stream::fence::Alarm;
 use quorate_stream::source::leases::Expiry;
 use quorate_stream::source::users::requires_logins;
@@ -97,6 +97,10 @@ impl Cutover {
             never = self.measure_stalls(&stall) => match never {},
         };
         match ended {
+            Ok(Some(_)) if self.was_disarmed().await => Err(anyhow!(
+                "the old cluster's alarm was disarmed just before the new one took over, so both accept writes, and the new \
+                 one may lack some. Keep clients away from it, and run this command again to compare them"
+            )),
             Ok(Some(pause)) => Ok(Outcome::Fenced {
                 pause,
                 stall: stall.get(),
@@ -132,7 +136,12 @@ impl Cutover {
         std::future::pending().await
     }
 
-    async fn has_other_fence(&self) -> bool {
+    async fn was_disarmed(&self) -> bool {
+        let Some(alarm) = self.fence() else { return false };
+        matches!(timeout(ALARM_LIST_TIMEOUT, alarm.is_raised()).await, Ok(Ok(false)))
+    }
+
+    pub async fn has_other_fence(&self) -> bool {
         let Some(alarm) = &self.alarm else { return false };
         matches!(timeout(ALARM_LIST_TIMEOUT, alarm.is_any_raised()).await, Ok(Ok(true)))
     }

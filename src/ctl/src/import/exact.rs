@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use quorate_backup::format_time;
 use quorate_client::StatusExt;
 use quorate_stream::cutover::Transfer;
 use quorate_stream::destination::Destination;
@@ -12,11 +13,11 @@ use quorate_stream::promotion::{Evidence, Promotion, Summary};
 use quorate_stream::replicator::Replicator;
 use quorate_stream::source::Source;
 use quorate_stream::source::leases::{self, Expiry};
-use quorate_stream::{Error, is_denied};
+use quorate_stream::{Error, Reporter, fence, is_denied};
 use quorate_types::proto::etcdserverpb::RangeRequest;
 use quorate_types::proto::quorate::StandbySource;
 
-use super::cutover::Cutover;
+use super::cutover::{Cutover, Outcome};
 use super::{LiveFlags, PATIENCE, logins, v2};
 use crate::common::{GlobalFlags, Output};
 use crate::progress::Console;
@@ -24,11 +25,12 @@ use crate::source_flags;
 use crate::v2::has_v2_data;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The probe for v2 data must not hold up a finished import.
+/// The probe for v2 data must not hold up the import.
 const V2_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const OUTDATED: &str = "the old cluster has changed since the cutover, and the new one has keys there already. Import \
-    into an empty cluster, or overwrite the keys of this one with `import --replace`";
+    into an empty cluster, or overwrite the keys of this one with `import --replace`. Either way, what clients have \
+    written here is lost";
 
 const REHEARSED: &str = "keys or leases of the new cluster have changed since its import, so it no longer has the old \
     one's data. To start over, import into an empty cluster. To overwrite this one, disarm any alarm of the old cluster, \
@@ -98,8 +100,23 @@ impl Pair {
         let scope = match self.plan {
             Plan::Exact(scope) => scope,
             Plan::Outdated | Plan::Inexact(_) => bail!(OUTDATED),
+            Plan::Done(finished) if follow && stop_writes && !finished.is_fenced => bail!(
+                "an earlier import has ended, so the new cluster cannot follow any more. Import into an empty cluster, or leave \
+                 --follow out to stop the old one's writes at once"
+            ),
             Plan::Done(finished) => return self.confirm(finished, from, stop_writes, output).await,
         };
+        if let Some(time_ms) = self.source.standby_time_ms().await? {
+            let state = format!(
+                "the old cluster is a standby itself, with its source's writes up to {}",
+                format_time(time_ms)
+            );
+            ensure!(
+                !stop_writes,
+                "{state}. Its alarm would stop no client: promote it first, or leave --stop-writes out"
+            );
+            self.console.note(&format!("warning: {state}"));
+        }
         let mut cutover = if scope.has_v3 {
             Cutover::of_v3(from, stop_writes).await?
         } else {
@@ -143,6 +160,8 @@ impl Pair {
                 .run(&mut Copied(&self.source, finished.revision), &*self.console)
                 .await?;
             outcome.report(expiry, output);
+        } else if !finished.is_fenced {
+            Outcome::Writable.report(Expiry::default(), output);
         }
         output.line(format_args!("{}, so nothing was copied", state_of(finished)));
         Ok(())
@@ -185,6 +204,13 @@ pub async fn follow_with_reports(replicator: &Replicator<'_>) -> Error {
                 replicator
                     .reporter
                     .note(&format!("the destination: {failure}; retrying"));
+                if let Ok(source) = replicator.source.client()
+                    && fence::is_any_raised(source).await.unwrap_or(false)
+                {
+                    replicator.reporter.note(
+                        "the source is fenced. If the standby is lost or was not promoted, run `etcdctl alarm disarm` in the source",
+                    );
+                }
             }
             let status = replicator.progress().status;
             let Some(standby) = status.standby.filter(|standby| standby.is_complete) else {
@@ -216,6 +242,10 @@ pub(super) async fn import(
         Ok(pair) => pair,
         Err(reason) => return Ok(Some(reason)),
     };
+    match pair.plan {
+        Plan::Exact(scope) | Plan::Done(Finished { scope, .. }) => warn_of_omissions(&pair, scope, from).await?,
+        Plan::Outdated | Plan::Inexact(_) => {}
+    }
     match (live.dry_run, &pair.plan) {
         (_, Plan::Outdated) if live.replace => return Ok(Some("the new cluster has data of an earlier import")),
         (_, Plan::Outdated | Plan::Inexact(_)) => bail!(OUTDATED),
@@ -230,9 +260,6 @@ pub(super) async fn import(
             live.preview(0, None, output);
         }
         (true, Plan::Done(done)) => output.line(format_args!("would copy nothing, because {}", state_of(*done))),
-    }
-    if let Plan::Exact(scope) = pair.plan {
-        warn_of_omissions(&pair.source, scope, from, output).await;
     }
     Ok(None)
 }
@@ -259,17 +286,25 @@ async fn preview(source: &Source, only_v2: bool, output: &mut Output) -> Result<
     Ok(())
 }
 
-pub async fn warn_of_omissions(source: &Source, scope: StandbySource, from: &GlobalFlags, output: &mut Output) {
-    if !scope.has_v3 && !source.is_quorate() {
-        output.warn(v2::UNREADABLE);
+pub async fn warn_of_omissions(pair: &Pair, scope: StandbySource, from: &GlobalFlags) -> Result<()> {
+    if !scope.has_v3 && !pair.source.is_quorate() {
+        pair.console.note(&format!("warning: {}", v2::UNREADABLE));
     }
-    if !scope.has_v2
+    let standby = pair.destination.status().await?.standby.unwrap_or_default();
+    let mut imported = standby
+        .source
+        .into_iter()
+        .chain(standby.earlier.and_then(|earlier| earlier.source));
+    let has_v2 = scope.has_v2 || imported.any(|source| source.has_v2 && source.cluster_id == scope.cluster_id);
+    if !has_v2
         && tokio::time::timeout(V2_PROBE_TIMEOUT, has_v2_data(from))
             .await
             .is_ok_and(|has| has.is_some())
     {
-        output.warn("not copied: the old cluster's v2 keys. Run the import again with --v2");
+        pair.console
+            .note("warning: not copied: the old cluster's v2 keys. Run the import again with --v2");
     }
+    Ok(())
 }
 
 fn report(summary: &Summary, scope: StandbySource, output: &mut Output) {

@@ -25,7 +25,7 @@ use quorate_types::proto::quorate::Bump;
 use self::changes::{ChangeStream, newest};
 use self::comparison::compare_with_leases;
 use self::preflight::Preflight;
-use super::cutover::Cutover;
+use super::cutover::{Cutover, Outcome};
 use super::{LiveFlags, PATIENCE, bump, logins, text};
 use crate::common::{GlobalFlags, Output};
 use crate::key_copier::Copier;
@@ -54,16 +54,17 @@ pub async fn run(
         retry_timeout: PATIENCE,
         claim: None,
     };
-    reject_same_cluster(&copy).await?;
+    reject_same_cluster(&copy, live.stop_writes).await?;
     let preflight = Preflight::take(&copy, live).await?;
     note(format_args!(
         "warning: the import is not exact, because {reason}. It keeps the values, the order of creation and the leases. Not \
-         copied: revisions, versions and history, users and roles, and v2 keys (see --v2)"
+         copied: revisions, versions and history, users and roles, and v2 keys (see --v2). The new cluster's own history \
+         will be compacted"
     ));
     if live.stop_writes {
         preflight::may_raise_alarms(&copy.from).await?;
     }
-    if logins::v3_requires_logins(&copy.from).await? && !logins::v3_requires_logins(&copy.to).await? {
+    if logins::would_be_open(&copy).await? {
         bail!(logins::WOULD_BE_OPEN);
     }
     let mut cutover = Cutover::of_v3(source, live.stop_writes).await?;
@@ -76,7 +77,14 @@ pub async fn run(
         live.preview(preflight.new_keys, preflight.obstacle(&copy, live).await?, output);
         return Ok(());
     }
-    if preflight.is_done(&copy, live).await? {
+    let is_fenced = cutover.has_other_fence().await;
+    // An import that is to follow must wait for its operator before it raises a fence.
+    let has_to_follow = live.follow && (live.stop_writes || live.replace) && !is_fenced;
+    if !has_to_follow && preflight.is_done(&copy, live).await? {
+        if !preflight.is_bumped() {
+            output
+                .warn("the new cluster's revisions do not continue the old one's: restart all clients when they move");
+        }
         if live.stop_writes {
             let mut copied = Copied {
                 copy: &copy,
@@ -85,10 +93,19 @@ pub async fn run(
             };
             let outcome = cutover.run(&mut copied, &console).await?;
             outcome.report(copied.expiry, output);
+        } else if !is_fenced {
+            Outcome::Writable.report(Expiry::default(), output);
         }
         output.line(format_args!("{} keys are equal in both clusters", preflight.old_keys));
         output.line("nothing was copied");
         return Ok(());
+    }
+    if live.stop_writes && is_fenced && preflight.has_own_values(&copy).await? {
+        bail!(
+            "the old cluster is fenced already, and the new one has values there that the old one lacks. Clients may have \
+             written them since the cutover, so nothing was changed. To lose them, run this with --replace and without \
+             --stop-writes"
+        );
     }
     let revision = preflight.claim.old_revision.saturating_add(BUMP);
     copy.claim = Some(preflight.clear_destination(&copy, live).await?.into());
@@ -156,9 +173,9 @@ async fn delete_key(copy: &Copier, key: bytes::Bytes) -> Result<()> {
     .map_err(text)
 }
 
-/// Refuses to copy keys to a place where they are copied again.
-async fn reject_same_cluster(copy: &Copier) -> Result<()> {
-    if !copy.new_prefix.starts_with(&copy.prefix) && !copy.prefix.starts_with(&copy.new_prefix) {
+/// Refuses to copy keys to a place where they are copied again, or to fence the destination.
+async fn reject_same_cluster(copy: &Copier, with_fence: bool) -> Result<()> {
+    if !with_fence && !copy.new_prefix.starts_with(&copy.prefix) && !copy.prefix.starts_with(&copy.new_prefix) {
         return Ok(());
     }
     let cluster = async |client: &Client| {

@@ -10,6 +10,7 @@ use quorate_types::proto::etcdserverpb::{AuthUserGetRequest, AuthenticateRequest
 use quorate_types::proto::quorate::ReplicationStatus;
 
 use crate::common::GlobalFlags;
+use crate::key_copier::Copier;
 use crate::source_flags::without_login;
 use crate::v2::client::{Body, Client as V2Client};
 use crate::v2::keys::path;
@@ -66,6 +67,10 @@ fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
     let blocks = pem::parse_many(text).with_context(|| format!("read {file}"))?;
     let leaf = blocks.iter().find(|block| block.tag() == "CERTIFICATE");
     Ok(leaf.and_then(|leaf| CertificateIdentity::of(&leaf.contents().into())?.common_name))
+}
+
+pub async fn would_be_open(copy: &Copier) -> Result<bool> {
+    Ok(v3_requires_logins(&copy.from).await? && !v3_requires_logins(&copy.to).await?)
 }
 
 pub async fn v3_requires_logins(client: &Client) -> Result<bool> {

@@ -18,7 +18,7 @@ pub use self::listing::source;
 use self::mirror::Mirror;
 use self::target::{Destination, Target};
 use super::cutover::Cutover;
-use super::{Difference, LiveFlags, bump, logins, occupied};
+use super::{Difference, EMPTY_SOURCE, LiveFlags, bump, logins, occupied};
 use crate::common::{GlobalFlags, Output};
 use crate::progress::{Console, note};
 use crate::v2::client::{Body, Client, Error};
@@ -212,6 +212,7 @@ pub async fn run(
             output.line("nothing was copied");
             return Ok(());
         }
+        ensure!(!entries.is_empty(), EMPTY_SOURCE);
         target.validate(&entries).await.context("nothing was deleted")?;
         target
             .clear(&present)

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use quorate_client::{Status, Watch};
-use quorate_stream::Error;
 use quorate_stream::cutover::Transfer;
 use quorate_stream::source::leases::Expiry;
+use quorate_stream::{Error, Reporter};
 use quorate_types::proto::etcdserverpb::*;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::comparison::compare_each;
 use super::{delete_key, leases};
-use crate::import::{Difference, text};
+use crate::import::{Difference, logins, text};
 use crate::key_copier::claim::{is_marker, marker_key};
 use crate::key_copier::{Copier, range_of};
-use crate::progress::note;
+use crate::progress::{Console, note};
 
 /// How often the progress is reported while changes are followed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -86,7 +86,9 @@ impl<'a> ChangeStream<'a> {
 
     async fn take(&mut self, response: Option<Result<WatchResponse, Status>>) -> Result<()> {
         let response = response.context("the old cluster has ended the watch")?;
-        let mut response = response.map_err(text).context("follow the changes")?;
+        let mut response = response
+            .map_err(text)
+            .context("follow the changes (the next run copies all keys again)")?;
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         let at = last.map_or(response.header.unwrap_or_default().revision, |kv| kv.mod_revision);
         if last.is_none() && self.sees_all {
@@ -120,7 +122,14 @@ impl<'a> ChangeStream<'a> {
     /// Returns when all changes from before the call are copied.
     async fn catch_up(&mut self) -> Result<()> {
         let revision = newest(self.copy).await?;
+        let first = self.at;
+        let console = Console::default();
         while self.at < revision {
+            console.progress(
+                "revisions of the backlog",
+                self.at.abs_diff(first),
+                revision.abs_diff(first),
+            );
             if !self.sees_all {
                 self.watch.request_progress().await;
             }
@@ -150,18 +159,32 @@ impl<'a> ChangeStream<'a> {
 
 impl Transfer for ChangeStream<'_> {
     async fn prepare(&mut self) -> Result<(), Error> {
+        if logins::would_be_open(self.copy).await? {
+            return Err(anyhow!(
+                "the old cluster requires logins now, and everyone can read the copied keys in the new one: run `auth enable` \
+                 there, and this command again with --user"
+            ).into());
+        }
         if !self.with_fence {
             return Ok(());
         }
         self.catch_up().await?;
         self.compare().await?;
         self.found.check()?;
+        let mut last = Duration::MAX;
         for _ in 0..CATCH_UPS_MAX {
             let begun = Instant::now();
             self.catch_up().await?;
             if begun.elapsed() < CAUGHT_UP {
                 break;
             }
+            if begun.elapsed() > last.max(IDLE_TIMEOUT) {
+                return Err(anyhow!(
+                    "the old cluster changes faster than this import can copy, because each revision takes a round trip: run it \
+                     closer to the new cluster, or stop some clients"
+                ).into());
+            }
+            last = begun.elapsed();
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use quorate_types::proto::mvccpb::KeyValue;
 
 use super::comparison::{compare, compare_with_leases};
 use super::{BUMP, ChangeStream, delete_key, text};
-use crate::import::{LiveFlags, occupied};
+use crate::import::{EMPTY_SOURCE, LiveFlags, occupied};
 use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
 use crate::key_copier::{Copier, Pages};
 use crate::progress::note;
@@ -46,20 +46,34 @@ impl Preflight {
         })
     }
 
+    pub fn is_bumped(&self) -> bool {
+        self.new_revision > self.claim.old_revision.saturating_add(BUMP / 2)
+    }
+
     /// Whether an earlier import has ended, and neither cluster has changed below the prefix since.
     pub async fn is_done(&self, copy: &Copier, live: &LiveFlags) -> Result<bool> {
         // Equal values may also come from another tool, which has not kept the order and the leases.
-        let is_bumped = self.new_revision > self.claim.old_revision.saturating_add(BUMP / 2);
         let has_marker = self.has_plain_marker || read_marker(copy, marker_key(&copy.new_prefix)).await?.is_some();
-        if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !is_bumped && live.replace {
+        if self.new_keys == 0 || self.new_keys != self.old_keys || has_marker || !self.is_bumped() && live.replace {
             return Ok(false);
         }
         let (found, _) = compare_with_leases(copy).await.context("compare the clusters")?;
         Ok(found.count == 0)
     }
 
+    /// Whether the destination has values that neither the source has, nor an unfinished import has left.
+    pub async fn has_own_values(&self, copy: &Copier) -> Result<bool> {
+        if self.new_keys == 0 || read_marker(copy, marker_key(&copy.new_prefix)).await?.is_some() {
+            return Ok(false);
+        }
+        Ok(compare(copy, 0).await?.equal < self.new_keys.unsigned_abs())
+    }
+
     /// The reason why the keys in the destination must not be deleted; `None` if they may.
     pub async fn obstacle(&self, copy: &Copier, live: &LiveFlags) -> Result<Option<String>> {
+        if live.replace && self.old_keys == 0 && self.new_keys > 0 {
+            return Ok(Some(EMPTY_SOURCE.to_owned()));
+        }
         if self.new_keys == 0 || live.replace {
             return Ok(None);
         }

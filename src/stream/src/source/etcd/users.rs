@@ -29,11 +29,14 @@ pub struct UserPoller {
     /// etcd 3.4 is not polled before.
     next_listing: Cell<Option<Instant>>,
     rechecks: Cell<bool>,
+    distrusts_version: Cell<bool>,
 }
 
 impl UserPoller {
-    /// Lets the next poll of etcd 3.4 read the passwords too.
-    pub fn recheck(&self) {
+    /// Lets the next poll of etcd 3.4 read the passwords too. `has_differed`: of any etcd, because a restored one
+    /// repeats its auth revisions.
+    pub fn recheck(&self, has_differed: bool) {
+        self.distrusts_version.set(has_differed);
         self.rechecks.set(true);
     }
 
@@ -55,13 +58,13 @@ impl UserPoller {
         }
         let client = source.client()?;
         let version = users::version(client).await.map_err(Error::Source)?;
-        let mut needs_passwords = false;
+        let mut needs_passwords = rechecks && self.distrusts_version.get();
         if let Basis::Listing(listing) = &version.basis {
             // Each request is an entry in etcd's log. This makes one a second on average.
             let requests = 2 + listing.roles_of_users.len() + listing.permissions_of_roles.len();
             self.next_listing
                 .set(Some(Instant::now() + Duration::from_secs(requests as u64)));
-            needs_passwords = rechecks && !listing.roles_of_users.is_empty();
+            needs_passwords |= rechecks && !listing.roles_of_users.is_empty();
         }
         let mut changed = None;
         if version.number != current || needs_passwords {
