@@ -137,7 +137,8 @@ fn a_member_that_is_full_of_v2_keys_restarts_rewrites_and_deletes() {
         assert_eq!(set(at, &format!("/dir/0{suffix}"), bytes).status, 200);
         kill_and_restart(&limited, &mut own.node);
         assert_eq!((listed(at), metric(&own.node, V2_BYTES)), (keys, used));
-        assert_eq!(query(at, "DELETE", "/dir?recursive=true").status, 200);
+        let deleted = query(at, "DELETE", "/dir?recursive=true");
+        assert_eq!(deleted.status, 200, "{}", deleted.text());
         kill_and_restart(&limited, &mut own.node);
         assert_eq!(metric(&own.node, V2_BYTES), 0.0);
     }

@@ -376,10 +376,10 @@ fn write_system(system: &mut System<'_>, batch: &[Queued], size: &mut Size) -> R
     for (table, key, value) in batch.iter().flat_map(|change| &change.system) {
         newest.insert((*table, key), value);
     }
-    // Neighbours share pages.
+    // Neighbours share pages. Descending, because redb gives each new key just before a large value a page of its own.
     let mut newest: Vec<_> = newest.into_iter().collect();
     newest.sort_unstable_by_key(|(name, _)| *name);
-    for ((table, key), value) in newest {
+    for ((table, key), value) in newest.into_iter().rev() {
         let key = format::system_key(table, key);
         let record = value.as_ref().map(|value| format::encode_record(&key, &value.encode()));
         put_record(system, &key, record.as_deref(), size)?;
@@ -513,6 +513,35 @@ mod tests {
             let read = memory.bytes_read() - before;
             assert!(read < full.in_use / 3, "{read} of {} bytes", full.in_use);
         }
+    }
+
+    #[test]
+    fn small_records_beside_a_large_one_share_pages() {
+        let disk = WaitingDisk::new(Arc::new(MemDisk::default()), 0);
+        let Opened { db, metadata, .. } = open(disk, 1 << 20).unwrap();
+        let record = |name: String, len| {
+            (
+                SystemTable::V2,
+                name.into(),
+                Some(bytes::Bytes::from(vec![0; len]).into()),
+            )
+        };
+        let change = |system| Queued {
+            applied: Applied { index: 9, term: 1 },
+            revision: 1,
+            compacted: -1,
+            rows: None,
+            removed: Vec::new(),
+            system,
+            origin: None,
+            cost: Cost::default(),
+        };
+        let large = (0..10).map(|nth| record(format!("dir/{nth}"), 50_000));
+        let metadata = commit(&db, metadata, &[change(large.collect())]).unwrap();
+        let small = (0..2000).map(|nth| record(format!("dir/{}/{nth}", nth % 10), 1));
+        commit(&db, metadata, &[change(small.collect())]).unwrap();
+        let pages = begin(&db).unwrap().stats().unwrap().leaf_pages();
+        assert!(pages < 100, "{pages} pages");
     }
 
     /// If corruption makes redb take a file for an empty one, opening must fail instead of creating tables and serving
