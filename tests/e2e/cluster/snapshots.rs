@@ -243,6 +243,8 @@ fn both_members_log_that_a_snapshot_does_not_fit_on_the_disk() {
     let first = cluster.wait_leader();
     move_to(&mut cluster, first, leader);
     cluster.links().isolate(behind);
+    // A commit that finds the disk full frees 4 MiB of the store's reserve, so the snapshot must be much larger.
+    fill(&cluster, leader, 200, 60_000);
     write_until_purged(&cluster, leader);
     let ballast = data_dir.join("ballast");
     let mut file = std::fs::File::create(&ballast).unwrap();
