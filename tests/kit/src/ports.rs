@@ -4,8 +4,10 @@
 //! the check here and the server's bind. A port is also unbound while its server restarts, so each test process reserves
 //! whole blocks of ports, which no other test process uses.
 
-use std::net::{TcpListener, UdpSocket};
+use std::net::UdpSocket;
 use std::sync::{Mutex, PoisonError};
+
+use tokio::net::TcpSocket;
 
 const FIRST: u16 = 10_000;
 const BLOCK_PORTS: u16 = 250;
@@ -43,12 +45,21 @@ impl Ports {
                 self.blocks.push(Block::reserve());
             }
             let port = self.blocks[block].first + offset as u16;
-            if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            if probe(port).is_ok() {
                 return port;
             }
         }
         panic!("all ports that this process has reserved on 127.0.0.1 are in use");
     }
+}
+
+/// Binds without listening. A child that another thread is spawning holds a copy of the socket until its `exec`, and a
+/// listening copy would keep the server from binding.
+fn probe(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], port).into())?;
+    Ok(socket)
 }
 
 struct Block {
