@@ -77,7 +77,11 @@ pub async fn run(
         live.preview(preflight.new_keys, preflight.obstacle(&copy, live).await?, output);
         return Ok(());
     }
-    let is_fenced = cutover.has_other_fence().await;
+    let is_fenced = match cutover.fence() {
+        // It guards a deletion, so a failed request must not count as "no".
+        Some(alarm) => alarm.is_any_raised().await.map_err(Error::Source)?,
+        None => cutover.has_other_fence().await,
+    };
     // An import that is to follow must wait for its operator before it raises a fence.
     let has_to_follow = live.follow && (live.stop_writes || live.replace) && !is_fenced;
     if !has_to_follow && preflight.is_done(&copy, live).await? {
