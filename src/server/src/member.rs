@@ -56,6 +56,10 @@ const LARGE_READS: usize = 4;
 /// Their requests share the links with heartbeats, so clients must not be able to queue many.
 const INSPECTIONS: usize = 4;
 
+/// Together they are longer than the pause before a link redials, and shorter than the timeouts of clients.
+const LEVEL_POLLS: u32 = 75;
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The state that all request handlers share.
 pub struct Member {
     pub id: MemberId,
@@ -299,8 +303,26 @@ impl Member {
         }
     }
 
+    /// Whether all members can apply commands of this feature level. A member serves as soon as it has a leader, so it
+    /// waits a moment for the other followers to connect and report their levels.
+    pub async fn can_reach_level(&self, level: u32) -> bool {
+        let mut polls_left = LEVEL_POLLS;
+        while !self.node.can_reach_level(level) {
+            if self.node.has_member_below(level) || polls_left == 0 {
+                return false;
+            }
+            polls_left -= 1;
+            // Boxed, because few requests get here.
+            Box::pin(tokio::time::sleep(LEVEL_POLL_INTERVAL)).await;
+        }
+        true
+    }
+
     /// Makes sure that all members can apply commands of this feature level. False: not all can.
     pub async fn reach_level(&self, level: u32) -> Result<bool, Status> {
+        if !self.can_reach_level(level).await {
+            return Ok(false);
+        }
         match tokio::time::timeout(self.limits.request_timeout, self.node.reach_level(level)).await {
             Ok(reached) => reached.map_err(|error| refused(error).into()),
             Err(_) => Err(Error::Timeout.into()),

@@ -134,7 +134,7 @@ impl V2 {
         if request.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
         }
-        if !member.node.can_reach_level(V2_KNOWN) {
+        if !member.can_reach_level(V2_KNOWN).await {
             return Err(Error::NotCapable.into());
         }
         for _ in 0..ATTEMPTS_MAX {

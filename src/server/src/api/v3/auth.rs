@@ -302,7 +302,7 @@ async fn change(
 /// Waits until this member can show users and roles as they are.
 async fn linearize_auth(member: &Arc<Member>) -> Result<(), Status> {
     member.linearize().await?;
-    if !member.node.can_reach_level(AUTH_KNOWN) {
+    if !member.can_reach_level(AUTH_KNOWN).await {
         return Err(Error::NotCapable.into());
     }
     Ok(())
