@@ -292,6 +292,11 @@ fn from_env(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+fn a_corrupt_manifest_without_a_backup_blocks_no_writer() {
+    Search::run(1_798_457_806, &[]);
+}
+
+#[test]
 fn restored_states_are_true_and_reported_moments_restore() {
     let first = from_env("QUORATE_SEED", 0);
     (first..first + from_env("QUORATE_CASES", 60)).for_each(|seed| Search::run(seed, &[]));

@@ -47,7 +47,11 @@ pub async fn claim(
     let store = store.for_writing().await?;
     let location = &store.location;
     if existing.is_none() && !store.create(MANIFEST, object::of_header(&own)?).await? {
-        return Err(Error::other_writer(location));
+        if Catalog::find(&store, Depth::Newest).await?.is_some() {
+            return Err(Error::other_writer(location));
+        }
+        // Nothing but a corrupt manifest is left.
+        store.put(MANIFEST, object::of_header(&own)?).await?;
     }
     if store.get(DIVERGED).await?.is_some() {
         return Err(diverged(&store));
