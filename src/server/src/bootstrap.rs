@@ -41,6 +41,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tracing::{info, warn};
 
+/// As `--expect-cluster-id`, it makes a member without data wait. A member with data starts, because a cluster that is
+/// installed again on its old volumes needs no restore.
+const AWAITS_RESTORE: ClusterId = ClusterId(u64::MAX);
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -66,6 +70,8 @@ pub enum Error {
     FoundsNothing(ClusterId),
     #[error("--force-new-cluster needs the data of a member that has served, and {} has none", .0.display())]
     NothingToForce(PathBuf),
+    #[error("--suspend-start: this member stays down while a restore or a recovery replaces the cluster's data")]
+    Suspended,
 }
 
 // Not derived, because the text above already contains that of the cause.
@@ -132,6 +138,9 @@ pub enum Start {
 /// at a discovery service, or while another process holds the data directory. If a new member is refused, nothing has
 /// been written.
 pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error> {
+    if config.is_suspended {
+        return Err(Error::Suspended);
+    }
     let root = config.data_dir.as_path();
     let wal_dir = config.wal_dir.as_deref();
     let is_auto = config.initial_cluster_state == ClusterState::Auto;
@@ -162,9 +171,11 @@ pub fn prepare(config: &Config, sources: &Sources<'_>) -> Result<Prepared, Error
     if let Some(mut record) = data_dir.record()? {
         // Bootstrap flags apply to new members only. This one has voted and acknowledged writes under its stored
         // identity, so it keeps that identity, and founds or joins as it first decided.
-        expect(config, record.cluster, || {
-            format!("{} has data of cluster {}", root.display(), record.cluster)
-        })?;
+        if config.expected_cluster != Some(AWAITS_RESTORE) {
+            expect(config, record.cluster, || {
+                format!("{} has data of cluster {}", root.display(), record.cluster)
+            })?;
+        }
         if DataDir::is_rolled_back(root) && !config.force_new_cluster && !record.history.forcing {
             return Err(quorate_datadir::Error::RolledBack { path: root.to_owned() }.into());
         }

@@ -148,6 +148,8 @@ pub struct Config {
     pub initial_cluster_size: Option<usize>,
     /// `--force-new-cluster`, or `--force-new-cluster-member` with this member's name
     pub force_new_cluster: bool,
+    /// `--suspend-start`, unless `--force-new-cluster-member` names this member
+    pub is_suspended: bool,
     /// `--expect-cluster-id`: the only cluster that this member may be in
     pub expected_cluster: Option<ClusterId>,
     /// `--restored-cluster-id` and `--superseded-lineages`

@@ -71,6 +71,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
             .ok()
             .filter(|size| *size > 0),
         force_new_cluster: settings.bool("force-new-cluster") || is_forced_by_name(settings),
+        is_suspended: settings.bool("suspend-start") && !is_forced_by_name(settings),
         expected_cluster: expected_cluster(settings)?,
         superseded: superseded(settings)?,
         require_auth: settings.bool("require-auth"),

@@ -16,6 +16,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// leadership to one of them, which does not know who has left, and would wait for those until the timeout.
 const GATHER_TIME: Duration = Duration::from_secs(1);
 
+/// Kubernetes sends SIGTERM before its proxies have removed the pod from the Services, so new clients still arrive. A
+/// preStop hook could wait too, but the image has no `sleep`, and the built-in action needs Kubernetes 1.30.
+const ENDPOINT_REMOVAL_TIME: Duration = Duration::from_secs(3);
+
 /// A member that has seen no leader for this long stops, because it keeps no quorum by waiting.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,6 +30,9 @@ pub(super) async fn wait(member: &Arc<Member>, timeout: Duration) {
         return;
     }
     let begun = Instant::now();
+    if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        sleep(ENDPOINT_REMOVAL_TIME.min(timeout / 2)).await;
+    }
     if member.node.leader() == Some(member.id.0) && member.store.members().len() > 1 {
         sleep(GATHER_TIME.min(timeout / 2)).await;
     }

@@ -46,6 +46,7 @@ pub struct Log {
     pub last_term: u64,
     pub last_index: u64,
     pub applied_index: u64,
+    pub revision: i64,
 }
 
 /// Fields that only a serving member reports.
@@ -59,7 +60,6 @@ pub struct Serving {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub differs: bool,
     pub committed_index: u64,
-    pub revision: i64,
     pub alarms: Vec<&'static str>,
     pub version: &'static str,
     /// By listener.
@@ -120,6 +120,7 @@ impl Report {
             last_term: last.term,
             last_index: last.index,
             applied_index: member.node.status().applied,
+            revision: member.store.revision().0,
         });
         if member.node.leader().is_none() {
             let contacts = member.handshake.contacts().into_iter();

@@ -259,7 +259,6 @@ impl NodeState for State {
             is_learner: member.is_learner(),
             differs: member.node.is_quarantined(),
             committed_index: raft.committed,
-            revision: member.store.revision().0,
             alarms,
             version: version::QUORATE_VERSION,
         };

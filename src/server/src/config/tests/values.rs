@@ -28,6 +28,7 @@ fn defaults_are_etcds() {
         initial_cluster_token: "etcd-cluster".into(),
         initial_cluster_size: None,
         force_new_cluster: false,
+        is_suspended: false,
         expected_cluster: None,
         superseded: Default::default(),
         require_auth: false,
@@ -123,6 +124,7 @@ fn every_supported_flag_takes_effect() {
         }),
         ("--force-new-cluster", |c| c.force_new_cluster),
         ("--force-new-cluster-member=default", |c| c.force_new_cluster),
+        ("--suspend-start", |c| c.is_suspended),
         ("--stop-wait=100s", |c| c.stop_wait == Duration::from_secs(100)),
         ("--auto-disarm-nospace", |c| c.auto_disarm_nospace),
         ("--corrupt-check-time=4h", |c| {
@@ -357,6 +359,7 @@ fn every_supported_flag_takes_effect() {
     assert_eq!(superseded.lineages, [0, 11].map(quorate_types::Lineage));
     let logins = ["--require-auth", "--root-password-file=p"];
     assert!(config(&logins).require_auth && config(&logins).root_password_file == Some("p".into()));
+    assert!(!config(&["--suspend-start", "--force-new-cluster-member=default"]).is_suspended);
     assert!(!config(&["--force-new-cluster-member=other"]).force_new_cluster);
     let operated = [
         "--console=read-only",
