@@ -10,7 +10,7 @@ mod cutover;
 pub mod exact;
 mod flags;
 mod live;
-mod logins;
+pub mod logins;
 mod v2;
 
 use std::path::PathBuf;

@@ -3,7 +3,10 @@
 //! The result is JSON after a success, and the error after a failure. With `--stage`, the command creates a member
 //! beside the one that is running, which takes its place at a start with `--restored-cluster-id`.
 
+mod login_check;
+
 use std::ffi::OsString;
+use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -90,6 +93,11 @@ fn run_command(dispatch: Dispatch, command: &[String], flags: &[String], output:
 
 impl Stage {
     fn run(&self, dispatch: Dispatch, command: &[String], output: &mut Output) -> Result<String> {
+        // The pod of a cancelled restore may still be writing.
+        let lock = File::open(&self.data_dir).with_context(|| format!("open {}", self.data_dir.display()))?;
+        if let Err(error) = lock.lock() {
+            output.warn(format_args!("this file system can't lock a directory: {error}"));
+        }
         let staging = Staging::open(&self.data_dir, &self.token)?;
         if let Some(result) = staging.result() {
             output.line("an earlier attempt has completed the restore");
@@ -106,6 +114,7 @@ impl Stage {
         ];
         let target = staging.data_dir();
         let mut result = if command.iter().any(|word| word.starts_with("--from=")) {
+            login_check::of_source(command)?;
             // The data of an earlier attempt stay, because the import resumes, and may have fenced its source.
             let member = PrivateMember::start(&target, &flags)?;
             run_command(
@@ -118,9 +127,12 @@ impl Stage {
             staging.clear()?;
             let flag = if command[0] == "import" { "to" } else { "data-dir" };
             flags.push(format!("--{flag}={}", target.display()));
-            run_command(dispatch, command, &flags, output)?
+            let result = run_command(dispatch, command, &flags, output)?;
+            login_check::of_staged(&staging)?;
+            result
         };
         result["clusterId"] = staging.cluster()?.to_string().into();
+        result["replacesData"] = Staging::would_replace_data(&self.data_dir)?.into();
         staging.complete(&result.to_string())?;
         Ok(result.to_string())
     }

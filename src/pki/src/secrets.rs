@@ -32,6 +32,12 @@ pub const KEY: &str = "tls.key";
 pub const CA: &str = "ca.crt";
 pub const ENDPOINTS: &str = "endpoints";
 
+/// Argo CD takes an object without an owner for its own if the instance label names an Application, and would prune it.
+pub const KEEP_ANNOTATIONS: [(&str, &str); 2] = [
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+];
+
 /// How long a new CA is valid.
 const CA_LIFETIME: SignedDuration = SignedDuration::from_hours(3650 * 24);
 

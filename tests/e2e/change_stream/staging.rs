@@ -131,6 +131,49 @@ fn only_data_of_a_superseded_lineage_are_set_aside() {
 }
 
 #[test]
+fn a_member_with_data_waits_for_no_restore_unless_it_is_suspended() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let plain = node.config.clone();
+    ctl(&dir, &node, "put state kept");
+    node.kill();
+    let mut suspended = Node::launch(plain.clone().flag("--suspend-start"));
+    assert_eq!(suspended.wait_exit(super::TIMEOUT).code(), Some(1));
+    assert_has(&suspended.log(), &["stays down"]);
+    let node = Node::start(plain.flag("--expect-cluster-id=ffffffffffffffff"));
+    assert_eq!(state(&dir, &node), "kept");
+}
+
+#[test]
+fn data_that_would_lock_the_controller_out_are_not_staged() {
+    let dir = TestDir::new();
+    let source = start(&dir);
+    let node = start(&dir);
+    for command in [
+        "user add root:old",
+        "auth enable",
+        "--user=root:old snapshot save saved.db",
+    ] {
+        ctl(&dir, &source, command);
+    }
+    let import = format!("import --from={} --from-user=root:old --stop-writes", url(&source));
+    let attempt = |token: &str, command: &str, password: Option<&str>, succeeds: bool| {
+        let mut defaults = vec![("QUORATECTL_DEFAULT_ENDPOINTS", url(&node))];
+        defaults.extend(password.map(|_| ("QUORATECTL_DEFAULT_USER", "root".to_owned())));
+        defaults.extend(password.map(|password| ("QUORATECTL_DEFAULT_PASSWORD", password.to_owned())));
+        Tool::spawn_with(dir.path(), &stage(&node.config, token, command), &defaults).ends(succeeds);
+        result(&dir)
+    };
+    assert_has(
+        &attempt("a", "snapshot restore saved.db", None, false),
+        &["could not log in"],
+    );
+    assert_has(&attempt("b", &import, Some("new"), false), &["could not log in"]);
+    ctl(&dir, &source, "--user=root:old put state unfenced");
+    assert_has(&attempt("c", &import, Some("old"), true), &[r#""replacesData":true"#]);
+}
+
+#[test]
 fn a_member_requires_logins_from_its_first_request() {
     let dir = TestDir::new();
     let file = dir.path().join("password");

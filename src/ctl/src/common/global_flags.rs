@@ -219,9 +219,11 @@ impl GlobalFlags {
             self.key = default("KEY");
         }
         if self.user.is_none() && self.password.is_none() {
-            let password = default("PASSWORD").map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
+            // Kubernetes updates the file when the Secret changes, and never the variable.
+            let in_file = default("PASSWORD_FILE").and_then(|file| std::fs::read_to_string(file).ok());
+            let password = in_file.or_else(|| default("PASSWORD"));
             self.user = default("USER");
-            self.password = password;
+            self.password = password.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
         }
     }
 

@@ -31,25 +31,7 @@ pub async fn check_access_stays(
     {
         return Ok(());
     }
-    let is_root = async |name| match source.send(AuthUserGetRequest { name }).await {
-        Ok(user) => Ok(user.roles.iter().any(|role| role == "root")),
-        Err(status) if is_denied(&status) => Ok(false),
-        Err(status) => Err(Error::Source(status)),
-    };
-    if let Some(name) = certificate_name(to)?.filter(|_| status.accepts_certificates != Some(false))
-        && is_root(name).await?
-    {
-        return Ok(());
-    }
-    let has_access = match to.credentials()? {
-        // Only its issuer can tell.
-        Credentials::Token(_) => true,
-        Credentials::Password { user: name, password } => {
-            is_root(name.clone()).await? && source.send(AuthenticateRequest { name, password }).await.is_ok()
-        }
-        Credentials::None => false,
-    };
-    if !has_access {
+    if !is_root_at(source, to, status.accepts_certificates != Some(false)).await? {
         bail!(
             "the old cluster's users will replace the new one's, and this command could not log in as one of them. Give \
              --from-user with the password of a root user. Or start the new cluster with --client-cert-auth, and give a \
@@ -59,7 +41,29 @@ pub async fn check_access_stays(
     Ok(())
 }
 
-fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
+/// Whether the credentials in `to` are those of a user of `source` with the role root.
+pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates: bool) -> Result<bool> {
+    let is_root = async |name| match source.send(AuthUserGetRequest { name }).await {
+        Ok(user) => Ok(user.roles.iter().any(|role| role == "root")),
+        Err(status) if is_denied(&status) => Ok(false),
+        Err(status) => Err(Error::Source(status)),
+    };
+    if let Some(name) = certificate_name(to)?.filter(|_| accepts_certificates)
+        && is_root(name).await?
+    {
+        return Ok(true);
+    }
+    Ok(match to.credentials()? {
+        // Only its issuer can tell.
+        Credentials::Token(_) => true,
+        Credentials::Password { user: name, password } => {
+            is_root(name.clone()).await? && source.send(AuthenticateRequest { name, password }).await.is_ok()
+        }
+        Credentials::None => false,
+    })
+}
+
+pub fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
     let Some(file) = settings.cert.as_ref().filter(|file| !file.is_empty()) else {
         return Ok(None);
     };

@@ -93,10 +93,17 @@ impl Arguments {
         let updates = secrets::own(name, settings, &found, utc::now())?;
         for (role, secret) in &names {
             let what = match (updates.iter().find(|update| update.secret == *role), read.remove(role)) {
+                (None, Some(old)) if protected(old.clone()) != old => {
+                    api.store(secret, &protected(old))?;
+                    "was protected from pruning"
+                }
                 (None, _) => "has not changed",
                 (Some(update), old) => {
                     let what = if old.is_some() { "was renewed" } else { "was made" };
-                    api.store(secret, &updated(secret, old, update.entries.clone(), &self.labels))?;
+                    api.store(
+                        secret,
+                        &protected(updated(secret, old, update.entries.clone(), &self.labels)),
+                    )?;
                     what
                 }
             };
@@ -118,6 +125,14 @@ fn existing(secret: &Secret) -> Result<ExistingSecret> {
         is_own: true,
         is_managed: false,
     })
+}
+
+fn protected(mut secret: Secret) -> Secret {
+    let annotations = secret.metadata.annotations.get_or_insert_default();
+    for (key, value) in secrets::KEEP_ANNOTATIONS {
+        annotations.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    secret
 }
 
 /// An existing Secret keeps its metadata and its other entries.

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_backup::format_time;
 use serde_json::{Value, json};
 
@@ -14,6 +14,9 @@ use crate::time_flags;
 
 const KINDS: [&str; 4] = ["quoratebackup", "quoraterestore", "quoraterecovery", "quorateuser"];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A round of the controller that has read an object acts on it within this time.
+const ROUND_TIME: Duration = Duration::from_secs(5);
+const SWITCH: &str = "quorate.io/switch";
 /// Another replica of the controller takes over within this time.
 const FIRST_STATUS_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -37,7 +40,14 @@ struct Store {
 impl Store {
     fn to_json(&self, kubectl: &Kubectl) -> Result<Value> {
         Ok(match &self.like {
-            Some(backup) => kubectl.get(&["quoratebackup", backup])?["spec"]["store"].take(),
+            Some(backup) => {
+                let mut spec = kubectl.get(&["quoratebackup", backup])?["spec"].take();
+                // The default path is the name of that backup's cluster, which may be another one.
+                if spec["store"]["claim"].is_string() && spec["store"]["path"].is_null() {
+                    spec["store"]["path"] = spec["cluster"].take();
+                }
+                spec["store"].take()
+            }
             None => json!({ "url": self.url, "claim": self.claim, "credentialsSecret": self.credentials_secret }),
         })
     }
@@ -58,9 +68,10 @@ impl Backup {
     pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
         let mode = if self.continuous { "Continuous" } else { "Once" };
         let spec = json!({ "cluster": self.cluster, "mode": mode, "store": self.store.to_json(kubectl)? });
-        Task::create(kubectl, "QuorateBackup", spec, out)?
-            .follow(is_ready, out)
+        let task = Task::create(kubectl, "QuorateBackup", spec, out)?;
+        task.follow(is_ready, out)
             .map(drop)
+            .map_err(|error| task.cancel(&error))
     }
 }
 
@@ -90,12 +101,19 @@ impl Restore {
             "revision": self.revision,
         });
         if !self.yes {
+            let before = binding(kubectl, &self.cluster)?;
             confirm(&format!("Replace the data of {}?", self.cluster), out)?;
+            let after = binding(kubectl, &self.cluster)?;
+            ensure!(
+                before["data"] == after["data"] && before["metadata"]["uid"] == after["metadata"]["uid"],
+                "nothing was changed, because the cluster has got other data while this command was asking"
+            );
         }
         let spec = json!({ "cluster": self.cluster, "from": { "backup": backup }, "replaceData": true });
-        Task::create(kubectl, "QuorateRestore", spec, out)?
-            .follow(is_ready, out)
+        let task = Task::create(kubectl, "QuorateRestore", spec, out)?;
+        task.follow(is_ready, out)
             .map(drop)
+            .map_err(|error| task.cancel(&error))
     }
 }
 
@@ -128,6 +146,10 @@ impl Recover {
                 Task::create(kubectl, "QuorateRecovery", spec, out)?
             }
         };
+        self.follow(&task, out).map_err(|error| task.cancel(&error))
+    }
+
+    fn follow(&self, task: &Task, out: &mut impl Write) -> Result<()> {
         let needs_answer = |object: &Value| {
             let asked = &object["status"]["confirmWith"];
             object["status"]["phase"] == "Pending" && asked.is_string() && *asked != object["spec"]["confirm"]
@@ -142,7 +164,8 @@ impl Recover {
                 confirm("Continue from this survivor?", out)?;
             }
             let patch = json!({ "spec": { "confirm": object["status"]["confirmWith"] } }).to_string();
-            kubectl.output(&["patch", &task.name, "--type=merge", "--patch", &patch], "")?;
+            task.kubectl
+                .output(&["patch", &task.name, "--type=merge", "--patch", &patch], "")?;
         }
     }
 }
@@ -161,14 +184,57 @@ impl<'a> Task<'a> {
         let object = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
         let name = kubectl.output(&["create", "--filename=-", "--output=name"], &object.to_string());
         let name = name.with_context(|| format!("create a {kind}, which needs the chart quorate-operator"))?;
-        print(
-            out,
-            &format!("created {}; it goes on if you interrupt this command\n", name.trim()),
-        )?;
-        Ok(Self {
+        let task = Self {
             kubectl,
             name: name.trim().to_owned(),
-        })
+        };
+        let text = format!("created {}; it goes on if you interrupt this command\n", task.name);
+        print(out, &text).map_err(|error| task.cancel(&error.into()))?;
+        Ok(task)
+    }
+
+    /// Deletes the object, so that nothing happens after the command has reported `error`. Adds the outcome to it.
+    fn cancel(&self, error: &anyhow::Error) -> anyhow::Error {
+        let name = &self.name;
+        let object = self.kubectl.get(&[name]).unwrap_or_default();
+        if has_ended(&object) {
+            return anyhow!("{error:#}");
+        }
+        let too_late = || anyhow!("{error:#}. It is too late to cancel {name}, so the controller will complete it");
+        if matches!(
+            object["status"]["phase"].as_str(),
+            Some("Forcing" | "Switching" | "Joining")
+        ) {
+            return too_late();
+        }
+        if self
+            .kubectl
+            .output(&["delete", name, "--ignore-not-found"], "")
+            .is_err()
+        {
+            return anyhow!("{error:#}. {name} is still pending: cancel it with `kubectl delete {name}`");
+        }
+        match self.has_begun_switch(&object) {
+            Some(true) => too_late(),
+            Some(false) => anyhow!("{error:#}. {name} is cancelled"),
+            None => anyhow!("{error:#}. `kubectl quorate status` shows whether {name} had begun"),
+        }
+    }
+
+    /// The controller records the step of no return in the binding first, and in the object's status later.
+    fn has_begun_switch(&self, deleted: &Value) -> Option<bool> {
+        let spec = &deleted["spec"];
+        let uid = deleted["metadata"]["uid"].as_str()?;
+        if spec["from"].is_null() && spec["confirm"].is_null() {
+            return Some(false);
+        }
+        std::thread::sleep(ROUND_TIME);
+        let binding = binding(self.kubectl, spec["cluster"].as_str()?).ok()?;
+        Some(
+            binding["metadata"]["annotations"][SWITCH]
+                .as_str()
+                .is_some_and(|switch| switch.contains(uid)),
+        )
     }
 
     /// Prints each new message. Fails when the object needs the user.
@@ -241,14 +307,26 @@ fn has_ended(object: &Value) -> bool {
     matches!(object["status"]["phase"].as_str(), Some("Completed" | "Failed"))
 }
 
+/// The ConfigMap that says which data the cluster has. Null if there is none yet.
+fn binding(kubectl: &Kubectl, cluster: &str) -> Result<Value> {
+    let name = format!("configmap/{cluster}-cluster");
+    let text = kubectl.output(&["get", &name, "--ignore-not-found", "--output=json"], "")?;
+    Ok(serde_json::from_str(&text).unwrap_or_default())
+}
+
 /// Also fails if the restores can't be listed, because the caller would delete the data that one has staged.
 pub fn ensure_no_restore(kubectl: &Kubectl, cluster: &str) -> Result<()> {
     let restores = match kubectl.list(&["quoraterestore"]) {
         Err(error) if error.to_string().contains("doesn't have a resource type") => Vec::new(),
         listed => listed.context("check whether a restore is under way")?,
     };
-    let is_running = |restore: &Value| restore["spec"]["cluster"] == cluster && !has_ended(restore);
-    if restores.iter().any(is_running) {
+    let is_running = |restore: &Value| {
+        let is_refused = condition(restore, "Ready")["reason"] == "ClusterHasData";
+        restore["spec"]["cluster"] == cluster && !has_ended(restore) && !is_refused
+    };
+    // The switch goes on after its restore was deleted.
+    let is_switching = binding(kubectl, cluster)?["metadata"]["annotations"][SWITCH].is_string();
+    if is_switching || restores.iter().any(is_running) {
         bail!("a restore of {cluster} is under way: wait until it has ended");
     }
     Ok(())

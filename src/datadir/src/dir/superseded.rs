@@ -13,6 +13,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use quorate_store::Store;
 use quorate_types::{ClusterId, Lineage};
 use tracing::warn;
 
@@ -141,6 +142,20 @@ impl Staging {
 
     pub fn cluster(&self) -> Result<ClusterId, Error> {
         Ok(Paths::new(&self.data_dir(), None).identity()?.cluster)
+    }
+
+    /// Whether the data directory has data that the staged member would replace.
+    pub fn would_replace_data(root: &Path) -> Result<bool, Error> {
+        Paths::new(root, None).holds_data()
+    }
+
+    /// The users of the staged member that have the role root. `None` if it requires no logins.
+    pub fn administrators(&self) -> anyhow::Result<Option<Vec<String>>> {
+        let file = Paths::new(&self.data_dir(), None).store;
+        let (store, _applier) = Store::open(&file, quorate_store::Options::default(), Box::new(()))?;
+        let mut users = store.auth(|auth| auth.users());
+        users.retain(|name| store.user_permissions(name.as_bytes()).is_some_and(|user| user.is_root));
+        Ok(store.auth_revision().map(|_| users))
     }
 
     /// `None` until the restore is complete.
