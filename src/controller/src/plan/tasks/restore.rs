@@ -1,0 +1,149 @@
+//! A restore up to its switch: a Job creates a member of a new cluster in one pod's volume, beside the present data.
+
+use super::consent::{self, Verdict};
+use super::{Step, member_problems, pod, switch};
+use crate::facts::tasks::TaskPhase::{self, Pending, Staging};
+use crate::facts::tasks::{Consent, Goal, JobState, Placement, Restore, Task, TaskStatus};
+use crate::facts::{MemberState, Ordinal, Pod, World};
+use crate::plan::TaskAction;
+use crate::progress::Progress;
+
+pub(super) fn step(
+    world: &World,
+    task: &Task,
+    restore: &Restore,
+    status: &mut TaskStatus,
+    obstacle: Option<String>,
+) -> Step {
+    let mut step = match (consent::check(world, task, restore), obstacle) {
+        (Verdict::NotRecorded, _) => Step::working(status.phase, "Starting", "recording which data it may replace"),
+        (Verdict::Void { reason, cause }, _) => Step::failed(reason, cause),
+        (Verdict::NeedsConsent, _) => {
+            let text = format!(
+                "{} is not waiting for a restore: set replaceData to true to replace its data",
+                world.name
+            );
+            // If only the Job has seen the data, it stays as the evidence.
+            let is_evident = world.records.cluster.is_some() || !world.tasks.awaits_restore;
+            let phase = if is_evident { Pending } else { status.phase };
+            Step::new(phase, Progress::stalled("ClusterHasData", text))
+        }
+        (_, Some(text)) => Step::working(status.phase, "WaitsForTask", text),
+        (verdict, None) => match status.pod.filter(|_| status.phase == Staging) {
+            Some(pod) => stage(world, task, restore, status, pod, verdict),
+            None => begin(world, restore, status),
+        },
+    };
+    // The user takes an error for the end, and goes on writing.
+    if step.progress.is_stalled() && restore.consent != Consent::None {
+        step.phase = TaskPhase::Failed;
+    }
+    if step.phase == TaskPhase::Failed {
+        let cause = step.progress.message.trim_end_matches('.');
+        step.progress.message = format!("{cause}. The cluster's data have not changed");
+    }
+    if step.progress.is_stalled() && restore.fences_source && status.pod.is_some() {
+        step.progress.message += ". If the old cluster rejects writes, run `etcdctl alarm disarm` there";
+    }
+    step
+}
+
+/// The pods whose volumes can take the data, the best first.
+fn candidates(world: &World, placement: &Placement) -> Vec<Ordinal> {
+    let is_placed = |pod: &Pod| pod.node.is_some() && pod.unready_node().is_none() && !pod.is_stopping();
+    let mut ordinals: Vec<_> = (0..world.desired()).map(Ordinal).collect();
+    ordinals.retain(|ordinal| {
+        let is_allowed = !matches!(placement, Placement::Pod(name) if **name != world.pod_name(*ordinal));
+        is_allowed && pod(world, *ordinal).is_some_and(is_placed)
+    });
+    ordinals.sort_by_key(|ordinal| {
+        let node = pod(world, *ordinal).and_then(|pod| pod.node.as_ref());
+        let is_near = *placement == Placement::NearClaim(node.map(|node| node.name.clone()));
+        // A pod that does not respond may be on a Node that is about to be reported as lost.
+        (!is_near, world.slots[ordinal].member_state == MemberState::Unresponsive)
+    });
+    ordinals
+}
+
+fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
+    status.pod = candidates(world, &restore.placement).first().copied();
+    let wanted = match (status.pod, &restore.placement) {
+        (Some(pod), _) => return staging(world, pod, None),
+        (None, Placement::Pod(name)) => name.to_string(),
+        (None, _) => format!("a pod of {}", world.name),
+    };
+    Step::working(
+        Pending,
+        "WaitsForPod",
+        format!("waits until {wanted} is on a Node that is ready"),
+    )
+}
+
+fn staging(world: &World, pod: Ordinal, error: Option<&str>) -> Step {
+    let retry = error
+        .map(|error| format!(", after this error: {error}"))
+        .unwrap_or_default();
+    Step::working(
+        Staging,
+        "Staging",
+        format!("restoring into the volume of {}{retry}", world.pod_name(pod)),
+    )
+}
+
+fn stage(
+    world: &World,
+    task: &Task,
+    restore: &Restore,
+    status: &mut TaskStatus,
+    pod: Ordinal,
+    verdict: Verdict,
+) -> Step {
+    let mut jobs = world.tasks.jobs.iter();
+    // Another Job would delete what this one stages.
+    if let Some(other) = jobs.find(|job| job.task != task.uid || job.pod != Some(pod)) {
+        return staging(world, pod, None).with(TaskAction::DeleteJob(other.uid.clone()));
+    }
+    let Some(job) = world.tasks.job_of(&task.uid) else {
+        let task = task.uid.clone();
+        return staging(world, pod, None).with(TaskAction::StartJob { task, pod });
+    };
+    let claim = world.slots.get(&pod).and_then(|slot| slot.claim.as_ref());
+    if switch::is_claim_lost(world, pod, job.claim.as_ref()) || claim.is_some_and(|claim| claim.is_deleting) {
+        let text = format!("the volume of {} was lost during the restore", world.pod_name(pod));
+        return Step::failed("RestoreFailed", text);
+    }
+    if job.is_unschedulable {
+        // Only the scheduler knows where the source's volume can be mounted, and which Node has room.
+        let mut untried = candidates(world, &restore.placement)
+            .into_iter()
+            .skip_while(|other| *other != pod);
+        if let Some(next) = untried.nth(1) {
+            status.pod = Some(next);
+            return staging(world, next, None);
+        }
+    }
+    let cluster = match &job.state {
+        JobState::Working(error) => return staging(world, pod, error.as_deref()),
+        JobState::Stuck(cause) => return Step::new(Staging, Progress::stalled("PodNotRunning", &**cause)),
+        JobState::Failed(error) => return Step::failed("RestoreFailed", &**error),
+        JobState::Staged { cluster, time, .. } => {
+            status.time.clone_from(time);
+            *cluster
+        }
+    };
+    let awaited = match verdict {
+        Verdict::MayFill { unknown } if !unknown.is_empty() => {
+            format!(
+                "the pods {} report empty volumes. If one is not to run, delete its claim",
+                world.pod_names(&unknown)
+            )
+        }
+        Verdict::Unverified => "a pod reports the data that are to be replaced".to_owned(),
+        _ => return switch::begin(world, task, Goal::Restore(cluster), pod),
+    };
+    Step::working(
+        Staging,
+        "WaitsForPod",
+        format!("waits until {awaited}. {}", member_problems(world)),
+    )
+}
