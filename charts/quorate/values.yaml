@@ -111,6 +111,8 @@ resources:
     memory: 256Mi
   limits:
     memory: 1Gi
+# Resources of the Jobs for certificates and importFrom. Empty: those of the members.
+jobResources: {}
 
 # How long a deleted pod keeps serving while the quorum depends on it, in seconds.
 stopWaitSeconds: 100
@@ -135,11 +137,13 @@ podAnnotations: {}
 podLabels: {}
 
 podSecurityContext:
-  # Leaves out the IDs below, because the platform assigns them, as OpenShift does.
+  # Leaves out the IDs and the SELinux level, because the platform assigns them, as OpenShift does.
   platformIds: false
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
+  # Empty: all pods share a level that follows from the namespace, because a restore mounts a member's volume.
+  seLinuxOptions: {}
 
 # Allows ingress only from members, the controller and the clients below. Needs a network plugin that enforces policies.
 networkPolicy:

@@ -144,6 +144,8 @@ spec:
         fsGroup: 65532
         runAsGroup: 65532
         runAsUser: 65532
+        seLinuxOptions:
+          level: "s0:c238,c980"
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
@@ -309,6 +311,8 @@ spec:
             fsGroup: 65532
             runAsGroup: 65532
             runAsUser: 65532
+            seLinuxOptions:
+              level: "s0:c238,c980"
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile:
               type: RuntimeDefault
@@ -336,8 +340,11 @@ spec:
                 - --label=app.kubernetes.io/name=quorate
                 - --label=app.kubernetes.io/instance=kv
               resources:
-                requests: { cpu: 10m, memory: 32Mi }
-                limits: { memory: 64Mi }
+                limits:
+                  memory: 1Gi
+                requests:
+                  cpu: 100m
+                  memory: 256Mi
               volumeMounts:
                 - { name: tmp, mountPath: /tmp }
           volumes:
@@ -394,7 +401,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: kv-certificates-a51f2378
+  name: kv-certificates-b3680815
   namespace: "default"
   labels:
     app.kubernetes.io/name: quorate
@@ -420,6 +427,8 @@ spec:
         fsGroup: 65532
         runAsGroup: 65532
         runAsUser: 65532
+        seLinuxOptions:
+          level: "s0:c238,c980"
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
@@ -447,8 +456,11 @@ spec:
             - --label=app.kubernetes.io/name=quorate
             - --label=app.kubernetes.io/instance=kv
           resources:
-            requests: { cpu: 10m, memory: 32Mi }
-            limits: { memory: 64Mi }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
           volumeMounts:
             - { name: tmp, mountPath: /tmp }
       volumes:

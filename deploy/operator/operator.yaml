@@ -1511,9 +1511,31 @@ spec:
                     type: object
                   platformIds:
                     default: false
-                    description: Sets no user, group and fsGroup, because the platform
-                      assigns them, as OpenShift does.
+                    description: Sets no user, group, fsGroup and SELinux level, because
+                      the platform assigns them, as OpenShift does.
                     type: boolean
+                  seLinuxOptions:
+                    description: By default, all pods of the cluster share one level,
+                      because a restore mounts a member's volume.
+                    nullable: true
+                    properties:
+                      level:
+                        description: Level is SELinux level label that applies to
+                          the container.
+                        type: string
+                      role:
+                        description: Role is a SELinux role label that applies to
+                          the container.
+                        type: string
+                      type:
+                        description: Type is a SELinux type label that applies to
+                          the container.
+                        type: string
+                      user:
+                        description: User is a SELinux user label that applies to
+                          the container.
+                        type: string
+                    type: object
                   volumeMounts:
                     items:
                       description: VolumeMount describes a mounting of a Volume within
@@ -3115,12 +3137,20 @@ spec:
                   - type
                   type: object
                 type: array
+              lastError:
+                description: Why the last Job has failed.
+                nullable: true
+                type: string
               lastRestorableRevision:
                 format: int64
                 nullable: true
                 type: integer
               lastRestorableTime:
                 description: The last moment that can be restored.
+                nullable: true
+                type: string
+              location:
+                description: Where that moment is stored.
                 nullable: true
                 type: string
               observedGeneration:
@@ -3362,8 +3392,9 @@ spec:
                     is)'
               replaceData:
                 default: false
-                description: Required unless the cluster is waiting for a restore.
-                  Its present data are kept in the volumes.
+                description: |-
+                  Required unless the cluster is waiting for a restore. It counts once, for ten minutes, and only for the
+                  data that the cluster has now. These are kept in the volumes.
                 type: boolean
             required:
             - cluster
@@ -3433,7 +3464,7 @@ spec:
                 format: int64
                 type: integer
               oldPods:
-                description: The uids of the pods that must restart.
+                description: The uids of the pods that may have to restart.
                 items:
                   type: string
                 nullable: true
@@ -3527,6 +3558,7 @@ spec:
                 type: string
               confirm:
                 description: Nothing changes until this equals status.confirmWith.
+                  It expires after ten minutes.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -3597,8 +3629,8 @@ spec:
                   type: object
                 type: array
               confirmWith:
-                description: Names the survivor and the end of its log, so it confirms
-                  only this loss.
+                description: Names the survivor, its lineage and the end of its log,
+                  so it confirms only this loss.
                 nullable: true
                 type: string
               lineage:
@@ -3610,7 +3642,7 @@ spec:
                 format: int64
                 type: integer
               oldPods:
-                description: The uids of the pods that must restart.
+                description: The uids of the pods that may have to restart.
                 items:
                   type: string
                 nullable: true
@@ -3623,6 +3655,7 @@ spec:
                 - Switching
                 - Joining
                 - Completed
+                - Failed
                 type: string
               pod:
                 description: The survivor that the cluster continues from.
@@ -3970,6 +4003,7 @@ rules:
     - quoraterestores
     verbs:
     - list
+    - patch
     - watch
   - apiGroups:
     - quorate.io
@@ -4019,8 +4053,22 @@ rules:
     - jobs
     verbs:
     - create
+    - delete
     - get
+    - list
     - patch
+  - apiGroups:
+    - ""
+    resources:
+    - events
+    verbs:
+    - list
+  - apiGroups:
+    - ""
+    resources:
+    - limitranges
+    verbs:
+    - list
   - apiGroups:
     - batch
     resources:

@@ -153,11 +153,15 @@ fn the_runbook_has_each_alert_and_each_reason() {
         "reconcile/rotation",
     ];
     let tasks = [
-        "tasks",
+        "execute/status",
+        "plan/tasks",
+        "plan/tasks/consent",
+        "plan/tasks/recovery",
+        "plan/tasks/restore",
+        "plan/tasks/switch",
+        "progress",
         "tasks/backup",
-        "tasks/progress",
-        "tasks/recovery",
-        "tasks/restore",
+        "tasks/backup/jobs",
         "tasks/user",
     ];
     let mut missing = BTreeSet::new();

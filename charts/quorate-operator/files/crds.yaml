@@ -1276,9 +1276,28 @@ spec:
                   platformIds:
                     default: false
                     description: >-
-                      Sets no user, group and fsGroup, because the platform assigns them, as
-                      OpenShift does.
+                      Sets no user, group, fsGroup and SELinux level, because the platform assigns
+                      them, as OpenShift does.
                     type: boolean
+                  seLinuxOptions:
+                    description: >-
+                      By default, all pods of the cluster share one level, because a restore mounts a
+                      member's volume.
+                    nullable: true
+                    properties:
+                      level:
+                        description: Level is SELinux level label that applies to the container.
+                        type: string
+                      role:
+                        description: Role is a SELinux role label that applies to the container.
+                        type: string
+                      type:
+                        description: Type is a SELinux type label that applies to the container.
+                        type: string
+                      user:
+                        description: User is a SELinux user label that applies to the container.
+                        type: string
+                    type: object
                   volumeMounts:
                     items:
                       description: VolumeMount describes a mounting of a Volume within a container.
@@ -2852,12 +2871,20 @@ spec:
                   - type
                   type: object
                 type: array
+              lastError:
+                description: Why the last Job has failed.
+                nullable: true
+                type: string
               lastRestorableRevision:
                 format: int64
                 nullable: true
                 type: integer
               lastRestorableTime:
                 description: The last moment that can be restored.
+                nullable: true
+                type: string
+              location:
+                description: Where that moment is stored.
                 nullable: true
                 type: string
               observedGeneration:
@@ -3086,9 +3113,9 @@ spec:
                   rule: "[has(self.backup), has(self.snapshot), has(self.etcd), has(self.previous)].exists_one(is, is)"
               replaceData:
                 default: false
-                description: >-
-                  Required unless the cluster is waiting for a restore. Its present data are kept
-                  in the volumes.
+                description: |-
+                  Required unless the cluster is waiting for a restore. It counts once, for ten minutes, and only for the
+                  data that the cluster has now. These are kept in the volumes.
                 type: boolean
             required:
             - cluster
@@ -3159,7 +3186,7 @@ spec:
                 format: int64
                 type: integer
               oldPods:
-                description: The uids of the pods that must restart.
+                description: The uids of the pods that may have to restart.
                 items:
                   type: string
                 nullable: true
@@ -3245,7 +3272,9 @@ spec:
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                 type: string
               confirm:
-                description: Nothing changes until this equals status.confirmWith.
+                description: >-
+                  Nothing changes until this equals status.confirmWith. It expires after ten
+                  minutes.
                 maxLength: 253
                 minLength: 1
                 nullable: true
@@ -3316,7 +3345,9 @@ spec:
                   type: object
                 type: array
               confirmWith:
-                description: Names the survivor and the end of its log, so it confirms only this loss.
+                description: >-
+                  Names the survivor, its lineage and the end of its log, so it confirms only
+                  this loss.
                 nullable: true
                 type: string
               lineage:
@@ -3328,7 +3359,7 @@ spec:
                 format: int64
                 type: integer
               oldPods:
-                description: The uids of the pods that must restart.
+                description: The uids of the pods that may have to restart.
                 items:
                   type: string
                 nullable: true
@@ -3341,6 +3372,7 @@ spec:
                 - Switching
                 - Joining
                 - Completed
+                - Failed
                 type: string
               pod:
                 description: The survivor that the cluster continues from.

@@ -56,10 +56,10 @@ clusters:
   - apiGroups: ["quorate.io"]
     resources: [quoratebackups/status]
     verbs: [patch]
-  # the declared restores
+  # the declared restores, which get an annotation with the data that they may replace
   - apiGroups: ["quorate.io"]
     resources: [quoraterestores]
-    verbs: [list, watch]
+    verbs: [list, patch, watch]
   # their progress
   - apiGroups: ["quorate.io"]
     resources: [quoraterestores/status]
@@ -84,10 +84,18 @@ clusters:
   - apiGroups: ["apps"]
     resources: [deployments]
     verbs: [create, get, patch]
-  # single backups and restores
+  # backups and restores; a finished Job would keep its volumes from being deleted
   - apiGroups: ["batch"]
     resources: [jobs]
-    verbs: [create, get, patch]
+    verbs: [create, delete, get, list, patch]
+  # why a Job has no pod, or why its pod does not start
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
+  # the resources that the pods of Jobs must have
+  - apiGroups: [""]
+    resources: [limitranges]
+    verbs: [list]
   # scheduled backups and trial restores
   - apiGroups: ["batch"]
     resources: [cronjobs]

@@ -51,7 +51,7 @@ spec:
           for: 5m
           labels: { severity: warning }
           annotations:
-            summary: 'The QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} or its trial restore fails. Its conditions say why.'
+            summary: 'The QuorateBackup {{ `{{ $labels.namespace }}/{{ $labels.name }}` }} or its trial restore fails or is overdue. Its conditions say why.'
         - alert: QuorateBackupBehind
           expr: time() - max by (namespace, name) (quorate_controller_backup_last_restorable_timestamp_seconds{ {{- $pods -}} }) > 300
           for: 5m

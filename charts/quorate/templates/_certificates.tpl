@@ -38,9 +38,7 @@ template:
           - --endpoints={{ include "quorate.endpoints" . }}
           - --label=app.kubernetes.io/name=quorate
           - --label=app.kubernetes.io/instance={{ $name }}
-        resources:
-          requests: { cpu: 10m, memory: 32Mi }
-          limits: { memory: 64Mi }
+        resources: {{- include "quorate.jobResources" . | nindent 10 }}
         volumeMounts:
           - { name: tmp, mountPath: /tmp }
     volumes:

@@ -143,14 +143,33 @@ annotations: {{- toYaml . | nindent 2 }}
 
 {{- define "quorate.podSecurity" -}}
 runAsNonRoot: true
-{{- range $key, $id := omit .Values.podSecurityContext "platformIds" }}
+{{- range $key, $id := omit .Values.podSecurityContext "platformIds" "seLinuxOptions" }}
 {{- if not (or (kindIs "invalid" $id) $.Values.podSecurityContext.platformIds) }}
 {{ $key }}: {{ int64 $id }}
 {{- end }}
 {{- end }}
+{{- if .Values.podSecurityContext.seLinuxOptions }}
+seLinuxOptions: {{- toYaml .Values.podSecurityContext.seLinuxOptions | nindent 2 }}
+{{- else if not (or .Values.podSecurityContext.platformIds (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
+{{- /* A pod without a level gets a random one, so the Job of a restore would relabel a member's volume and lock it out. */}}
+{{- $hash := .Release.Namespace | sha256sum | trunc 6 | printf "0x%s" | int64 }}
+seLinuxOptions:
+  level: {{ printf "s0:c%d,c%d" (mod $hash 512) (add 512 (mod (div $hash 512) 512)) | quote }}
+{{- end }}
 fsGroupChangePolicy: OnRootMismatch
 seccompProfile:
   type: RuntimeDefault
+{{- end -}}
+
+{{/* A ResourceQuota or LimitRange that admits the members admits these too. */}}
+{{- define "quorate.jobResources" -}}
+{{- .Values.jobResources | default (omit (.Values.resources | default dict) "claims") | toYaml -}}
+{{- end -}}
+
+{{/* Argo CD takes an object without an owner for its own if the instance label names an Application, and would prune it. */}}
+{{- define "quorate.keepAnnotations" -}}
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
 {{- end -}}
 
 {{- define "quorate.containerSecurity" -}}

@@ -24,6 +24,7 @@ spec:
   secretName: {{ $name }}-ca
   secretTemplate:
     labels: {{- include "quorate.selector" . | nindent 6 }}
+    annotations: {{- include "quorate.keepAnnotations" . | nindent 6 }}
   duration: 87600h
   # A CA with another key would not vouch for the certificates in use.
   privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Never }
@@ -63,6 +64,7 @@ spec:
   secretName: {{ $name }}-{{ $role }}
   secretTemplate:
     labels: {{- include "quorate.selector" $ | nindent 6 }}
+    annotations: {{- include "quorate.keepAnnotations" $ | nindent 6 }}
   duration: {{ include "quorate.hours" $.Values.tls.lifetime }}
   privateKey: { algorithm: ECDSA, size: 256 }
   issuerRef: {{ merge (dict) ($.Values.tls.issuerRef | default dict) (dict "name" (printf "%s-ca" $name) "kind" "Issuer") | toJson }}

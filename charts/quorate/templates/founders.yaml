@@ -8,6 +8,6 @@ metadata:
 data:
   ETCD_INITIAL_CLUSTER: {{ include "quorate.peers" (list . (include "quorate.founders" .)) | quote }}
   {{- if eq .Values.bootstrap "restore" }}
-  # No cluster has this id, so the pods wait until the controller has bound them to the restored one.
+  # No cluster has this id, so pods without data wait until the controller has bound them to the restored one.
   ETCD_EXPECT_CLUSTER_ID: ffffffffffffffff
   {{- end }}

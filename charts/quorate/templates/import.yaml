@@ -59,9 +59,13 @@ spec:
             {{- end }}
             {{- with $login }}{{ trim . | nindent 12 }}{{ end }}
           {{- end }}
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
-            limits: { memory: 256Mi }
+          {{- $resources := include "quorate.jobResources" . | fromYaml }}
+          {{- $memory := dig "limits" "memory" "" $resources | toString }}
+          {{- /* An import needs more than a small member does. */}}
+          {{- if and (not .Values.jobResources) (regexMatch "^[0-9]+Mi?$" $memory) (lt (regexFind "^[0-9]+" $memory | int) 256) }}
+          {{- $_ := set $resources.limits "memory" "256Mi" }}
+          {{- end }}
+          resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts:
             - { name: snapshot, mountPath: /tmp }
             - { name: client, mountPath: /etc/quorate/client, readOnly: true }

@@ -80,7 +80,9 @@ spec:
             {{- range include "quorate.clientFiles" . | fromJsonArray }}
             - { name: QUORATECTL_DEFAULT_{{ first . | upper }}, value: /etc/quorate/client/{{ last . }} }
             {{- end }}
-            {{- with include "quorate.rootLogin" (list . "QUORATECTL_DEFAULT_") }}{{ trim . | nindent 12 }}{{ end }}
+            {{- with include "quorate.rootLogin" (list . "QUORATECTL_DEFAULT_") }}{{ trim . | nindent 12 }}
+            - { name: QUORATECTL_DEFAULT_PASSWORD_FILE, value: /etc/quorate/root/password }
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
