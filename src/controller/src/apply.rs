@@ -151,6 +151,15 @@ pub async fn statefulset(
 ) -> Result<StatefulSet, kubernetes::Error> {
     let live = live(owner, set.as_ref(), founders, defaults);
     let mut desired = statefulset::statefulset(&Cluster::new(owner, &defaults.domain), live);
+    // OpenShift gives each namespace an SELinux level, and refuses pods with another.
+    if namespace.has_api("security.openshift.io/v1").await?
+        && let Some(security) = desired
+            .spec
+            .as_mut()
+            .and_then(|spec| spec.template.spec.as_mut()?.security_context.as_mut())
+    {
+        security.se_linux_options.clone_from(&owner.spec.pod.se_linux_options);
+    }
     // Fails if another client has changed the number of replicas meanwhile, which this would undo.
     desired.metadata.resource_version = set.and_then(|set| set.resource_version());
     namespace.apply(&desired).await

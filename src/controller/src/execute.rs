@@ -1,5 +1,12 @@
 //! Carries out one action. Each write has the preconditions of the facts that it was decided from, so an old fact makes
 //! it fail, and harms nothing. The next round sees whether a write has happened whose response was lost.
+//!
+//! * [`tasks`] — the steps of restores and recoveries; [`workload`] — Jobs, CronJobs and Deployments;
+//! * [`status`] — the status of a task, backup or user.
+
+pub mod status;
+pub mod tasks;
+pub mod workload;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +26,10 @@ use crate::kubernetes::{self, Namespace};
 use crate::members::{self, Member};
 use crate::objects::{config_maps, disruption_budget, names};
 use crate::observe::assemble;
+use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberClients, MemberStatuses, Resources};
 use crate::ownership::{self, NameConflict};
-use crate::plan::Action;
+use crate::plan::{Action, TaskAction};
 
 /// Why an action was not carried out, or may not have been.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +47,7 @@ pub enum Error {
 pub struct Executor<'a> {
     pub namespace: &'a Namespace,
     pub resources: &'a Resources,
+    pub tasks: &'a TaskObjects,
     pub world: &'a World,
     pub clients: &'a MemberClients,
     pub statuses: &'a MemberStatuses,
@@ -74,6 +83,7 @@ impl Executor<'_> {
             }
             Action::MarkClaim { ordinal, uid, leaves } => self.mark_claim(*ordinal, uid, leaves.as_ref()).await?,
             Action::DiscardClaim { ordinal, uid } => self.discard_claim(*ordinal, uid).await?,
+            Action::Task(action) => self.execute_task(action).await?,
             Action::Scale { from, to, note } => self.scale(*from, *to, *note).await?,
         }
         Ok(())
@@ -222,6 +232,11 @@ pub fn name(action: &Action) -> &'static str {
         Action::DiscardClaim { .. } => "delete-volume",
         Action::Scale { .. } => "scale",
         Action::Disarm(_) => "disarm",
+        Action::Task(TaskAction::RecordConsent { .. }) => "record-consent",
+        Action::Task(TaskAction::StartJob { .. }) => "start-job",
+        Action::Task(TaskAction::DeleteJob(_)) => "delete-job",
+        Action::Task(TaskAction::Rebind { .. }) => "rebind",
+        Action::Task(TaskAction::RestartPods(_)) => "restart-pods",
     }
 }
 
@@ -238,6 +253,6 @@ pub fn subject(action: &Action, world: &World) -> Option<Ordinal> {
             find_member(member)
         }
         Action::MoveLeader { to, .. } => find_member(to),
-        Action::Bind(_) | Action::SetMinAvailable(_) | Action::Scale { .. } => None,
+        Action::Bind(_) | Action::SetMinAvailable(_) | Action::Scale { .. } | Action::Task(_) => None,
     }
 }

@@ -11,6 +11,7 @@
 //! [`Membership::Unknown`], no claim that is lost. The facts may be old, and each action must be safe all the same.
 
 mod naming;
+pub mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use quorate_types::{ClusterId, MemberId};
 
 pub use self::naming::{ListedMember, Naming};
+use self::tasks::{Contents, Tasks};
 
 /// The most pods that the controller manages in one cluster. It is far more than raft can use, and limits the memory
 /// that one object can cost.
@@ -65,6 +67,7 @@ pub struct World {
     pub history: Option<History>,
     /// The alarms that members report. Each member knows all of them.
     pub alarms: BTreeSet<Alarm>,
+    pub tasks: Tasks,
 }
 
 /// Identifies one unbroken log under one StatefulSet. A founding, a restore and a forced start each begin another
@@ -105,9 +108,10 @@ pub struct Slot {
     pub member_state: MemberState,
     /// The end of the member's log, if it reports one.
     pub last_entry: Option<LastEntry>,
+    pub contents: Contents,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LastEntry {
     pub term: u64,
     pub index: u64,
@@ -125,6 +129,8 @@ pub struct Pod {
     pub problem: Option<Arc<str>>,
     /// Its container has failed, or it has no address yet.
     pub is_stuck: bool,
+    /// Its container has exited, and does not run again yet.
+    pub has_crashed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,6 +204,8 @@ pub enum Membership {
     Unknown,
     /// No quorum has confirmed it. If several members respond, this is the table of the one that has applied most.
     Unconfirmed(Vec<Member>),
+    /// The members have a leader, and their client port gives the controller this error.
+    Denied(Arc<str>),
     /// Several clusters have a quorum each. These are their pods.
     Split(Vec<Vec<Ordinal>>),
     /// The response to a linearizable `MemberList`.
@@ -259,7 +267,7 @@ impl World {
     /// The members that are known, confirmed or not.
     pub fn members(&self) -> &[Member] {
         match &self.table {
-            Membership::Unknown | Membership::Split(_) => &[],
+            Membership::Unknown | Membership::Denied(_) | Membership::Split(_) => &[],
             Membership::Unconfirmed(members) | Membership::Confirmed { members, .. } => members,
         }
     }

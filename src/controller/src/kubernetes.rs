@@ -104,6 +104,16 @@ impl Namespace {
         Api::namespaced(self.client.clone(), &self.name)
     }
 
+    /// Whether Kubernetes serves this `GROUP/VERSION`. Every client may ask that.
+    pub async fn has_api(&self, api_version: &str) -> Result<bool, Error> {
+        let resources = with_timeout(
+            &format!("look for {api_version}"),
+            self.client.list_api_group_resources(api_version),
+        )
+        .await;
+        or_default(resources.map(|_| true))
+    }
+
     /// `None` if there is no such object.
     pub async fn get<K: Object>(&self, name: &str) -> Result<Option<K>, Error> {
         let call = format!("read {} {name}", K::kind(&()));
@@ -112,8 +122,12 @@ impl Namespace {
 
     /// `labels` is a selector, such as `a=b,c=d`. Reads page by page, so that only the objects to `keep` cost memory.
     pub async fn list<K: Object>(&self, labels: &str, keep: impl Fn(&K) -> bool) -> Result<Vec<K>, Error> {
+        self.list_by(ListParams::default().labels(labels), keep).await
+    }
+
+    pub async fn list_by<K: Object>(&self, params: ListParams, keep: impl Fn(&K) -> bool) -> Result<Vec<K>, Error> {
         let call = format!("list {}", K::plural(&()));
-        let mut params = ListParams::default().labels(labels).limit(PAGE_SIZE);
+        let mut params = params.limit(PAGE_SIZE);
         let mut kept = Vec::new();
         loop {
             let page = with_timeout(&call, self.api::<K>().list(&params)).await?;

@@ -10,7 +10,7 @@
 //! * [`facts`], [`plan`] — the facts, and what to do about them. Pure, and checked by exhaustive search;
 //! * [`observe`], [`execute`] — collect the facts, and carry out one action;
 //! * [`crd`], [`objects`], [`apply`], [`pvc_cleanup`] — `QuorateCluster`, and the objects that it stands for;
-//! * [`tasks`] — backups, restores, recoveries and users; [`volumes`] — volume growth;
+//! * [`tasks`] — backups and users; [`progress`] — their state; [`volumes`] — volume growth;
 //! * [`release`] — the objects that the controller shares with Helm;
 //! * [`bootstrap_guard`] — no second cluster beside old volumes; [`ownership`] — no write to the objects of others;
 //! * [`certificates`], [`secrets`] — which certificates are due, and the Secrets that hold them;
@@ -42,6 +42,7 @@ pub mod objects;
 pub mod observe;
 pub mod ownership;
 pub mod plan;
+pub mod progress;
 pub mod pvc_cleanup;
 pub mod rbac;
 pub mod reconcile;

@@ -68,6 +68,7 @@ pub struct JobResult {
     pub time: Option<String>,
     pub revision: Option<i64>,
     pub cluster_id: Option<String>,
+    pub replaces_data: bool,
     pub error: Option<String>,
 }
 
@@ -99,6 +100,9 @@ pub trait Member: Send + Sync {
     /// Creates or corrects a user with its role. Returns why the cluster can't have it.
     fn ensure_user<'a>(&'a self, account: &'a Account) -> ResponseFuture<'a, Option<Obstacle>>;
 
+    /// The users that [`Self::ensure_user`] has created.
+    fn declared_users(&self) -> ResponseFuture<'_, Vec<String>>;
+
     /// Deletes a user that [`Self::ensure_user`] has created, and its role.
     fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()>;
 }
@@ -126,6 +130,7 @@ pub struct Report {
     pub leader: Option<String>,
     pub is_learner: bool,
     pub applied_index: u64,
+    pub revision: Option<i64>,
     pub differs: bool,
     pub alarms: Vec<String>,
     pub version: Option<String>,

@@ -54,7 +54,7 @@ impl Metrics {
             )?,
             backup_failing: of_cluster(
                 "quorate_controller_backup_failing",
-                "1 if the QuorateBackup or its last trial restore has failed.",
+                "1 if the QuorateBackup or its trial restore fails, is stuck or is overdue.",
             )?,
             backup_time: of_cluster(
                 "quorate_controller_backup_last_restorable_timestamp_seconds",

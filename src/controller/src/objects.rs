@@ -6,21 +6,25 @@
 //! * [`config_maps`] — the ConfigMaps from which members without data learn their peers;
 //! * [`services`], [`disruption_budget`] — the services and the disruption budget;
 //! * [`monitoring`], [`network_policy`] — optional objects;
-//! * [`jobs`] — the pods of backups and restores of either form;
+//! * [`binding`] — what restores and recoveries record in the ConfigMap `NAME-cluster`;
+//! * [`jobs`], [`job_resources`], [`restore_job`] — the pods of backups and restores of either form;
 //! * [`cert_manager`] — Issuers and Certificates; [`probes`] — liveness and readiness.
 //!
 //! All are plain functions. `apply` sends what they return.
 
 mod affinity;
+pub mod binding;
 pub mod cert_manager;
 pub mod config_maps;
 pub mod disruption_budget;
 pub mod flags;
+pub mod job_resources;
 pub mod jobs;
 pub mod monitoring;
 pub mod names;
 pub mod network_policy;
 mod probes;
+pub mod restore_job;
 pub mod services;
 pub mod statefulset;
 

@@ -1,7 +1,9 @@
 //! Decides what the controller does next: the facts of one round in, at most one action out.
 //!
 //! ```text
-//!   paused ─► 0 members wanted ─► no quorum ─► a quorum has confirmed the members:
+//!   paused ─► restore or recovery ─┐
+//!             ┌────────────────────┘
+//!             0 members wanted ─► no quorum ─► a quorum has confirmed the members:
 //!                 │                  │           repair ─► scale down ─► promote ─► roll out ─► scale up
 //!                 └ stop all pods    └ only give pods back that the quorum lacks
 //! ```
@@ -13,11 +15,13 @@
 //! * no action costs the cluster its quorum;
 //! * a member is removed only if the user wants fewer members, or if its data are certainly lost or corrupt;
 //! * a volume is deleted only while a quorum serves, and only if it is lost or the controller has removed its member;
+//! * two lineages never both accept writes, and no data are replaced without consent for those data;
 //! * no state is kept between rounds. A crash after any action, old facts and lost responses cost only time.
 //!
 //! * [`cluster`] — the serving members, the leader, and the losses that the quorum survives;
 //! * [`quorum`] — without a quorum; [`repair`], [`scale`], [`rollout`], [`disruption_budget`], [`pvc_deletion`] — with
 //!   one;
+//! * [`tasks`] — restores and recoveries;
 //! * [`conditions`], [`problems`], [`outage`] — the texts of the status.
 
 mod action;
@@ -31,9 +35,11 @@ mod quorum;
 mod repair;
 mod rollout;
 mod scale;
+mod tasks;
 
-pub use self::action::Action;
+pub use self::action::{Action, TaskAction};
 pub use self::conditions::{Condition, ConditionType, conditions};
+pub use self::tasks::Update;
 
 use self::cluster::{Cluster, State};
 use crate::facts::World;
@@ -57,14 +63,38 @@ const STEPS: [Step; 12] = [
     pvc_deletion::delete,
 ];
 
-/// The next action. `None`: all is as wanted, or the controller has to wait; [`conditions`] says for what.
-pub fn decide(world: &World) -> Option<Action> {
+/// The caller writes the updates first, and skips the action if one fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The status of each restore and recovery that has not ended.
+    pub updates: Vec<Update>,
+    /// `None`: all is as wanted, or the controller has to wait; [`conditions`] says for what.
+    pub action: Option<Action>,
+}
+
+pub fn plan(world: &World) -> Plan {
     if world.is_paused {
-        return None;
+        let updates = tasks::paused(world);
+        return Plan { updates, action: None };
     }
+    let (updates, action) = tasks::advance(world);
+    let action = action
+        .map(Action::Task)
+        .or_else(|| tasks::restrain(world, change_members(world)))
+        .or_else(|| tasks::clean_up(world).map(Action::Task));
+    Plan { updates, action }
+}
+
+/// The action of [`plan`].
+pub fn decide(world: &World) -> Option<Action> {
+    plan(world).action
+}
+
+fn change_members(world: &World) -> Option<Action> {
     match State::of(world) {
         State::ScaledToZero => scale::to(world, 0),
         State::NoQuorum => quorum::regain(world),
+        State::Denied(_) => scale::up(world),
         State::OtherCluster { .. } | State::Split(_) => None,
         State::Running(cluster) => STEPS.iter().find_map(|step| step(&cluster)),
     }

@@ -106,8 +106,8 @@ const CLUSTERS: &[Rule] = &[
     rule(
         "quorate.io",
         "quoraterestores",
-        &["list", "watch"],
-        "the declared restores",
+        &["list", "patch", "watch"],
+        "the declared restores, which get an annotation with the data that they may replace",
     ),
     rule("quorate.io", "quoraterestores/status", &["patch"], "their progress"),
     rule(
@@ -128,8 +128,20 @@ const CLUSTERS: &[Rule] = &[
     rule(
         "batch",
         "jobs",
-        &["create", "get", "patch"],
-        "single backups and restores",
+        &["create", "delete", "get", "list", "patch"],
+        "backups and restores; a finished Job would keep its volumes from being deleted",
+    ),
+    rule(
+        "",
+        "events",
+        &["list"],
+        "why a Job has no pod, or why its pod does not start",
+    ),
+    rule(
+        "",
+        "limitranges",
+        &["list"],
+        "the resources that the pods of Jobs must have",
     ),
     rule(
         "batch",

@@ -12,6 +12,7 @@
 //! * [`round`] — one round; [`error`] — why it could not be completed;
 //! * [`load`] — reads the objects, and keeps those of the controller up to date;
 //! * [`certificates`] — schedules the checks of the Secrets; [`rotation`] — replaces their CA;
+//! * [`users`] — deletes users that are no longer declared;
 //! * [`status`] — writes the status where it has changed.
 
 mod certificates;
@@ -20,6 +21,7 @@ mod load;
 mod rotation;
 mod round;
 mod status;
+mod users;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +43,8 @@ use crate::kubernetes::Namespace;
 use crate::members::Network;
 use crate::metrics::Metrics;
 use crate::observe::lost_volumes::MissingNodes;
+use crate::observe::tasks::TaskObjects;
 use crate::observe::{MemberClients, Resources};
-use crate::tasks::Unfinished;
 
 /// Between two rounds at least, because one change in Kubernetes often follows another.
 const REQUEUE_MIN: Duration = Duration::from_millis(100);
@@ -86,7 +88,7 @@ enum Requeue {
 struct Objects {
     owner: Option<QuorateCluster>,
     resources: Resources,
-    tasks: Unfinished,
+    tasks: TaskObjects,
     at: Instant,
 }
 
@@ -104,8 +106,11 @@ pub struct Reconciler {
     /// Why one of them could not be written, or why the volumes can't grow. The members are looked after all the same.
     obstacle: Option<(&'static str, String)>,
     rotation: Rotation,
+    users: users::Sweep,
     missing_nodes: MissingNodes,
     conditions: Vec<ClusterCondition>,
+    /// This round has written the status of the tasks.
+    has_planned: bool,
     failures: u32,
     backoff: Backoff,
 }
@@ -122,8 +127,10 @@ impl Reconciler {
             applied_at: None,
             obstacle: None,
             rotation: Rotation::default(),
+            users: users::Sweep::default(),
             missing_nodes: MissingNodes::default(),
             conditions: Vec::new(),
+            has_planned: false,
             failures: 0,
             backoff: BACKOFF,
             context,

@@ -1,6 +1,6 @@
 //! Starts and stops the controller.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +136,7 @@ async fn serve(arguments: &Arguments) -> Result<()> {
     let own_namespace = config.default_namespace.clone();
     let namespace = arguments.lease_namespace.as_ref().unwrap_or(&own_namespace);
     let client = Client::try_from(config).context("prepare to talk to Kubernetes")?;
-    let listener = TcpListener::bind(arguments.listen).await;
+    let listener = listen(arguments.listen).await;
     let listener = listener.with_context(|| format!("listen on {}", arguments.listen))?;
     let registry = Arc::new(Registry::new());
     let metrics = Metrics::new(&registry).context("register the metrics")?;
@@ -177,6 +177,16 @@ async fn serve(arguments: &Arguments) -> Result<()> {
         Err(_) => warn!("could not give back the lease in time; it expires soon"),
     }
     Ok(())
+}
+
+/// As with the members, 0.0.0.0 stands for both address families, so that probes reach a pod that has only IPv6.
+async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    if address.ip().is_unspecified()
+        && let Ok(listener) = TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port())).await
+    {
+        return Ok(listener);
+    }
+    TcpListener::bind(address).await
 }
 
 /// Acts whenever this replica holds the lease.

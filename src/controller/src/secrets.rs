@@ -1,6 +1,7 @@
 //! Reads the Secrets of a cluster, and writes what [`certificates`] decides.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use jiff::civil::DateTime;
 use k8s_openapi::ByteString;
@@ -19,6 +20,10 @@ use crate::layout::Layout;
 use crate::members::Credentials;
 use crate::objects::{Cluster, cert_manager, names};
 use crate::ownership;
+
+/// How often the Secrets of users are checked. A rotation of the CA pauses at least this long, so that they follow each
+/// step.
+pub const USER_SECRETS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -103,6 +108,7 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
             for change in changes {
                 let metadata = ObjectMeta {
                     labels: Some(names::labels(&cluster.name)),
+                    annotations: Some(names::keep_annotations()),
                     owner_references: Some(owners.clone()),
                     ..ObjectMeta::default()
                 };
@@ -112,6 +118,7 @@ pub async fn ensure(namespace: &Namespace, cluster: &Cluster<'_>, endpoints: &st
                 let patch = json!({ "metadata": { "ownerReferences": owners } });
                 namespace.merge::<Secret>(name, &patch).await?;
             }
+            protect(namespace, &cluster.name, &read).await?;
         }
     }
     let tls = &cluster.spec.tls;
@@ -139,6 +146,27 @@ pub async fn renew(namespace: &Namespace, cluster: &str, domain: &str) -> Result
     let found = found(&read, |secret| ownership::is_part_of(secret, cluster));
     for change in certificates::renewed(cluster_name, &found, utc::now())? {
         write(namespace, change, &read, ObjectMeta::default()).await?;
+    }
+    Ok(protect(namespace, cluster, &read).await?)
+}
+
+/// Keeps Argo CD from pruning the Secrets that an earlier release has generated.
+async fn protect(
+    namespace: &Namespace,
+    cluster: &str,
+    read: &BTreeMap<String, Secret>,
+) -> Result<(), kubernetes::Error> {
+    for (name, secret) in read
+        .iter()
+        .filter(|(_, secret)| ownership::is_part_of(*secret, cluster))
+    {
+        let mut missing = names::keep_annotations();
+        missing.retain(|key, _| !secret.annotations().contains_key(key));
+        if !missing.is_empty() {
+            namespace
+                .merge::<Secret>(name, &json!({ "metadata": { "annotations": missing } }))
+                .await?;
+        }
     }
     Ok(())
 }

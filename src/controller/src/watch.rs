@@ -3,6 +3,9 @@
 //!
 //! The watches carry little more than metadata, and only say where to look. A task reads the objects itself, so a watch
 //! that has missed something costs time, and no more.
+//!
+//! `kube::runtime::Controller` would not replace this: it has one root kind, while a cluster is a `QuorateCluster` or a
+//! bare StatefulSet, and its reconcile function has no place for a cluster's open connections.
 
 use std::collections::HashMap;
 use std::pin::pin;

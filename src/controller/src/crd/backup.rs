@@ -115,6 +115,12 @@ pub struct BackupStatus {
     pub last_restorable_time: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_restorable_revision: Option<i64>,
+    /// Where that moment is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// Why the last Job has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
     pub observed_generation: i64,
     pub conditions: Vec<Condition>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{EnvVar, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{EnvVar, SELinuxOptions, Volume, VolumeMount};
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -108,9 +108,12 @@ pub struct PodOptions {
     pub volumes: Vec<Volume>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_mounts: Vec<VolumeMount>,
-    /// Sets no user, group and fsGroup, because the platform assigns them, as OpenShift does.
+    /// Sets no user, group, fsGroup and SELinux level, because the platform assigns them, as OpenShift does.
     #[serde(default)]
     pub platform_ids: bool,
+    /// By default, all pods of the cluster share one level, because a restore mounts a member's volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub se_linux_options: Option<SELinuxOptions>,
 }
 
 /// Objects for the Prometheus operator.

@@ -38,7 +38,7 @@ pub struct RecoverySpec {
     #[schemars(length(min = 1, max = 253))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survivor: Option<String>,
-    /// Nothing changes until this equals status.confirmWith.
+    /// Nothing changes until this equals status.confirmWith. It expires after ten minutes.
     #[schemars(length(min = 1, max = 253))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<String>,
@@ -52,6 +52,7 @@ pub enum RecoveryPhase {
     Switching,
     Joining,
     Completed,
+    Failed,
 }
 
 /// A pod with data, and the end of its log.
@@ -69,7 +70,7 @@ pub struct RecoveryStatus {
     pub phase: RecoveryPhase,
     /// The longest log first.
     pub survivors: Vec<Survivor>,
-    /// Names the survivor and the end of its log, so it confirms only this loss.
+    /// Names the survivor, its lineage and the end of its log, so it confirms only this loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm_with: Option<String>,
     /// The survivor that the cluster continues from.
@@ -81,7 +82,7 @@ pub struct RecoveryStatus {
     /// The directory below previous/ in the volumes that has the other survivors' data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_data: Option<String>,
-    /// The uids of the pods that must restart.
+    /// The uids of the pods that may have to restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_pods: Option<Vec<String>>,
     pub observed_generation: i64,

@@ -35,7 +35,8 @@ pub struct RestoreSpec {
     #[schemars(length(max = 45), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
     pub cluster: String,
     pub from: Source,
-    /// Required unless the cluster is waiting for a restore. Its present data are kept in the volumes.
+    /// Required unless the cluster is waiting for a restore. It counts once, for ten minutes, and only for the
+    /// data that the cluster has now. These are kept in the volumes.
     #[serde(default)]
     pub replace_data: bool,
 }
@@ -145,7 +146,7 @@ pub struct RestoreStatus {
     /// The directory below previous/ in the volumes that has the replaced data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_data: Option<String>,
-    /// The uids of the pods that must restart.
+    /// The uids of the pods that may have to restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_pods: Option<Vec<String>>,
     pub observed_generation: i64,

@@ -23,8 +23,10 @@ pub enum Obstacle {
     UserTaken,
 }
 
+const ROLE_PREFIX: &str = "quorate.io/";
+
 fn role_of(user: &str) -> String {
-    format!("quorate.io/{user}")
+    format!("{ROLE_PREFIX}{user}")
 }
 
 /// `None` instead of the error `expected`.
@@ -127,6 +129,15 @@ async fn set_permissions(client: &Client, account: &Account, granted: Vec<Permis
         client.send(revoke).await?;
     }
     Ok(())
+}
+
+pub(super) async fn list(client: &Client) -> Result<Vec<String>, Status> {
+    let roles = client.send(pb::AuthRoleListRequest {}).await?.roles;
+    Ok(roles
+        .iter()
+        .filter_map(|role| role.strip_prefix(ROLE_PREFIX))
+        .map(str::to_owned)
+        .collect())
 }
 
 pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {

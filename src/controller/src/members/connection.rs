@@ -174,6 +174,10 @@ impl Member for Remote {
         Box::pin(async { accounts::ensure(&self.client, account).await.map_err(request_error) })
     }
 
+    fn declared_users(&self) -> ResponseFuture<'_, Vec<String>> {
+        Box::pin(async { accounts::list(&self.client).await.map_err(request_error) })
+    }
+
     fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()> {
         Box::pin(async { accounts::delete(&self.client, name).await.map_err(request_error) })
     }

@@ -59,6 +59,10 @@ fn settings() -> Vec<(Value, Value)> {
             } }),
         ),
         (
+            json!({ "podSecurityContext": { "seLinuxOptions": { "level": "s0:c1,c2" } } }),
+            json!({ "pod": { "seLinuxOptions": { "level": "s0:c1,c2" } } }),
+        ),
+        (
             json!({ "podSecurityContext": { "platformIds": true } }),
             json!({ "pod": { "platformIds": true } }),
         ),

@@ -10,16 +10,11 @@ use quorate_types::ClusterId;
 use super::{Cluster, names};
 use crate::crd::Bootstrap;
 use crate::facts::Ordinal;
+use crate::facts::tasks::NO_CLUSTER;
 use crate::layout::Layout;
 
 pub const INITIAL_CLUSTER: &str = "ETCD_INITIAL_CLUSTER";
 pub const EXPECTED_CLUSTER: &str = "ETCD_EXPECT_CLUSTER_ID";
-pub const RESTORED_CLUSTER: &str = "ETCD_RESTORED_CLUSTER_ID";
-pub const SUPERSEDED_LINEAGES: &str = "ETCD_SUPERSEDED_LINEAGES";
-pub const FORCED_MEMBER: &str = "ETCD_FORCE_NEW_CLUSTER_MEMBER";
-
-/// Pods that expect this id found nothing, and wait until the binding names another one.
-const NO_CLUSTER: &str = "ffffffffffffffff";
 
 /// A member without data queries the pods below this ordinal. Those that don't exist do no harm, and the list never
 /// changes.
@@ -33,7 +28,7 @@ pub fn founders(cluster: &Cluster<'_>, founders: u32) -> ConfigMap {
     let list = (0..founders).map(url).collect::<Vec<_>>().join(",");
     let mut data = BTreeMap::from([(INITIAL_CLUSTER.to_owned(), list)]);
     if cluster.spec.bootstrap == Bootstrap::Restore {
-        data.insert(EXPECTED_CLUSTER.to_owned(), NO_CLUSTER.to_owned());
+        data.insert(EXPECTED_CLUSTER.to_owned(), NO_CLUSTER.to_string());
     }
     ConfigMap {
         metadata: cluster.meta(names::founders_map(name)),

@@ -5,6 +5,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Value, json};
 
 use super::flags::escaped;
+use super::job_resources::Constraints;
 use super::names;
 use crate::crd::{ClientMode, Password, Store};
 use crate::layout::Layout;
@@ -15,6 +16,9 @@ pub const STATUS_PORT: u16 = 2382;
 pub const WORKLOAD_LABEL: &str = "quorate.io/workload";
 pub const OWNER_LABEL: &str = "quorate.io/owner";
 
+const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+
 pub struct JobPod {
     layout: Layout,
     template: Value,
@@ -24,7 +28,7 @@ pub struct JobPod {
 }
 
 impl JobPod {
-    pub fn new(set: &StatefulSet, workload: &str, owner_uid: &str) -> Self {
+    pub fn new(set: &StatefulSet, workload: &str, owner_uid: &str, constraints: &Constraints) -> Self {
         let layout = Layout::of(set);
         let members = json!(set.spec.as_ref().map(|spec| &spec.template));
         let mut containers = members["spec"]["containers"].as_array().into_iter().flatten();
@@ -42,11 +46,7 @@ impl JobPod {
                     "imagePullPolicy": member["imagePullPolicy"],
                     "securityContext": member["securityContext"],
                     "command": ["/usr/local/bin/quoratectl"],
-                    // Leases and v2 keys are held in memory, and an import runs a member.
-                    "resources": {
-                        "requests": { "cpu": "50m", "memory": "64Mi" },
-                        "limits": { "memory": member["resources"]["limits"]["memory"] },
-                    },
+                    "resources": constraints.resources(&member["resources"]),
                     "terminationMessagePolicy": "FallbackToLogsOnError",
                 }],
             },
@@ -60,6 +60,7 @@ impl JobPod {
         ] {
             template["spec"][field] = members["spec"][field].clone();
         }
+        template["spec"]["affinity"]["nodeAffinity"] = members["spec"]["affinity"]["nodeAffinity"].clone();
         let labels = &mut template["metadata"]["labels"];
         // Not the members' name, or the Services would send clients here.
         labels[names::NAME_LABEL] = names::JOB_APP.into();
@@ -133,9 +134,13 @@ impl JobPod {
             self.set("SSL_CERT_FILE", &format!("{directory}/ca.crt"));
         }
         self.template["spec"]["serviceAccountName"] = json!(store.service_account_name);
+        if store.service_account_name.is_some() && store.url.as_ref().is_some_and(|url| url.starts_with("az://")) {
+            self.template["metadata"]["labels"]["azure.workload.identity/use"] = "true".into();
+        }
         let Some(claim) = &store.claim else {
             return store.url.clone().unwrap_or_default();
         };
+        self.prefer_nodes_of_members();
         self.mount_claim("backup", "/backup", claim);
         format!("/backup/{}", store.path.as_deref().unwrap_or(self.layout.name()))
     }
@@ -153,8 +158,24 @@ impl JobPod {
     pub fn run_beside(&mut self, label: &str, value: &str) {
         let term =
             json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": { label: value } } });
-        self.template["spec"]["affinity"] =
-            json!({ "podAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } });
+        self.template["spec"]["affinity"]["podAffinity"] = json!({ REQUIRED: [term] });
+    }
+
+    /// The first pod that uses a local volume decides its Node, and a restore can read it only beside a member.
+    fn prefer_nodes_of_members(&mut self) {
+        let term = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": names::label_selector(self.layout.name()) });
+        let preferred = &mut self.template["spec"]["affinity"]["podAffinity"][PREFERRED];
+        push(preferred, json!({ "weight": 100, "podAffinityTerm": term }));
+    }
+
+    pub fn avoid_node(&mut self, node: &str) {
+        let other = json!({ "matchFields": [{ "key": "metadata.name", "operator": "NotIn", "values": [node] }] });
+        let preferred = &mut self.template["spec"]["affinity"]["nodeAffinity"][PREFERRED];
+        push(preferred, json!({ "weight": 100, "preference": other }));
+    }
+
+    pub fn annotate(&mut self, key: &str, value: &str) {
+        self.template["metadata"]["annotations"][key] = value.into();
     }
 
     pub fn template(mut self) -> Value {
@@ -188,11 +209,18 @@ impl JobPod {
     pub fn deployment(self) -> Value {
         let mut template = self.template();
         template["spec"]["restartPolicy"] = "Always".into();
+        for key in ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"] {
+            // Instead of Kubernetes' five minutes. Of several tolerations, the first one counts.
+            let brief = json!({ "key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5 });
+            let inherited = template["spec"]["tolerations"].as_array().cloned().unwrap_or_default();
+            template["spec"]["tolerations"] = std::iter::once(brief).chain(inherited).collect();
+        }
         let workload = &template["metadata"]["labels"][WORKLOAD_LABEL];
         json!({
             "replicas": 1,
-            // A location has one writer.
-            "strategy": { "type": "Recreate" },
+            // `Recreate` would wait for a pod on a lost Node for ever. A new writer itself waits until the old one has ended.
+            "strategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } },
+            "revisionHistoryLimit": 1,
             "selector": { "matchLabels": { WORKLOAD_LABEL: workload } },
             "template": template,
         })
@@ -220,7 +248,7 @@ fn push(list: &mut Value, item: Value) {
     }
 }
 
-fn remove_nulls(value: &mut Value) {
+pub fn remove_nulls(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(remove_nulls),
         Value::Object(fields) => {

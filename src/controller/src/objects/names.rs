@@ -36,7 +36,15 @@ pub const PEAK_REPLICAS: &str = "quorate.io/peak-replicas";
 pub const USER_SECRETS: &str = "quorate.io/user-secrets";
 /// On the StatefulSet: `Restore` if pods without data wait for a `QuorateRestore`.
 pub const BOOTSTRAP: &str = "quorate.io/bootstrap";
-/// On the binding: a restore has changed it, and the pods that read it earlier have yet to restart.
+/// On the binding: the switch that is under way, as JSON.
+pub const SWITCH: &str = "quorate.io/switch";
+/// On the binding: the fingerprints of restores that have used their consent.
+pub const USED_CONSENTS: &str = "quorate.io/used-consents";
+/// On a `QuorateRestore`: its uid, and the data that it may replace, as JSON.
+pub const CONSENT: &str = "quorate.io/consent";
+/// On the pods of a restore: the uid of the claim in which they stage the data.
+pub const STAGED_CLAIM: &str = "quorate.io/claim";
+/// On the binding: release 0.3 has recorded a switch with it.
 pub const RESTART_PENDING: &str = "quorate.io/restart-pending";
 /// On the StatefulSet or the `QuorateCluster`: each new text requests a rotation of the CA.
 pub const ROTATE_CA: &str = "quorate.io/rotate-ca";
@@ -69,6 +77,13 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     let mut labels = selector(cluster);
     labels.insert(MANAGED_BY_LABEL.to_owned(), MANAGER.to_owned());
     labels
+}
+
+/// For generated Secrets.
+pub fn keep_annotations() -> BTreeMap<String, String> {
+    crate::certificates::KEEP_ANNOTATIONS
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into()
 }
 
 pub fn label_selector(cluster: &str) -> LabelSelector {

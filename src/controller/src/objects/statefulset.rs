@@ -6,8 +6,8 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdate
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapEnvSource, Container, ContainerPort, EnvFromSource, EnvVar, EnvVarSource, KeyToPath,
     LocalObjectReference, ObjectFieldSelector, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodSecurityContext,
-    PodSpec, PodTemplateSpec, ResourceRequirements, SeccompProfile, SecretKeySelector, SecretVolumeSource,
-    SecurityContext, Volume, VolumeMount, VolumeResourceRequirements,
+    PodSpec, PodTemplateSpec, ResourceRequirements, SELinuxOptions, SeccompProfile, SecretKeySelector,
+    SecretVolumeSource, SecurityContext, Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -119,6 +119,11 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
             run_as_user: id,
             run_as_group: id,
             fs_group: id,
+            se_linux_options: spec
+                .pod
+                .se_linux_options
+                .clone()
+                .or_else(|| id.map(|_| se_linux_level(cluster))),
             fs_group_change_policy: Some("OnRootMismatch".to_owned()),
             seccomp_profile: Some(SeccompProfile {
                 type_: "RuntimeDefault".to_owned(),
@@ -135,6 +140,17 @@ fn pod(cluster: &Cluster<'_>, image: String) -> PodSpec {
         containers: vec![container(cluster, image)],
         volumes: Some(volumes),
         ..PodSpec::default()
+    }
+}
+
+/// The container runtime gives a pod without a level a random one, and relabels its volumes. The Job of a restore would
+/// thus lock a member out of its files. The level follows from the namespace, because clusters may share a backup's claim.
+fn se_linux_level(cluster: &Cluster<'_>) -> SELinuxOptions {
+    let hash = quorate_runtime::tls::files::digest(cluster.namespace.as_bytes());
+    let number = u32::from_str_radix(&hash[..6], 16).unwrap_or_default();
+    SELinuxOptions {
+        level: Some(format!("s0:c{},c{}", number % 512, 512 + number / 512 % 512)),
+        ..SELinuxOptions::default()
     }
 }
 
@@ -242,6 +258,10 @@ fn environment(cluster: &Cluster<'_>) -> Vec<EnvVar> {
                 ..EnvVarSource::default()
             }),
         });
+        variables.push(text(
+            "QUORATECTL_DEFAULT_PASSWORD_FILE",
+            "/etc/quorate/root/password".to_owned(),
+        ));
     }
     variables.extend(cluster.spec.pod.env.iter().cloned());
     variables

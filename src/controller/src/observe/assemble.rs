@@ -8,16 +8,18 @@ use k8s_openapi::api::core::v1::{ContainerState, PersistentVolumeClaim, Pod as P
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use quorate_types::MemberId;
+use quorate_types::{ClusterId, MemberId};
 
 use super::lost_volumes::NodeFailures;
 use super::member_status::MemberStatuses;
 use super::resources::{Resources, node_of, number, pods};
+use crate::facts::tasks::{Contents, Tasks};
 use crate::facts::{
     Claim, History, LastEntry, MemberState, Membership, Node, Ordinal, Owner, Phase, Pod, Records, Serving, Slot, Uid,
     World,
 };
 use crate::members::{MemberList, Report};
+use crate::objects::binding::{data_id, hexadecimal as id};
 use crate::objects::{config_maps, names};
 use crate::{ownership, release};
 
@@ -34,6 +36,7 @@ pub struct DesiredState {
     pub deletes_below: u32,
 }
 
+/// Without the tasks, which [`super::tasks::TaskObjects::facts`] gives.
 pub fn world(
     resources: &Resources,
     desired: Option<DesiredState>,
@@ -73,6 +76,7 @@ pub fn world(
         slots: slots(resources, replicas, statuses, node_failures, &table),
         table,
         alarms: statuses.alarms.iter().copied().collect(),
+        tasks: Tasks::default(),
     }
 }
 
@@ -110,11 +114,6 @@ fn min_available(resources: &Resources, is_owned: bool) -> Option<u32> {
     }
 }
 
-/// A hexadecimal id.
-fn id(text: &str) -> Option<u64> {
-    u64::from_str_radix(text, 16).ok()
-}
-
 /// The repairs of the last hour, from their annotation: `ID=TIME,ID=TIME`.
 pub fn repairs(annotation: Option<&str>, now: Timestamp) -> BTreeMap<MemberId, Timestamp> {
     let entries = annotation.unwrap_or_default().split(',');
@@ -135,7 +134,7 @@ fn slots(
 ) -> BTreeMap<Ordinal, Slot> {
     let listed = |ordinal: Ordinal| match table {
         Membership::Confirmed { members, .. } => members.iter().find(|member| member.ordinal == Some(ordinal)),
-        Membership::Unconfirmed(_) | Membership::Split(_) | Membership::Unknown => None,
+        _ => None,
     };
     let mut slots: BTreeMap<Ordinal, Slot> = BTreeMap::new();
     for claim in &resources.claims {
@@ -155,6 +154,7 @@ fn slots(
         };
         let last_entry = report.and_then(|report| report.last_term.zip(report.last_index));
         slot.last_entry = last_entry.map(|(term, index)| LastEntry { term, index });
+        slot.contents = report.map(contents).unwrap_or_default();
         let is_ready = match report {
             // A member that responds is on a Node that works, whatever Kubernetes thinks of it.
             Some(_) => Some(true),
@@ -173,9 +173,25 @@ fn slots(
     slots
 }
 
+fn contents(report: &Report) -> Contents {
+    let cluster = report.cluster_id.as_deref();
+    match report.state.as_str() {
+        "waits" => Contents::Empty {
+            expects: cluster.and_then(id).map(ClusterId),
+        },
+        state if state == "damaged" || report.last_index.is_some() => Contents::Data {
+            id: data_id(cluster, report.lineage.as_deref()),
+            revision: report.revision,
+        },
+        _ => Contents::Unknown,
+    }
+}
+
 /// The addresses of those pods whose member may respond.
 pub fn addresses(resources: &Resources) -> BTreeMap<Ordinal, IpAddr> {
-    let running = pods(resources).filter(|(_, pod)| is_running(pod));
+    // The timeouts of members that a switch has stopped would make its outage longer.
+    let is_stopped = |pod: &PodObject| resources.is_switching() && pod.metadata.deletion_timestamp.is_some();
+    let running = pods(resources).filter(|(_, pod)| is_running(pod) && !is_stopped(pod));
     let address = |pod: &PodObject| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok();
     running
         .filter_map(|(ordinal, pod)| Some((ordinal, address(pod)?)))
@@ -215,7 +231,15 @@ fn pod(resources: &Resources, pod: &PodObject, is_node_ready: Option<bool>) -> P
         }),
         problem: problem(pod),
         is_stuck: is_stuck(pod),
+        has_crashed: has_crashed(pod),
     }
+}
+
+fn has_crashed(pod: &PodObject) -> bool {
+    container_state(pod).is_some_and(|state| {
+        let reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
+        state.terminated.is_some() || reason == Some("CrashLoopBackOff")
+    })
 }
 
 fn is_stuck(pod: &PodObject) -> bool {
@@ -315,7 +339,10 @@ fn table(resources: &Resources, statuses: &MemberStatuses) -> Membership {
             members: members(listing),
         },
         (None, Some(listing)) => Membership::Unconfirmed(members(listing)),
-        (None, None) => Membership::Unknown,
+        (None, None) => statuses
+            .denial
+            .as_deref()
+            .map_or(Membership::Unknown, |error| Membership::Denied(error.into())),
     }
 }
 

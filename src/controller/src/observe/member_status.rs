@@ -30,6 +30,8 @@ pub struct MemberStatuses {
     pub unconfirmed: Option<MemberList>,
     /// The pods of each cluster, if several have a quorum. Then no members table counts.
     pub split: Vec<Vec<Ordinal>>,
+    /// The error of the client port, if the members have a leader and none gives its table.
+    pub denial: Option<String>,
     pub alarms: Vec<Alarm>,
 }
 
@@ -124,18 +126,23 @@ impl MemberClients {
             // The client port opens only when the member serves, so the controller would wait for it in vain before.
             let report = member.report().await;
             let listing = match &report {
-                Ok(report) if report.is_serving() => member.members(true).await.ok(),
+                Ok(report) if report.is_serving() => Some(member.members(true).await),
                 _ => None,
             };
             (*ordinal, report, listing)
         });
         let mut listings = MemberLists::new();
+        let mut errors = Vec::new();
         for (ordinal, report, listing) in join_all(requests).await {
             match report {
                 // Another pod may have got the address in the meantime.
                 Ok(report) if report.name == layout.pod_name(ordinal) => {
                     statuses.reports.insert(ordinal, report);
-                    listings.extend(listing.map(|listing| (ordinal, listing)));
+                    match listing {
+                        Some(Ok(listing)) => drop(listings.insert(ordinal, listing)),
+                        Some(Err(error)) => errors.push((ordinal, error)),
+                        None => {}
+                    }
                 }
                 // A connection that failed would wait before it dials again.
                 _ => drop(self.members.remove(&ordinal)),
@@ -151,10 +158,24 @@ impl MemberClients {
             groups if groups.is_empty() => statuses.unconfirmed = self.unconfirmed(&statuses).await,
             _ => statuses.confirmed = listings.pop_first(),
         }
+        if statuses.confirmed.is_none() && statuses.unconfirmed.is_none() && statuses.split.is_empty() {
+            statuses.denial = self.denial(&statuses, errors).await;
+            // So that the caller reads the Secrets again soon.
+            self.is_reachable &= statuses.denial.is_none();
+        }
         if statuses.reports.values().any(|report| !report.alarms.is_empty()) {
             statuses.alarms = self.alarms(&statuses).await;
         }
         Ok(statuses)
+    }
+
+    /// The error of a member that has had a leader both before and after it. So a lost quorum was not the cause.
+    async fn denial(&self, statuses: &MemberStatuses, errors: Vec<(Ordinal, Error)>) -> Option<String> {
+        let (ordinal, error) = errors
+            .into_iter()
+            .find(|(ordinal, _)| statuses.reports[ordinal].leader.is_some())?;
+        let after = self.member(ordinal)?.report().await.ok()?;
+        after.leader.map(|_| error.to_string())
     }
 
     async fn list_again(&self, listings: &MemberLists) -> MemberLists {

@@ -54,6 +54,13 @@ impl Resources {
         })
     }
 
+    /// Whether a restore or recovery is moving the pods to other data.
+    pub fn is_switching(&self) -> bool {
+        self.binding
+            .as_ref()
+            .is_some_and(|map| map.annotations().contains_key(names::SWITCH))
+    }
+
     /// The owner of the objects that the controller adds: the `QuorateCluster`, or else the StatefulSet.
     pub fn owner_reference(&self) -> Option<OwnerReference> {
         let mut owners = self.set.owner_references().iter();
@@ -86,7 +93,7 @@ pub fn number<T: FromStr>(set: &StatefulSet, annotation: &str) -> Option<T> {
 }
 
 /// The labels of the pods and claims.
-fn selector(set: &StatefulSet) -> String {
+pub fn selector(set: &StatefulSet) -> String {
     let labels = set.spec.as_ref().and_then(|spec| spec.selector.match_labels.as_ref());
     let labels = labels
         .into_iter()

@@ -2,6 +2,7 @@
 
 use quorate_types::{ClusterId, MemberId};
 
+use crate::facts::tasks::{Binding, Dataset};
 use crate::facts::{History, Ordinal, Uid};
 
 /// One step. The controller may crash after any of them, and may do one again because it decided from old facts. So the
@@ -25,11 +26,20 @@ pub enum Action {
     /// `MemberRemove`. The data of the member stay on its volume.
     Remove(MemberId),
     /// `MoveLeader`, sent to the member `from`.
-    MoveLeader { from: MemberId, to: MemberId },
+    MoveLeader {
+        from: MemberId,
+        to: MemberId,
+    },
     /// Deletes the pod, with its uid as precondition and its own grace period.
-    DeletePod { ordinal: Ordinal, uid: Uid },
+    DeletePod {
+        ordinal: Ordinal,
+        uid: Uid,
+    },
     /// Deletes the claim of a lost volume, with its uid as precondition.
-    DeleteClaim { ordinal: Ordinal, uid: Uid },
+    DeleteClaim {
+        ordinal: Ordinal,
+        uid: Uid,
+    },
     /// Sets or removes the annotation `quorate.io/leaves` of the claim, with its uid as precondition.
     MarkClaim {
         ordinal: Ordinal,
@@ -37,7 +47,10 @@ pub enum Action {
         leaves: Option<History>,
     },
     /// Deletes the claim of a removed member, on condition that the claim has not changed since it was read.
-    DiscardClaim { ordinal: Ordinal, uid: Uid },
+    DiscardClaim {
+        ordinal: Ordinal,
+        uid: Uid,
+    },
     /// Sets `spec.replicas` of the StatefulSet, on condition that it is still `from`.
     Scale {
         from: u32,
@@ -48,4 +61,28 @@ pub enum Action {
     },
     /// Disarms the alarm CORRUPT of this member, so that it takes a copy of the leader's data.
     Disarm(MemberId),
+    Task(TaskAction),
+}
+
+/// A step of a restore or recovery.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum TaskAction {
+    /// Sets the annotation `quorate.io/consent` of a restore. An export of the object keeps it, unlike the status.
+    RecordConsent {
+        task: Uid,
+        data: Dataset,
+    },
+    /// Creates the Job that stages the data in this pod's volume.
+    StartJob {
+        task: Uid,
+        pod: Ordinal,
+    },
+    DeleteJob(Uid),
+    /// Writes the binding, on condition that it has not changed since it was read.
+    Rebind {
+        cluster: Option<ClusterId>,
+        binding: Box<Binding>,
+    },
+    /// Deletes the pods, with their uids as preconditions and a short grace period.
+    RestartPods(Vec<(Ordinal, Uid)>),
 }

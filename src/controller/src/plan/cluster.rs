@@ -16,6 +16,8 @@ pub(super) enum State<'a> {
     ScaledToZero,
     /// No quorum has confirmed the members.
     NoQuorum,
+    /// See [`Membership::Denied`].
+    Denied(&'a str),
     /// The members that respond belong to another cluster than the one that this StatefulSet has founded.
     OtherCluster {
         ours: ClusterId,
@@ -54,6 +56,9 @@ impl<'a> State<'a> {
         }
         if let Membership::Split(groups) = &world.table {
             return Self::Split(groups);
+        }
+        if let Membership::Denied(error) = &world.table {
+            return Self::Denied(error);
         }
         let Membership::Confirmed { cluster: id, members } = &world.table else {
             return Self::NoQuorum;

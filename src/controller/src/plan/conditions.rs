@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::cluster::{Cluster, State, majority};
-use super::problems::{Problem, problems, split_brain, summary};
-use super::{Action, outage, pvc_deletion, rollout};
+use super::problems::{ACCESS_DENIED, Problem, problems, split_brain, summary};
+use super::{Action, outage, pvc_deletion, rollout, tasks};
 use crate::facts::{Member, MemberState, Membership, Ordinal, Slot, World};
 
 /// A condition of the status, in the form that Kubernetes knows.
@@ -51,6 +51,17 @@ impl ConditionType {
 /// All conditions, in a fixed order. `action` is what [`super::decide`] has returned for the same facts.
 pub fn conditions(world: &World, action: Option<&Action>) -> Vec<Condition> {
     let state = State::of(world);
+    if let Some(text) = tasks::describe_switch(world) {
+        // The members are down on purpose.
+        return vec![
+            condition(ConditionType::Available, (false, "RunsTask", text.clone())),
+            condition(ConditionType::Progressing, (true, "RunsTask", text.clone())),
+            condition(ConditionType::Degraded, (false, "RunsTask", text)),
+            condition(ConditionType::EvenMembers, even(world)),
+            condition(ConditionType::UnknownMembers, unknown(world)),
+            condition(ConditionType::SharedNode, shared_node(world)),
+        ];
+    }
     let problems = problems(world, &state);
     vec![
         condition(ConditionType::Available, available(world, &state, &problems)),
@@ -97,6 +108,11 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
                  controller changes nothing. Find out whose volumes the pods have, and restore those of cluster {ours}"
             ),
         ),
+        State::Denied(_) => (true, "QuorumServes", "the members report a leader".to_owned()),
+        State::NoQuorum if world.records.cluster.is_none() && !has_data(world) && world.tasks.awaits_restore => {
+            let text = "the members serve nothing until a QuorateRestore has filled the cluster";
+            (false, "AwaitsRestore", text.to_owned())
+        }
         State::NoQuorum if world.records.cluster.is_none() && !has_data(world) => {
             let text = format!(
                 "the first {} pods found the cluster once all of them run: {}",
@@ -115,7 +131,8 @@ fn has_data(world: &World) -> bool {
         MemberState::Serving(_) | MemberState::Corrupt | MemberState::OtherHistory => true,
         MemberState::Waiting { .. } => false,
         MemberState::Unresponsive | MemberState::Starting => {
-            slot.claim.as_ref().is_some_and(|claim| claim.is_inherited)
+            let has_old_data = world.tasks.awaits_restore && slot.last_entry.is_some();
+            has_old_data || slot.claim.as_ref().is_some_and(|claim| claim.is_inherited)
         }
     };
     world.table != Membership::Unknown || world.slots.values().any(has_data)
@@ -138,6 +155,7 @@ fn progressing(world: &World, state: &State<'_>, action: Option<&Action>, proble
         },
         (None, State::ScaledToZero) => (false, "Hibernates", "0 members are wanted".to_owned()),
         (None, State::NoQuorum) => (false, "NoQuorum", "changes wait until a quorum serves".to_owned()),
+        (None, State::Denied(_)) => (false, ACCESS_DENIED, summary(problems)),
         (None, State::Split(_)) => (
             false,
             "SplitBrain",
@@ -165,6 +183,12 @@ fn as_desired(cluster: &Cluster<'_>) -> String {
 /// The reason why the next step waits although all desired members are healthy.
 fn waits_for(cluster: &Cluster<'_>) -> Option<String> {
     let world = cluster.world;
+    if let Some(pod) = tasks::held_pod(world) {
+        return Some(format!(
+            "the scale-down waits for the restore into the volume of {}",
+            world.pod_name(pod)
+        ));
+    }
     let surplus: Vec<_> = cluster
         .members
         .iter()
@@ -234,6 +258,7 @@ fn describe(world: &World, action: &Action) -> (&'static str, String) {
             ("RegainsQuorum", text)
         }
         Action::Scale { from, to, .. } => ("AddsPods", format!("raises replicas from {from} to {to}")),
+        Action::Task(_) => ("RunsTask", "takes a step of a restore or recovery".to_owned()),
         Action::Disarm(member) => {
             let text = format!("lets {} take a copy of the leader's data", label(*member));
             ("Repairs", text)

@@ -16,6 +16,15 @@ pub(super) fn summary(problems: &[Problem]) -> String {
 
 pub(super) const MANUAL: &str = "in docs/runbook.md";
 
+pub(super) const ACCESS_DENIED: &str = "AccessDenied";
+
+pub(super) fn access_denied(error: &str) -> String {
+    format!(
+        "the members have a leader, but the controller can't use their client port: {error}. Check the password or \
+         certificate of root in the cluster's Secrets, and any network policy"
+    )
+}
+
 pub(super) fn split_brain(world: &World, groups: &[Vec<Ordinal>]) -> String {
     let groups: Vec<_> = groups
         .iter()
@@ -36,6 +45,13 @@ pub(super) fn problems(world: &World, state: &State<'_>) -> Vec<Problem> {
             let text = split_brain(world, groups);
             return vec![Problem {
                 reason: "SplitBrain",
+                text,
+            }];
+        }
+        State::Denied(error) => {
+            let text = access_denied(error);
+            return vec![Problem {
+                reason: ACCESS_DENIED,
                 text,
             }];
         }

@@ -37,6 +37,10 @@ fn restore_replicas(world: &World) -> Option<Action> {
         _ if is_being_founded(world) => world.founders,
         _ => return None,
     };
+    raise_replicas(world, needed)
+}
+
+pub(super) fn raise_replicas(world: &World, needed: u32) -> Option<Action> {
     (needed > world.replicas).then(|| Action::Scale {
         from: world.replicas,
         to: needed,

@@ -57,6 +57,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
             }),
             problem: None,
             is_stuck: false,
+            has_crashed: false,
         }),
         claim: Some(Claim {
             uid: uid("claim", ordinal),
@@ -67,6 +68,7 @@ fn slot(ordinal: u32, member_state: MemberState) -> Slot {
         }),
         member_state,
         last_entry: None,
+        contents: Default::default(),
     }
 }
 
@@ -95,6 +97,7 @@ fn healthy(members: u32) -> World {
             members: (0..members).map(member).collect(),
         },
         alarms: BTreeSet::new(),
+        tasks: Default::default(),
     }
 }
 

@@ -8,11 +8,14 @@ use tokio::time::Instant;
 use super::{OBJECTS_AGE_MAX, Objects, REQUEUE_STALLED, Reconciler, RoundError};
 use crate::conditions::DEGRADED;
 use crate::crd::QuorateCluster;
+use crate::execute::tasks::report_waiting;
 use crate::facts::REPLICAS_MAX;
 use crate::layout::Layout;
 use crate::objects::names;
 use crate::observe::resources::{self, Resources};
-use crate::{apply, bootstrap_guard, ownership, pvc_cleanup, release, tasks, volumes};
+use crate::observe::tasks::TaskObjects;
+use crate::progress::Progress;
+use crate::{apply, bootstrap_guard, ownership, pvc_cleanup, release, volumes};
 
 /// The result of loading the objects with the cluster's name.
 pub(super) enum Loaded {
@@ -29,20 +32,18 @@ impl Reconciler {
     pub(super) fn cached(&mut self) -> Option<Objects> {
         let objects = self.objects.take()?;
         let is_due = objects.at.elapsed() >= OBJECTS_AGE_MAX || self.are_certificates_due(objects.owner.as_ref());
-        (!is_due && objects.tasks.is_empty()).then_some(objects)
+        (!is_due).then_some(objects)
     }
 
     pub(super) async fn load(&mut self) -> Result<Loaded, RoundError> {
-        let (owner, set, tasks) = tokio::try_join!(
+        let (owner, set, mut tasks) = tokio::try_join!(
             self.namespace.get::<QuorateCluster>(&self.name),
             self.namespace.get::<StatefulSet>(&self.name),
-            tasks::Unfinished::read(&self.namespace, &self.name),
+            TaskObjects::read(&self.namespace, &self.name),
         )?;
         let is_cluster = |set: &StatefulSet| set.annotations().contains_key(names::FOUNDERS);
-        if !set.as_ref().is_some_and(is_cluster) {
-            tasks
-                .wait(&self.namespace, "NoCluster", &tasks::no_cluster(&self.name))
-                .await?;
+        if owner.is_none() && !set.as_ref().is_some_and(is_cluster) {
+            report_waiting(&self.namespace, &tasks, &Progress::no_cluster(&self.name)).await?;
         }
         let set = match (&owner, set) {
             (Some(owner), _) if owner.metadata.deletion_timestamp.is_some() => return Ok(Loaded::Deleting),
@@ -74,6 +75,7 @@ impl Reconciler {
                 self.obstacle = Some(("VolumesKeepTheirSize", refusal));
             }
         }
+        tasks.read_details(&self.namespace, &resources).await?;
         let at = Instant::now();
         Ok(Loaded::Cluster(Box::new(Objects {
             owner,

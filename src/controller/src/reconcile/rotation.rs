@@ -18,7 +18,7 @@ use crate::kubernetes::Namespace;
 use crate::members::Report;
 use crate::objects::names;
 use crate::observe::{MemberStatuses, Resources};
-use crate::{ownership, secrets, tasks};
+use crate::{ownership, secrets};
 
 const PAUSE_DEFAULT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ impl Rotation {
             .first()
             .and_then(|text| text.parse::<Lifetime>().ok());
         let pause = pause.map_or(PAUSE_DEFAULT, |pause| {
-            pause.0.unsigned_abs().max(tasks::user::POLL_IDLE)
+            pause.0.unsigned_abs().max(secrets::USER_SECRETS_INTERVAL)
         });
         let states: Vec<_> = pending.iter().map(|(_, ca)| State::of(ca)).collect();
         let step = if states.contains(&State::Reissuing) {

@@ -1,7 +1,6 @@
 //! One round: read, decide, do at most one thing, report.
 
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt as _;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -11,16 +10,16 @@ use crate::conditions::{self, AVAILABLE, ClusterCondition, PROGRESSING, STALLED}
 use crate::crd::{OnScaleDown, QuorateCluster};
 use crate::execute::{self, Executor};
 use crate::facts::World;
-use crate::objects::names;
-use crate::observe::Resources;
 use crate::observe::assemble::{self, DesiredState};
 use crate::observe::lost_volumes::{self, NodeFailures};
-use crate::plan::{self, Action};
-use crate::{apply, secrets, tasks};
+use crate::observe::{MemberStatuses, Resources};
+use crate::plan::{self, Action, Plan};
+use crate::{apply, secrets};
 
 impl Reconciler {
     pub(super) async fn attempt(&mut self) -> Result<Requeue, RoundError> {
-        let (objects, is_fresh) = match self.cached() {
+        self.has_planned = false;
+        let (mut objects, is_fresh) = match self.cached() {
             Some(objects) => (objects, false),
             None => match self.load().await? {
                 Loaded::Nothing => return Ok(Requeue::Never),
@@ -34,7 +33,7 @@ impl Reconciler {
             resources,
             tasks,
             ..
-        } = &objects;
+        } = &mut objects;
         let statuses = self
             .clients
             .poll(&resources.layout, &assemble::addresses(resources))
@@ -50,8 +49,9 @@ impl Reconciler {
             NodeFailures::default()
         };
         let desired = owner.as_ref().map(|owner| desired_state(owner, resources));
-        let world = assemble::world(resources, desired, &statuses, &node_failures, Timestamp::now());
-        let mut action = plan::decide(&world);
+        let mut world = assemble::world(resources, desired, &statuses, &node_failures, Timestamp::now());
+        world.tasks = tasks.facts(resources, Timestamp::now());
+        let Plan { updates, action } = plan::plan(&world);
         if action.is_some() && !is_fresh {
             // The objects may have changed since they were read.
             return Ok(Requeue::Now);
@@ -60,15 +60,16 @@ impl Reconciler {
             // The task that renews the lease ends this one soon.
             return Ok(Requeue::After(REQUEUE_BUSY));
         }
-        let cluster = tasks::Cluster {
-            namespace: &self.namespace,
-            resources,
-            world: &world,
-            statuses: &statuses,
-        };
-        let busy_with = tasks.advance(&cluster).await?;
-        // Pods may still have to start, but the members are the task's.
-        action.take_if(|action| busy_with.is_some() && !matches!(action, Action::Scale { note: None, .. }));
+        // First, so that a restore is not ready while deleted users can log in.
+        if let Some(member) = statuses
+            .confirmed
+            .as_ref()
+            .and_then(|(ordinal, _)| self.clients.member(*ordinal))
+        {
+            self.users.run_if_due(&self.namespace, &world, &*member).await;
+        }
+        execute::tasks::write_updates(&self.namespace, tasks, &world, &updates).await?;
+        self.has_planned = true;
         match self
             .rotation
             .advance(&self.namespace, owner.as_ref(), (resources, &world, &statuses))
@@ -79,13 +80,16 @@ impl Reconciler {
             Err(secrets::Error::Kubernetes(error)) => return Err(error.into()),
             Err(secrets::Error::Certificate(fault)) => self.obstacle = Some(("CertificateFault", fault.to_string())),
         }
-        self.conditions = self.all_conditions(&cluster, action.as_ref(), busy_with);
-        let has_tasks = !tasks.is_empty();
+        self.conditions = self.all_conditions(resources, &world, &statuses, action.as_ref());
+        let has_tasks = !updates.is_empty() || resources.is_switching();
+        // A restore that stays in Git is stalled for good, and needs no fast rounds.
+        let is_busy = resources.is_switching() || updates.iter().any(|update| !update.progress.is_stalled());
         let done = match &action {
             Some(action) => {
                 let executor = Executor {
                     namespace: &self.namespace,
                     resources,
+                    tasks,
                     world: &world,
                     clients: &self.clients,
                     statuses: &statuses,
@@ -100,32 +104,27 @@ impl Reconciler {
         }
         let cluster = [self.namespace.name.as_str(), &self.name];
         self.context.metrics.world(cluster, &world);
-        self.objects = Some(self.write_status(objects, &world, &statuses).await?);
+        let objects = self.write_status(objects, &world, &statuses).await?;
+        // No watch announces the changes of Jobs.
+        self.objects = (!has_tasks).then_some(objects);
         match (action, done) {
             (Some(action), Some(done)) => self.after(&action, &world, done),
-            _ if has_tasks => Ok(Requeue::After(REQUEUE_BUSY)),
+            _ if is_busy => Ok(Requeue::After(REQUEUE_BUSY)),
             _ => Ok(Requeue::After(self.delay())),
         }
     }
 
-    /// `busy_with`: the restore or recovery that the planner waits for.
     fn all_conditions(
         &self,
-        cluster: &tasks::Cluster<'_>,
+        resources: &Resources,
+        world: &World,
+        statuses: &MemberStatuses,
         action: Option<&Action>,
-        busy_with: Option<String>,
     ) -> Vec<ClusterCondition> {
-        let tasks::Cluster {
-            resources,
-            world,
-            statuses,
-            ..
-        } = cluster;
         let mut all: Vec<_> = plan::conditions(world, action)
             .into_iter()
             .map(ClusterCondition::from)
             .collect();
-        let awaits_restore = resources.set.annotations().contains_key(names::BOOTSTRAP);
         let is_silent = statuses.reports.is_empty() && !assemble::addresses(resources).is_empty();
         let observed = resources
             .set
@@ -133,19 +132,11 @@ impl Reconciler {
             .as_ref()
             .and_then(|status| status.observed_generation);
         for condition in &mut all {
-            match (condition.kind, condition.reason, &busy_with, self.certificates.fault()) {
-                (AVAILABLE, "Founds", ..) if awaits_restore => {
-                    let text = "the members serve nothing until a QuorateRestore has filled the cluster";
-                    *condition = ClusterCondition::new(AVAILABLE, false, "AwaitsRestore", text);
-                }
-                (AVAILABLE, "QuorumLost", _, Some(fault)) if is_silent => {
+            match (condition.kind, condition.reason, self.certificates.fault()) {
+                (AVAILABLE, "QuorumLost", Some(fault)) if is_silent => {
                     let text = format!("the controller can't reach the members: {fault}");
                     *condition = ClusterCondition::new(AVAILABLE, false, "CertificateFault", text);
                     condition.is_true = None;
-                }
-                (AVAILABLE | PROGRESSING, _, Some(task), _) => {
-                    let text = format!("{task} is restarting the members");
-                    *condition = ClusterCondition::new(condition.kind, condition.kind == PROGRESSING, "RunsTask", text);
                 }
                 // Until then all pods count as current, and Helm would take the rollout for complete.
                 (PROGRESSING, "AsWanted", ..) if observed < resources.set.metadata.generation => {

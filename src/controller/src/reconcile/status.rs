@@ -11,12 +11,15 @@ use tracing::warn;
 use super::{Objects, Reconciler, RoundError};
 use crate::conditions::{self, ClusterCondition, headline};
 use crate::crd::{MemberStatus, QuorateCluster, Status};
+use crate::execute::tasks::report_waiting;
 use crate::facts::World;
 use crate::kubernetes::Error;
 use crate::members::Report;
 use crate::objects::names;
 use crate::observe::MemberStatuses;
 use crate::observe::resources::{self, Resources};
+use crate::observe::tasks::TaskObjects;
+use crate::progress::Progress;
 use crate::{apply, volumes};
 
 impl Reconciler {
@@ -66,6 +69,12 @@ impl Reconciler {
             },
         };
         self.publish(&about).await;
+        let tasks = TaskObjects::read(&self.namespace, &self.name).await?;
+        // Otherwise a task would alternate between this status and that of the plan.
+        if let Some(cause) = headline(&self.conditions).filter(|_| !self.has_planned) {
+            let text = format!("waits for {}: {}", self.name, cause.message);
+            report_waiting(&self.namespace, &tasks, &Progress::working("WaitsForCluster", text)).await?;
+        }
         Ok(())
     }
 
@@ -133,8 +142,13 @@ impl Reconciler {
     }
 
     async fn annotate(&self, set: StatefulSet) -> Result<StatefulSet, Error> {
-        let text = headline(&self.conditions)
-            .map(|condition: &ClusterCondition| format!("{}: {}", condition.reason, condition.message));
+        let describe = |condition: &ClusterCondition| format!("{}: {}", condition.reason, condition.message);
+        let text = headline(&self.conditions).map(|first| {
+            // The annotation is the only status of a release, so it has the warnings too.
+            let warnings = self.conditions.iter().filter(|other| !first.is_bad() && other.is_bad());
+            let all: Vec<_> = std::iter::once(first).chain(warnings).map(describe).collect();
+            all.join(". ")
+        });
         if set.annotations().get(names::STATUS) == text.as_ref() {
             return Ok(set);
         }

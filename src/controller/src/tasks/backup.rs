@@ -1,34 +1,60 @@
-//! `QuorateBackup`: runs `quoratectl backup run` in a Deployment, a CronJob or a Job, and trial restores in a CronJob.
+//! `QuorateBackup`: runs `quoratectl backup run`, and reports it as ready only while it is recent and restorable.
+//!
+//! * [`continuous`] — in a Deployment; [`jobs`] — in a Job or CronJob, as trial restores are;
+//! * [`schedule`] — when the result of a CronJob is overdue.
+
+mod continuous;
+mod jobs;
+mod schedule;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::jiff::Timestamp;
 
-use super::workload::{Run, Workload};
-use super::{Progress, Rounds};
+use super::Rounds;
 use crate::conditions::ClusterCondition;
 use crate::crd::QuorateBackup;
-use crate::crd::backup::{BackupMode, BackupStatus};
+use crate::crd::backup::{BackupMode, BackupSpec, BackupStatus};
+use crate::execute::status;
+use crate::execute::workload::{Workload, delete_job};
 use crate::kubernetes::{Error, Namespace};
-use crate::members::JobResult;
-use crate::objects::jobs::{JobPod, STATUS_PORT, WORKLOAD_LABEL};
+use crate::members::{JobResult, Network};
+use crate::objects::jobs::{JobPod, STATUS_PORT};
 use crate::objects::names;
+use crate::observe::jobs::secs_since;
+use crate::observe::tasks::set_at;
+use crate::progress::Progress;
 use crate::reconcile::Context;
 
 const POLL_BUSY: Duration = Duration::from_secs(2);
+const POLL_CONTINUOUS: Duration = Duration::from_secs(5);
 const POLL_IDLE: Duration = Duration::from_secs(10);
-/// A restart of a member or of the backup's pod interrupts a continuous backup for less than this.
-const LAG_MAX_SECS: i64 = 60;
-const TRIAL: &str = "TrialRestored";
+/// A continuous backup is overdue from this age on, even if it reports no error.
+const CONTINUOUS_AGE_MAX_SECS: i64 = 300;
+/// On the pods: where they write. Their results say nothing about a location that was specified since.
+const LOCATION: &str = "quorate.io/location";
 
 pub struct Backup {
     context: Arc<Context>,
     namespace: Namespace,
     name: String,
+    memory: continuous::Memory,
+}
+
+/// What one round reads and concludes.
+struct Round<'a> {
+    namespace: &'a Namespace,
+    network: &'a dyn Network,
+    backup: &'a QuorateBackup,
+    memory: &'a mut continuous::Memory,
+    status: BackupStatus,
+    trial: Option<ClusterCondition>,
+    sidecar: Option<ClusterCondition>,
+    /// They are deleted once the status has their outcome, because they pin their claims, or block the next run.
+    spent_jobs: Vec<Job>,
 }
 
 impl Rounds for Backup {
@@ -37,6 +63,7 @@ impl Rounds for Backup {
             context,
             namespace,
             name,
+            memory: continuous::Memory::default(),
         }
     }
 
@@ -49,35 +76,54 @@ impl Rounds for Backup {
         if backup.metadata.deletion_timestamp.is_some() {
             return Ok(Some(POLL_IDLE));
         }
-        let mut status = backup.status.clone().unwrap_or_default();
-        let progress = Progress::or_refusal(self.advance(&backup, &mut status).await)?;
-        let has_trial_failed = progress.more.as_ref().is_some_and(|trial| trial.is_true == Some(false));
-        // A single backup that has failed needs no alert for ever, and only a continuous one has to be recent.
-        let is_failing = progress.is_stalled() && backup.spec.mode != BackupMode::Once || has_trial_failed;
-        let time = (backup.spec.mode == BackupMode::Continuous).then(|| last_time(&status).unwrap_or_default());
-        self.context.metrics.set_backup(key, is_failing, time);
-        let delay = if progress.is_ready() || progress.is_stalled() {
-            POLL_IDLE
-        } else {
-            POLL_BUSY
+        let mode = backup.spec.mode;
+        let status = current_status(&backup);
+        let mut round = Round {
+            namespace: &self.namespace,
+            network: &*self.context.network,
+            backup: &backup,
+            memory: &mut self.memory,
+            trial: jobs::recorded(&status, jobs::TRIAL),
+            sidecar: jobs::recorded(&status, jobs::JOBS_END),
+            status,
+            spent_jobs: Vec::new(),
         };
-        progress.write(&self.namespace, &backup, &status).await?;
-        Ok(Some(delay))
+        let progress = round.advance().await.or_else(status::refusal);
+        // The age counts even while Kubernetes fails.
+        let progress = progress.unwrap_or_else(|error| Progress::working("Retrying", error.to_string()));
+        let progress = round.unless_overdue(progress);
+        let is_false =
+            |condition: &Option<ClusterCondition>| condition.as_ref().is_some_and(|one| one.is_true == Some(false));
+        // A single backup that has ended needs no alert for ever.
+        let is_failing =
+            (progress.is_stalled() || is_false(&round.sidecar)) && !round.has_ended() || is_false(&round.trial);
+        let time = (mode == BackupMode::Continuous).then(|| last_time(&round.status).unwrap_or_default());
+        self.context.metrics.set_backup(key, is_failing, time);
+        let mut conditions = status::conditions(&progress);
+        conditions.extend(round.trial.into_iter().chain(round.sidecar));
+        status::write(&self.namespace, &backup, &round.status, conditions).await?;
+        for job in &round.spent_jobs {
+            delete_job(&self.namespace, job).await?;
+        }
+        Ok(Some(match mode {
+            _ if !progress.is_ready() && !progress.is_stalled() => POLL_BUSY,
+            BackupMode::Continuous => POLL_CONTINUOUS,
+            BackupMode::Scheduled | BackupMode::Once => POLL_IDLE,
+        }))
     }
 }
 
-impl Backup {
-    async fn advance(&self, backup: &QuorateBackup, status: &mut BackupStatus) -> Result<Progress, Error> {
-        let cluster = &backup.spec.cluster;
-        let has_ended = backup.spec.mode == BackupMode::Once && status.last_restorable_time.is_some();
-        if has_ended
-            && status.conditions.iter().all(|one| one.type_ != TRIAL)
-            && backup.spec.trial_restore_schedule.is_none()
-        {
-            return Ok(restorable("Completed", status));
+impl Round<'_> {
+    async fn advance(&mut self) -> Result<Progress, Error> {
+        let spec = &self.backup.spec;
+        let cluster = &spec.cluster;
+        let workload = Workload::new(self.namespace, self.backup, "backup");
+        if self.has_ended() && self.trial.is_none() && spec.trial_restore_schedule.is_none() {
+            return self.outcome(&workload, None).await;
         }
-        let Some(set) = super::members(&self.namespace, cluster).await? else {
-            return Ok(Progress::working("NoCluster", super::no_cluster(cluster)));
+        let Some(set) = super::members(self.namespace, cluster).await? else {
+            self.outcome(&workload, None).await?;
+            return Ok(Progress::no_cluster(cluster));
         };
         if self
             .namespace
@@ -90,103 +136,98 @@ impl Backup {
                 format!("waits until {cluster} serves"),
             ));
         }
-        let workload = Workload::new(&self.namespace, backup, "backup");
-        let pod = backup_pod(backup, workload.pod(&set));
-        let mut progress = match (backup.spec.mode, &backup.spec.schedule) {
-            (BackupMode::Continuous, _) => match workload.ensure::<Deployment>(cluster, pod.deployment()).await? {
-                Ok(_) => self.continuous(workload.runs().await?.into_iter().next(), status).await,
-                Err(taken) => taken,
-            },
-            (BackupMode::Scheduled, Some(schedule)) => {
-                match workload.ensure::<CronJob>(cluster, pod.cron_job(schedule)).await? {
-                    Ok(_) => single(last_outcome(workload.runs().await?), status, "Scheduled"),
-                    Err(taken) => taken,
-                }
-            }
-            _ if has_ended => restorable("Completed", status),
-            _ => match workload.ensure::<Job>(cluster, pod.job()).await? {
-                Ok(job) => single(Some(workload.outcome(&job).await?), status, "Completed"),
-                Err(taken) => taken,
-            },
+        let pod = backup_pod(self.backup, workload.pod(&set).await?);
+        let progress = match (spec.mode, &spec.schedule) {
+            (BackupMode::Continuous, _) => self.continuous(&workload, &set, pod).await?,
+            (BackupMode::Scheduled, Some(schedule)) => self.scheduled(&workload, pod.cron_job(schedule)).await?,
+            _ => self.once(&workload, pod.job()).await?,
         };
-        progress.more = self.trial(backup, &set, &workload, status).await?;
+        self.trial = self.try_restores(&set, &workload).await?;
         Ok(progress)
     }
 
-    async fn continuous(&self, run: Option<Run>, status: &mut BackupStatus) -> Progress {
-        let (error, is_running) = match run {
-            Some(Run::Running(Some(address), last_error)) => match self.context.network.backup(address).await {
-                Ok(result) if result.time.is_some() || result.error.is_some() => (record(result, status), true),
-                _ => (last_error, false),
-            },
-            Some(Run::Failed(error) | Run::Stuck(error)) => (Some(error), false),
-            _ => (None, false),
-        };
-        let lag = last_time(status).map(|time| Timestamp::now().duration_since(time).as_secs());
-        let is_recent = lag.is_some_and(|lag| lag <= LAG_MAX_SECS);
-        match error {
-            Some(error) if is_recent => Progress::working("Retrying", error),
-            Some(error) => Progress::stalled("BackupFailed", error),
-            None if is_running && is_recent => restorable("Running", status),
-            None => Progress::working("Starting", "the backup is starting, catching up or storing a base"),
-        }
+    fn has_ended(&self) -> bool {
+        let has_outcome = self.status.last_restorable_time.is_some() || self.status.last_error.is_some();
+        self.backup.spec.mode == BackupMode::Once && has_outcome
     }
 
-    async fn trial(
-        &self,
-        backup: &QuorateBackup,
-        set: &StatefulSet,
-        writer: &Workload<'_>,
-        status: &BackupStatus,
-    ) -> Result<Option<ClusterCondition>, Error> {
-        let spec = &backup.spec;
-        let workload = Workload::new(&self.namespace, backup, "trial");
-        let Some(schedule) = &spec.trial_restore_schedule else {
-            if status.conditions.iter().any(|condition| condition.type_ == TRIAL) {
-                workload.delete::<CronJob>().await?;
-            }
-            return Ok(None);
+    /// Catches each cause that has no check of its own.
+    fn unless_overdue(&self, progress: Progress) -> Progress {
+        let age = last_time(&self.status).map(secs_since);
+        let is_overdue = match (self.backup.spec.mode, &self.backup.spec.schedule) {
+            (BackupMode::Continuous, _) => age.is_some_and(|age| age > CONTINUOUS_AGE_MAX_SECS),
+            (_, Some(schedule)) => schedule::is_overdue(
+                schedule,
+                age.unwrap_or_else(|| secs_since(set_at(self.backup, "f:store"))),
+            ),
+            (_, None) => false,
         };
-        let not_yet = ClusterCondition {
-            is_true: None,
-            ..ClusterCondition::new(TRIAL, false, "NotYet", "no trial restore has ended yet")
+        if !is_overdue || progress.is_stalled() {
+            return progress;
+        }
+        let last = self.status.last_restorable_time.as_deref().unwrap_or("it was declared");
+        let cause = if progress.is_ready() {
+            "Kubernetes has started no Job for the schedule"
+        } else {
+            &progress.message
         };
-        if status.last_restorable_time.is_none() {
-            return Ok(Some(not_yet));
+        Progress::stalled(
+            "Overdue",
+            format!("the backup has stored nothing since {last}: {cause}"),
+        )
+    }
+
+    /// Returns the error that the pod reports.
+    fn record(&mut self, result: JobResult) -> Option<String> {
+        if result.time.is_some() {
+            self.status.last_restorable_time = result.time;
+            self.status.last_restorable_revision = result.revision;
         }
-        let mut pod = workload.pod(set);
-        pod.restore_from(&spec.store);
-        pod.command.push("--data-dir=/tmp/trial".to_owned());
-        if spec.store.claim.is_some() && spec.mode == BackupMode::Continuous {
-            pod.run_beside(WORKLOAD_LABEL, &writer.name);
-        }
-        let failed = |text| ClusterCondition::new(TRIAL, false, "TrialFailed", text);
-        if workload
-            .ensure::<CronJob>(&spec.cluster, pod.cron_job(schedule))
-            .await?
-            .is_err()
-        {
-            return Ok(Some(failed(format!(
-                "the CronJob {} belongs to something else",
-                workload.name
-            ))));
-        }
-        Ok(Some(match last_outcome(workload.runs().await?) {
-            Some(Run::Succeeded(result)) => {
-                let text = format!(
-                    "the last trial has restored the state of {}",
-                    result.time.unwrap_or_default()
-                );
-                ClusterCondition::new(TRIAL, true, "Restored", text)
-            }
-            Some(Run::Failed(error) | Run::Stuck(error)) => failed(error),
-            _ => not_yet,
-        }))
+        result.error
+    }
+
+    fn restorable(&self, reason: &'static str) -> Progress {
+        let text = match &self.status.last_restorable_time {
+            Some(time) => format!("the last restorable moment is {time}"),
+            None => "waits for the first time of the schedule".to_owned(),
+        };
+        Progress::ready(reason, text)
+    }
+
+    /// `annotation`: the [`LOCATION`] of a pod. Those of release 0.3 have none.
+    fn is_own_location(&self, annotation: Option<&str>) -> bool {
+        annotation.is_none() || annotation == self.status.location.as_deref()
+    }
+}
+
+/// Empty after a change of the location.
+fn current_status(backup: &QuorateBackup) -> BackupStatus {
+    let location = Some(location(&backup.spec));
+    let status = backup
+        .status
+        .clone()
+        .filter(|status| status.location.is_none() || status.location == location);
+    BackupStatus {
+        location,
+        ..status.unwrap_or_default()
+    }
+}
+
+fn location(BackupSpec { store, cluster, .. }: &BackupSpec) -> String {
+    match &store.claim {
+        Some(claim) => format!("{claim}:/{}", store.path.as_ref().unwrap_or(cluster)),
+        None => store
+            .url
+            .as_deref()
+            .unwrap_or_default()
+            .trim_end_matches('/')
+            .to_owned(),
     }
 }
 
 fn backup_pod(backup: &QuorateBackup, mut pod: JobPod) -> JobPod {
     let spec = &backup.spec;
+    pod.annotate(LOCATION, &location(spec));
     pod.connect();
     let location = pod.open_store(&spec.store);
     pod.command = ["backup", "run", "--per-lineage", &location].map(str::to_owned).into();
@@ -206,44 +247,6 @@ fn backup_pod(backup: &QuorateBackup, mut pod: JobPod) -> JobPod {
         BackupMode::Scheduled | BackupMode::Once => ["--once", "--dial-timeout=1m"].map(str::to_owned),
     });
     pod
-}
-
-/// The newest run that has ended, or that can't start.
-fn last_outcome(runs: Vec<Run>) -> Option<Run> {
-    runs.into_iter()
-        .find(|run| !matches!(run, Run::Running(..) | Run::Starting))
-}
-
-fn single(run: Option<Run>, status: &mut BackupStatus, reason: &'static str) -> Progress {
-    match run {
-        Some(Run::Succeeded(result)) => {
-            record(result, status);
-            restorable(reason, status)
-        }
-        Some(Run::Failed(error) | Run::Stuck(error)) => Progress::stalled("BackupFailed", error),
-        Some(Run::Running(_, Some(error))) => Progress::working("Retrying", error),
-        Some(Run::Running(..) | Run::Starting) => Progress::working("Starting", "the backup is running"),
-        None => restorable(reason, status),
-    }
-}
-
-/// Returns the error that the pod reports.
-fn record(result: JobResult, status: &mut BackupStatus) -> Option<String> {
-    if result.time.is_some() {
-        status.last_restorable_time = result.time;
-        status.last_restorable_revision = result.revision;
-    }
-    result.error
-}
-
-fn restorable(reason: &'static str, status: &BackupStatus) -> Progress {
-    Progress::ready(
-        reason,
-        match &status.last_restorable_time {
-            Some(time) => format!("the last restorable moment is {time}"),
-            None => "waits for the first time of the schedule".to_owned(),
-        },
-    )
 }
 
 fn last_time(status: &BackupStatus) -> Option<Timestamp> {

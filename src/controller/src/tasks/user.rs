@@ -11,15 +11,17 @@ use quorate_pki::lifetime::Lifetime;
 use quorate_pki::{certificate, utc};
 use serde_json::json;
 
-use super::{Progress, Rounds};
+use super::Rounds;
 use crate::certificates::{self, CA, CERTIFICATE, CertificateError, ENDPOINTS, Entries, SecretUpdate};
 use crate::crd::user::UserStatus;
 use crate::crd::{ClientMode, QuorateUser};
+use crate::execute;
 use crate::kubernetes::{Error, Namespace};
 use crate::layout::Layout;
 use crate::members::{Account, Credentials, Member, Obstacle};
 use crate::observe::{MemberClients, Resources, assemble};
 use crate::ownership::NameConflict;
+use crate::progress::Progress;
 use crate::reconcile::Context;
 use crate::secrets;
 
@@ -27,13 +29,16 @@ use crate::secrets;
 const FINALIZER: &str = "quorate.io/user";
 const PASSWORD: &str = "password";
 const POLL_BUSY: Duration = Duration::from_secs(3);
-/// A rotation of the CA pauses at least this long, so that these Secrets follow each step.
-pub const POLL_IDLE: Duration = Duration::from_secs(30);
 
 pub struct User {
     namespace: Namespace,
     name: String,
     clients: MemberClients,
+    /// A controller with a Role in this namespace sets none. Kubernetes deletes that Role together with the namespace,
+    /// and nothing could remove the finalizer then.
+    uses_finalizer: bool,
+    /// With a quorum, as of the last round.
+    member: Option<Arc<dyn Member>>,
 }
 
 impl Rounds for User {
@@ -43,38 +48,47 @@ impl Rounds for User {
             namespace,
             name,
             clients,
+            uses_finalizer: context.can_read_nodes,
+            member: None,
         }
     }
 
     async fn round(&mut self) -> Result<Option<Duration>, Error> {
-        let Some(user) = self.namespace.get::<QuorateUser>(&self.name).await? else {
+        let Some(mut user) = self.namespace.get::<QuorateUser>(&self.name).await? else {
+            if let Some(member) = self.member.take().filter(|_| !self.uses_finalizer) {
+                // After an error, the cluster's own rounds delete the user.
+                let _ = member.delete_user(&self.name).await;
+            }
             return Ok(None);
         };
+        if !self.uses_finalizer {
+            self.set_finalizer(&mut user, false).await?;
+        }
         let mut status = user.status.clone().unwrap_or_default();
-        let Some(progress) = self.advance(&user, &mut status).await.transpose() else {
+        let Some(progress) = self.advance(&mut user, &mut status).await.transpose() else {
             return Ok(Some(POLL_BUSY));
         };
-        let progress = Progress::or_refusal(progress)?;
+        let progress = progress.or_else(execute::status::refusal)?;
         let delay = if progress.is_ready() || progress.is_stalled() {
-            POLL_IDLE
+            secrets::USER_SECRETS_INTERVAL
         } else {
             POLL_BUSY
         };
-        progress.write(&self.namespace, &user, &status).await?;
+        execute::status::write(&self.namespace, &user, &status, execute::status::conditions(&progress)).await?;
         Ok(Some(delay))
     }
 }
 
 impl User {
     /// `None`: the object is released for deletion.
-    async fn advance(&mut self, user: &QuorateUser, status: &mut UserStatus) -> Result<Option<Progress>, Error> {
+    async fn advance(&mut self, user: &mut QuorateUser, status: &mut UserStatus) -> Result<Option<Progress>, Error> {
         let is_deleted = user.metadata.deletion_timestamp.is_some();
-        let cluster = &user.spec.cluster;
+        let cluster = &user.spec.cluster.clone();
         let Some(set) = super::members(&self.namespace, cluster).await? else {
             return if is_deleted {
                 self.set_finalizer(user, false).await.map(|()| None)
             } else {
-                Ok(Some(Progress::working("NoCluster", super::no_cluster(cluster))))
+                Ok(Some(Progress::no_cluster(cluster)))
             };
         };
         let resources = Resources::read(&self.namespace, set).await?;
@@ -90,9 +104,11 @@ impl User {
             return waits(&checked.fault.map(|fault| fault.to_string()).unwrap_or_default());
         };
         let member = self.connect(&resources, root.clone()).await;
+        self.member = member.clone().ok();
         if is_deleted {
-            let Some(member) = member else {
-                return waits("no quorum serves");
+            let member = match member {
+                Ok(member) => member,
+                Err(cause) => return waits(&cause),
             };
             return match member.delete_user(&self.name).await {
                 Ok(()) => self.set_finalizer(user, false).await.map(|()| None),
@@ -127,10 +143,11 @@ impl User {
         if !is_new {
             self.write(user, &name, entries.clone(), &read).await?;
         }
-        let Some(member) = member else {
-            return waits("no quorum serves");
+        let member = match member {
+            Ok(member) => member,
+            Err(cause) => return waits(&cause),
         };
-        self.set_finalizer(user, true).await?;
+        self.set_finalizer(user, self.uses_finalizer).await?;
         Ok(Some(match member.ensure_user(&account).await {
             Ok(None) => {
                 if is_new {
@@ -155,15 +172,16 @@ impl User {
         }))
     }
 
-    /// A member with a quorum.
-    async fn connect(&mut self, resources: &Resources, root: Credentials) -> Option<Arc<dyn Member>> {
+    /// A member with a quorum, or why there is none.
+    async fn connect(&mut self, resources: &Resources, root: Credentials) -> Result<Arc<dyn Member>, String> {
         self.clients.set_credentials(root);
         let statuses = self
             .clients
             .poll(&resources.layout, &assemble::addresses(resources))
             .await
-            .ok()?;
-        self.clients.member(statuses.confirmed?.0)
+            .map_err(|error| error.to_string())?;
+        let member = statuses.confirmed.and_then(|(ordinal, _)| self.clients.member(ordinal));
+        member.ok_or_else(|| statuses.denial.unwrap_or_else(|| "no quorum serves".to_owned()))
     }
 
     /// The entries that must change, and the password.
@@ -232,7 +250,7 @@ impl User {
         secrets::write(&self.namespace, SecretUpdate { secret, entries }, read, metadata).await
     }
 
-    async fn set_finalizer(&self, user: &QuorateUser, is_wanted: bool) -> Result<(), Error> {
+    async fn set_finalizer(&self, user: &mut QuorateUser, is_wanted: bool) -> Result<(), Error> {
         let mut finalizers: Vec<_> = user.finalizers().iter().map(String::as_str).collect();
         if finalizers.contains(&FINALIZER) == is_wanted {
             return Ok(());
@@ -240,6 +258,7 @@ impl User {
         finalizers.retain(|finalizer| *finalizer != FINALIZER);
         finalizers.extend(is_wanted.then_some(FINALIZER));
         let patch = json!({ "metadata": { "resourceVersion": user.resource_version(), "finalizers": finalizers } });
-        self.namespace.merge::<QuorateUser>(&self.name, &patch).await.map(drop)
+        *user = self.namespace.merge(&self.name, &patch).await?;
+        Ok(())
     }
 }

@@ -54,6 +54,8 @@ type Key = (String, String, String, String);
 #[derive(Default)]
 struct Store {
     objects: BTreeMap<Key, Value>,
+    /// The time of creation of all objects that bring none, because the tests do not simulate the wall clock.
+    began: String,
     version: u64,
     /// Every change, for watches.
     history: Vec<(u64, &'static str, Key, Value)>,
@@ -68,10 +70,20 @@ pub struct FakeApi {
     by: &'static str,
 }
 
+pub fn seconds_ago(seconds: i64) -> String {
+    format!(
+        "{:.0}",
+        jiff::Timestamp::now() - jiff::SignedDuration::from_secs(seconds)
+    )
+}
+
 impl FakeApi {
     pub fn new() -> Self {
         Self {
-            store: Arc::default(),
+            store: Arc::new(Mutex::new(Store {
+                began: seconds_ago(0),
+                ..Store::default()
+            })),
             changed: watch::Sender::new(0),
             by: "",
         }
@@ -179,7 +191,8 @@ impl Store {
             "resourceVersion".to_owned(),
             before("resourceVersion").unwrap_or_default(),
         );
-        let created = before("creationTimestamp").unwrap_or_else(|| json!("2026-12-23T00:00:00Z"));
+        let created = before("creationTimestamp").or_else(|| meta.get("creationTimestamp").cloned());
+        let created = created.unwrap_or_else(|| json!(self.began));
         meta.insert("creationTimestamp".to_owned(), created);
         let generation = before("generation")
             .and_then(|generation| generation.as_i64())
@@ -402,6 +415,10 @@ impl tower_service::Service<Request<Body>> for FakeApi {
 
 impl FakeApi {
     async fn respond(&self, request: Request<Body>) -> Result<HttpResponse, std::io::Error> {
+        if request.uri().path() == "/apis/security.openshift.io/v1" {
+            let (code, body) = refusal(404, "NotFound");
+            return Ok(whole(code, &body));
+        }
         let (mut call, query) = parse(&request);
         call.by = self.by;
         let is_meta = request

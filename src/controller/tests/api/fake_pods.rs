@@ -309,7 +309,10 @@ impl Member for FakeMember {
     fn report(&self) -> ResponseFuture<'_, Report> {
         let running = self.pods.running();
         let cluster = self.pods.cluster.lock().unwrap();
-        if cluster.mute.contains(&self.pod) || !running.contains(&self.pod) {
+        // These members can't adopt restored data.
+        let binding = self.pods.api.get("configmaps", "kv-cluster").unwrap_or_default();
+        let is_replaced = binding["data"]["ETCD_RESTORED_CLUSTER_ID"].is_string();
+        if is_replaced || cluster.mute.contains(&self.pod) || !running.contains(&self.pod) {
             return Box::pin(std::future::ready(Err(Error::Request("no response".to_owned()))));
         }
         let row = cluster.rows.iter().find(|row| row.name == self.pod);
@@ -413,6 +416,10 @@ impl Member for FakeMember {
 
     fn ensure_user<'a>(&'a self, _: &'a Account) -> ResponseFuture<'a, Option<Obstacle>> {
         self.with_quorum(|_| Ok(None))
+    }
+
+    fn declared_users(&self) -> ResponseFuture<'_, Vec<String>> {
+        self.with_quorum(|_| Ok(Vec::new()))
     }
 
     fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()> {

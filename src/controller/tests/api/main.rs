@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod backups;
 mod fake_api;
 mod fake_pods;
 mod isolation;

@@ -9,7 +9,7 @@ use crate::fake_api::Fault;
 use crate::{Fixture, GROUP, controller, pass};
 
 impl Fixture {
-    fn create(&self, kind: &str, plural: &str, name: &str, mut spec: Value) {
+    pub fn create(&self, kind: &str, plural: &str, name: &str, mut spec: Value) {
         spec["cluster"] = "kv".into();
         let meta = json!({ "name": name, "namespace": "prod" });
         let object = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": meta, "spec": spec });
@@ -17,7 +17,7 @@ impl Fixture {
     }
 
     /// The reason and the message of the condition `Ready`.
-    fn progress(&self, plural: &str, name: &str) -> String {
+    pub fn progress(&self, plural: &str, name: &str) -> String {
         let ready = self.api.get(plural, name).unwrap()["status"]["conditions"][0].take();
         format!(
             "{}: {}",
@@ -30,13 +30,16 @@ impl Fixture {
         self.api.get("configmaps", "kv-cluster").unwrap()["data"].take()
     }
 
-    fn end_job(&self, name: &str, exit_code: i32, message: &str) {
-        let labels = self.api.get("jobs", name).unwrap()["spec"]["template"]["metadata"]["labels"].take();
+    pub fn end_job(&self, name: &str, exit_code: i32, message: &str) {
+        let job = self.api.get("jobs", name).unwrap();
+        let labels = &job["spec"]["template"]["metadata"]["labels"];
+        let owner = json!({ "apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": job["metadata"]["uid"] });
         let container = json!({
             "name": "job", "image": "", "imageID": "", "ready": false, "restartCount": 0,
             "state": { "terminated": { "exitCode": exit_code, "message": message } },
         });
-        let meta = json!({ "name": format!("{name}-x"), "namespace": "prod", "labels": labels });
+        let meta =
+            json!({ "name": format!("{name}-x"), "namespace": "prod", "labels": labels, "ownerReferences": [owner] });
         self.api.put(
             "",
             "pods",
@@ -144,7 +147,7 @@ async fn a_restore_that_is_deleted_halfway_leaves_no_pod_with_the_old_data() {
         .faults(|call| (call.is_write() && call.resource == "pods").then_some(Fault::Refused(503)));
     fixture.end_job("a-restore", 0, r#"{"clusterId":"c2"}"#);
     pass(60).await;
-    assert_eq!(fixture.binding()["ETCD_RESTORED_CLUSTER_ID"], "c2");
+    assert_eq!(fixture.binding()["ETCD_SUSPEND_START"], "true");
     fixture.api.remove("quoraterestores", "a");
     pass(60).await;
     assert_eq!(fixture.pod_uids(), before);
@@ -156,11 +159,48 @@ async fn a_restore_that_is_deleted_halfway_leaves_no_pod_with_the_old_data() {
     };
     let after = uids();
     assert!(after.iter().all(|uid| !before.contains(uid)));
-    let is_pending = |map: &serde_json::Value| !map["metadata"]["annotations"]["quorate.io/restart-pending"].is_null();
-    assert!(
-        !fixture.api.all("configmaps").iter().any(is_pending),
-        "the pods restart only once"
+    assert_eq!(fixture.binding()["ETCD_RESTORED_CLUSTER_ID"], "c2");
+    pass(120).await;
+    assert_eq!(uids(), after, "the pods restart only once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_export_of_a_failed_restore_does_not_run() {
+    let (fixture, _controller) = Fixture::serving(1).await;
+    fixture.create(
+        "QuorateRestore",
+        "quoraterestores",
+        "a",
+        json!({ "from": from_backup(), "replaceData": true }),
     );
+    pass(10).await;
+    fixture.end_job("a-restore", 1, "no such bucket");
+    pass(10).await;
+    let mut export = fixture.api.get("quoraterestores", "a").unwrap();
+    export["status"].take();
+    fixture.api.remove("quoraterestores", "a");
+    fixture.api.put(GROUP, "quoraterestores", "kubectl", export);
+    pass(10).await;
+    assert!(fixture.progress("quoraterestores", "a").starts_with("ConsentUsed"));
+    assert!(fixture.api.all("jobs").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_names_the_command_that_cancels_a_restore() {
+    let (fixture, _controller) = Fixture::serving(3).await;
+    fixture.create(
+        "QuorateRestore",
+        "quoraterestores",
+        "a",
+        json!({ "from": from_backup(), "replaceData": true }),
+    );
+    pass(10).await;
+    fixture.pods.wipe("kv-1");
+    fixture.pods.wipe("kv-2");
+    fixture.create("QuorateRecovery", "quoraterecoveries", "b", json!({}));
+    pass(10).await;
+    let shown = fixture.progress("quoraterecoveries", "b");
+    assert!(shown.contains("`kubectl delete quoraterestore/a`"), "{shown}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,7 +237,7 @@ async fn a_recovery_acts_only_on_the_loss_that_was_confirmed() {
         .zip(&before.1)
         .map(|(new, old)| new != old)
         .collect();
-    assert_eq!(restarted, [false, true, false]);
+    assert_eq!(restarted, [true; 3], "the old lineage stops before the new one begins");
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,13 +288,13 @@ pub async fn use_all_permissions() -> BTreeSet<(String, String, &'static str)> {
     fixture.create_cluster(json!({ "replicas": 1, "monitoring": monitoring, "networkPolicy": { "enabled": true } }));
     let store = json!({ "claim": "backups" });
     fixture.create("QuorateBackup", "quoratebackups", "always", json!({ "store": store }));
-    let once = json!({ "store": store, "mode": "Once", "trialRestoreSchedule": "@daily" });
+    let once = json!({ "store": { "claim": "other" }, "mode": "Once", "trialRestoreSchedule": "@daily" });
     fixture.create("QuorateBackup", "quoratebackups", "once", once);
     fixture.create(
         "QuorateRestore",
         "quoraterestores",
         "a",
-        json!({ "from": from_backup() }),
+        json!({ "from": from_backup(), "replaceData": true }),
     );
     fixture.create("QuorateRecovery", "quoraterecoveries", "a", json!({}));
     fixture.create(
@@ -283,5 +323,5 @@ pub async fn use_all_permissions() -> BTreeSet<(String, String, &'static str)> {
         set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"],
         "fast"
     );
-    &fixture.api.permissions() | &unbound.api.permissions()
+    &(&fixture.api.permissions() | &unbound.api.permissions()) | &crate::backups::report_job_without_pod().await
 }

@@ -46,6 +46,7 @@ impl From<Action> for ModelAction {
                 note: note.map(small),
             },
             Action::Disarm(member) => Self::Disarm(ordinal_of(member)),
+            Action::Task(_) => unreachable!("restores and recoveries have a model of their own"),
             Action::SetMinAvailable(_) => unreachable!("the model has no disruption budget"),
         }
     }

@@ -82,6 +82,7 @@ impl Observer {
                 pod: self.pod(kube, ordinal),
                 claim: self.claim(kube, ordinal),
                 last_entry: None,
+                contents: Default::default(),
                 member_state: if blind.to_member == Some(ordinal) {
                     MemberState::Unresponsive
                 } else {
@@ -117,6 +118,7 @@ impl Observer {
             slots: slots.collect::<BTreeMap<_, _>>(),
             table: self.table(members, blind),
             alarms: alarms(members),
+            tasks: Default::default(),
         }
     }
 
@@ -139,6 +141,7 @@ impl Observer {
             }),
             problem: None,
             is_stuck: !has_node,
+            has_crashed: false,
         })
     }
 
