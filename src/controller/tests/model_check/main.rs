@@ -3,7 +3,8 @@
 //! * [`model`] — the cluster, and what it does by itself; [`faults`] — faults of users, Nodes and disks;
 //! * [`observer`] — the controller's view of it; [`actions`] — the effects of actions, and the forbidden ones;
 //! * [`disasters`] — reinstallations, forced starts and lost volumes; [`rules`] — the decisions under test;
-//! * [`search`] — visits all states; [`bugs`] — controllers that it must convict.
+//! * [`search`] — visits all states; [`bugs`] — controllers that it must convict;
+//! * [`tasks`] — the same for restores and recoveries.
 
 #![allow(clippy::unwrap_used)]
 
@@ -15,6 +16,7 @@ mod model;
 mod observer;
 mod rules;
 mod search;
+mod tasks;
 
 use std::time::Instant;
 
