@@ -213,6 +213,24 @@ impl Release {
         self.kubectl(&["delete", "pod", pod]);
     }
 
+    /// Loses these pods with their volumes at once.
+    pub fn lose(&self, ordinals: &[usize]) {
+        for (prefix, flag) in [("pvc/data-kv", "--wait=false"), ("pod/kv", "--grace-period=1")] {
+            let objects: Vec<_> = ordinals.iter().map(|ordinal| format!("{prefix}-{ordinal}")).collect();
+            let mut args = vec!["delete", flag];
+            args.extend(objects.iter().map(String::as_str));
+            self.kubectl(&args);
+        }
+    }
+
+    /// Waits until the ConfigMap that binds the pods has this variable.
+    pub fn wait_bound(&self, variable: &str) {
+        wait_for(variable, TIMEOUT, || {
+            let data = self.get(&["configmap", "kv-cluster"])?["data"].take();
+            data[variable].is_string().then_some(()).ok_or(data.to_string())
+        });
+    }
+
     /// Drops the packets to a port that enter or leave the Node of `pod`.
     pub fn block(&self, pod: &str, port: u16) -> Firewall {
         Firewall::block(self.node_of(pod), port)

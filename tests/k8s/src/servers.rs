@@ -47,6 +47,12 @@ impl Server {
         self.process = self.command.spawn().unwrap();
     }
 
+    pub fn change_s3_key(&mut self, key: &str) {
+        self.kill();
+        self.command.env("MINIO_ROOT_PASSWORD", key);
+        self.restart();
+    }
+
     /// MinIO with the bucket `backups`.
     pub fn s3(settings: &Settings) -> Self {
         Self::start(settings, "conda/bin/minio", S3, |command, dir| {

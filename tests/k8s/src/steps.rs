@@ -1,20 +1,26 @@
 //! The steps of the test, in their order. Each installs what it needs in a namespace of its own, so each also runs
 //! alone.
 
+mod access;
 mod apiserver;
 mod backup;
+mod backup_health;
 mod certificates;
+mod consent;
 mod console;
 mod controller_outage;
 mod custom_resource;
 mod docs;
+mod drill;
 mod foreign_data;
 mod gitops;
+mod interruptions;
 mod leftover_volumes;
 mod lifecycle;
 mod logins;
 mod member_loss;
 mod nodes;
+mod placement;
 mod recovery;
 mod runbook;
 mod scaling;
@@ -76,6 +82,19 @@ const STEPS: &[Step] = &[
     step("disaster", "a namespace is deleted under load, and restored from S3", true, backup::disaster),
     step("in-place", "restores that fail, one to a revision, and one that takes it back", false, backup::in_place),
     step("sources", "restores from a running etcd, a snapshot and a volume", false, backup::sources),
+    step("consent", "a restore that has failed, was exported or is applied again", false, consent::used),
+    step("retained", "a restore from Git meets retained volumes", true, consent::retained),
+    step("histories", "an empty cluster and a rehearsal use the location of production", false, consent::histories),
+    step("abandoned", "a recovery is deleted halfway, and the old majority returns", false, interruptions::deleted_recovery),
+    step("stale", "the backup is newer than the survivor", false, interruptions::stale_survivor),
+    step("new-key", "a continuous backup gets a new key, and loses its base", false, backup_health::rotated_key),
+    step("backup-node", "the node of a continuous backup has a power failure", false, backup_health::lost_node),
+    step("quota", "a namespace with a ResourceQuota and a LimitRange", false, placement::quota),
+    step("local", "a backup on a local volume, and a scale-down during a restore", false, placement::local_volume),
+    step("password", "root's password changes, and restored data require logins", false, access::password),
+    step("revoked", "a deleted user stays deleted, and blocks no namespace", false, access::deleted_users),
+    step("connections", "an upgrade refuses no connection to the Service", false, lifecycle::connections),
+    step("drill", "restores, recoveries and accidents in a seeded order, under a checked client", false, drill::drill),
     step("logins", "each client mode, with a declared user", false, logins::logins),
     step("console", "kubectl quorate console", false, console::console),
     step("rotate", "the CAs of both forms are rotated under load", false, upkeep::rotate),
@@ -91,6 +110,7 @@ const STEPS: &[Step] = &[
     step("restore", "all volumes are lost, and a snapshot is restored by hand", false, recovery::restore),
     step("limited", "a controller that can't see nodes replaces a crashing pod", false, custom_resource::limited),
     step("previous", "controller and chart of the previous release are upgraded in place", false, lifecycle::previous),
+    step("previous-tasks", "the controller is upgraded during a restore and a recovery", false, interruptions::previous_tasks),
     step("readme", "the first commands of the charts' pages and notes, as written", false, docs::readme),
     step("plain", "the plain manifests, as their page says", false, docs::plain),
 ];

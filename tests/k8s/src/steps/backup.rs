@@ -12,20 +12,20 @@ use crate::release::{Release, TIMEOUT, finish};
 use crate::servers::{self, ETCD_URL, Server, s3_credentials};
 use crate::settings::Settings;
 
-fn store(url: &str, secret: &str) -> Value {
+pub fn store(url: &str, secret: &str) -> Value {
     json!({ "url": url, "credentialsSecret": secret })
 }
 
-fn good_store() -> Value {
+pub fn good_store() -> Value {
     store("s3://backups/kv", "s3")
 }
 
-fn restore(release: &Release, name: &str, from: &Value) {
+pub fn restore(release: &Release, name: &str, from: &Value) {
     release.declare("QuorateRestore", name, json!({ "from": from, "replaceData": true }));
 }
 
 /// Waits until the backup has all writes up to now.
-fn wait_backed_up(release: &Release) -> i64 {
+pub fn wait_backed_up(release: &Release) -> i64 {
     let response: Value = serde_json::from_str(&release.ctl(0, &["get", "x", "-w", "json"])).unwrap();
     let revision = response["header"]["revision"].as_i64();
     wait_for("the backup to catch up", 2 * TIMEOUT, || {
@@ -35,6 +35,27 @@ fn wait_backed_up(release: &Release) -> i64 {
             .ok_or(status.to_string())
     });
     revision.unwrap()
+}
+
+/// Runs `kubectl quorate COMMAND kv` with the flags for [`good_store`].
+pub fn with_store(release: &Release, command: &[&str]) -> Result<String, String> {
+    release.plugin(&[command, &["kv", "--url=s3://backups/kv", "--credentials-secret=s3"]].concat())
+}
+
+pub fn from_good_store() -> Value {
+    json!({ "backup": { "store": good_store() } })
+}
+
+/// A `QuorateCluster` with the Secret for [`good_store`].
+pub fn with_secret(settings: &Settings, namespace: &str, spec: &Value) -> Release {
+    let release = Release::of_object(settings, namespace, spec);
+    release.secret("s3", &s3_credentials("correct-key"));
+    release
+}
+
+pub fn back_up_continuously(release: &Release) {
+    release.declare("QuorateBackup", "kv", json!({ "store": good_store() }));
+    release.wait_reason("quoratebackup/kv", "Running");
 }
 
 pub fn disaster(settings: &Settings) -> String {
@@ -179,7 +200,7 @@ fn without_access_to_restores(release: &Release) -> String {
 }
 
 /// MinIO keeps each object in a directory of its name.
-fn remove_base_data(location: &Path) {
+pub fn remove_base_data(location: &Path) {
     for lineage in std::fs::read_dir(location).unwrap() {
         std::fs::remove_dir_all(lineage.unwrap().path().join("base-data")).unwrap();
     }

@@ -1,12 +1,13 @@
 //! Installations, upgrades and uninstallations of the chart.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_kit::load::Endpoint;
 use quorate_kit::tls::{ClientFiles, Material};
 use quorate_kit::{Client, background};
 
 use crate::controller::{self, Replaced};
+use crate::kubectl::{attempt, wait_for};
 use crate::release::{NAME, Release, TIMEOUT, finish};
 use crate::settings::Settings;
 
@@ -67,6 +68,33 @@ pub fn reinstall(settings: &Settings) -> String {
 
 pub fn upgrade(settings: &Settings) -> String {
     upgrade_with(settings, "upgrade", "RollingUpdate").1
+}
+
+pub fn connections(settings: &Settings) -> String {
+    let release = Release::install(settings, "connections", &[]);
+    release.wait_healthy(3);
+    let address = release.kubectl(&["get", "service/kv-client", "-o=jsonpath={.spec.clusterIP}"]);
+    // Only the Nodes have the rules of kube-proxy.
+    let probe = format!("exec 3<>/dev/tcp/{address}/2379");
+    let connect = || {
+        attempt(
+            "ip",
+            &["netns", "exec", "node1", "timeout", "5", "bash", "-c", &probe],
+            "",
+        )
+    };
+    wait_for("the Service", TIMEOUT, connect);
+    let mut outcomes = Vec::new();
+    std::thread::scope(|scope| {
+        let upgrade = scope.spawn(|| release.try_helm("upgrade --wait --set=image.tag=next").unwrap());
+        while !upgrade.is_finished() {
+            outcomes.push(connect());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.is_err()).collect();
+    assert!(failed.is_empty(), "{failed:?}");
+    format!("all {} connections were accepted", outcomes.len())
 }
 
 pub fn ordered(settings: &Settings) -> String {

@@ -59,6 +59,7 @@ pub fn crowded(settings: &Settings) -> String {
     kubectl(&["uncordon", "node2", "node3"]);
     placed.unwrap();
     release.wait_warning("QuorumOnOneNode");
+    release.wait_status("QuorumOnOneNode");
     release.put("kept", "yes");
     for pod in ["kv-2", "kv-1"] {
         let old = release.ids()[pod];
