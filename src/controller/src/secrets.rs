@@ -21,6 +21,8 @@ use crate::members::Credentials;
 use crate::objects::{Cluster, cert_manager, names};
 use crate::ownership;
 
+/// An entry in the Secret of a user.
+pub const PASSWORD: &str = "password";
 /// How often the Secrets of users are checked. A rotation of the CA pauses at least this long, so that they follow each
 /// step.
 pub const USER_SECRETS_INTERVAL: Duration = Duration::from_secs(30);

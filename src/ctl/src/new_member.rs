@@ -7,6 +7,9 @@ use quorate_datadir::restore::{self, Input, Restored, Settings};
 
 use crate::common::Output;
 
+/// The controller sets it. It is no flag, because the image of an earlier release would refuse that.
+const REVISION_MIN: &str = "QUORATECTL_JOB_REVISION_MIN";
+
 #[derive(Clone, Debug, clap::Args)]
 pub struct NewMember {
     /// Name of this member
@@ -55,6 +58,10 @@ impl NewMember {
             wal_dir,
             without_auth: self.without_auth,
             only_v2: false,
+            revision_min: std::env::var(REVISION_MIN)
+                .ok()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0),
         }
     }
 }

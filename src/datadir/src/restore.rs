@@ -86,6 +86,8 @@ pub struct Settings<'a> {
     pub without_auth: bool,
     /// Takes only what belongs to the v2 API.
     pub only_v2: bool,
+    /// A lower revision is bumped to this one. Not for the data directory of an etcd member.
+    pub revision_min: i64,
 }
 
 #[derive(Clone, Debug)]
@@ -166,6 +168,7 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
     }
     let data_dir = check_destination(settings)?;
     let destination = Destination::new(&settings.input, &data_dir);
+    let bump_to_minimum = |revision: i64| settings.revision_min.saturating_sub(revision).max(0).unsigned_abs();
     let mut source = match &settings.input {
         Input::Snapshot {
             file,
@@ -174,11 +177,19 @@ pub fn restore(settings: &Settings) -> anyhow::Result<Restored> {
         } => Source::of_snapshot(file, *skip_hash_check, *bump_revision)?,
         Input::Member { data_dir: old, wal_dir } => Source::of_member(old, wal_dir.as_deref(), &data_dir)?,
         Input::Stream(stream) => {
-            let position = stream.open()?;
+            let mut position = stream.open()?;
+            position.bump = position.bump.max(bump_to_minimum(position.revision));
             let fill = |file: &Path, cluster| stream::fill(*stream, position, settings.without_auth, file, cluster);
             return create_member(&founders(settings, "")?, destination, fill);
         }
     };
+    let bump = bump_to_minimum(source.database.revision);
+    if bump > 0 && source.etcd.is_none() {
+        source.database.bump(bump)?;
+        if let Some(tree) = &mut source.v2 {
+            tree.bump(tree.index().saturating_add(bump));
+        }
+    }
     let mut warnings = source.etcd.as_ref().map_or_else(Vec::new, |etcd| etcd.warnings.clone());
     let settings = &settings.inherit(&source.database.cluster, &mut warnings);
     if settings.without_auth {

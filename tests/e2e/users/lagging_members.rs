@@ -127,6 +127,19 @@ fn auth_change_then_restart_keeps_members_equal() {
     assert!(revision(0).0);
 }
 
+#[test]
+fn the_first_user_waits_for_the_link_between_two_followers() {
+    let mut cluster = members(3).with_links().start();
+    let restarted = follower(&mut cluster);
+    cluster[restarted].kill();
+    cluster.links().refuse(restarted, (restarted + 1) % 3);
+    cluster[restarted].restart();
+    let rpc = cluster[restarted].rpc();
+    put(&rpc, "a").unwrap();
+    cluster.links().heal_all();
+    add_user(&rpc, "first", "").unwrap();
+}
+
 /// Lets a member play one of an earlier version.
 const LEVEL: &str = "QUORATE_TEST_FEATURE_LEVEL";
 

@@ -62,7 +62,7 @@ pub enum BackupMode {
     /// A pod uploads the changes every five seconds.
     #[default]
     Continuous,
-    /// A pod catches up at each time of the schedule.
+    /// A pod catches up at once, and at each time of the schedule.
     Scheduled,
     /// A pod catches up now.
     Once,

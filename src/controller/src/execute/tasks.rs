@@ -68,6 +68,15 @@ impl Executor<'_> {
             if let Some(claim) = self.world.slots.get(&ordinal).and_then(|slot| slot.claim.as_ref()) {
                 pod.annotate(names::STAGED_CLAIM, &claim.uid.0);
             }
+            if let Some(revision) = self
+                .statuses
+                .reports
+                .values()
+                .filter_map(|report| report.revision)
+                .max()
+            {
+                restore_job::stay_above(&mut pod, revision);
+            }
             workload.ensure::<Job>(&restore.spec.cluster, pod.job()).await
         };
         let refusal = match create.await {

@@ -47,10 +47,10 @@ impl<'a> Workload<'a> {
 
     /// Creates the object, or brings it up to date. A Job stays as it was created. `Err`: its name is taken.
     pub async fn ensure<K: Object>(&self, cluster: &str, mut spec: Value) -> Result<Result<K, Progress>, Error> {
-        let hash = hash(&spec);
         if let Some(job) = spec.get_mut("jobTemplate") {
-            job["metadata"]["annotations"][HASH] = hash.as_str().into();
+            job["metadata"]["annotations"][HASH] = hash(&job["spec"]).into();
         }
+        let hash = hash(&spec);
         match self.namespace.get::<K>(&self.name).await? {
             Some(found) if found.meta().deletion_timestamp.is_some() => {
                 return Ok(Err(Progress::working(
@@ -108,7 +108,7 @@ fn hash(spec: &Value) -> String {
 
 /// Whether a Job was created from this specification of a Job or CronJob.
 pub fn is_current(job: &Job, spec: &Value) -> bool {
-    job.annotations().get(HASH) == Some(&hash(spec))
+    job.annotations().get(HASH) == Some(&hash(spec.pointer("/jobTemplate/spec").unwrap_or(spec)))
 }
 
 /// Also deletes its pods.

@@ -101,7 +101,7 @@ impl JobPod {
         path
     }
 
-    fn set(&mut self, variable: &str, value: &str) {
+    pub fn set(&mut self, variable: &str, value: &str) {
         self.add("env", json!({ "name": variable, "value": value }));
     }
 

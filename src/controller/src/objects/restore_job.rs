@@ -9,6 +9,7 @@ use crate::facts::Ordinal;
 use crate::layout::Layout;
 
 pub const DATA_VOLUME: &str = "data";
+const REVISION_MARGIN: i64 = 500_000_000;
 const DATA_DIR: &str = "/var/lib/quorate";
 
 pub fn pod(layout: &Layout, restore: &QuorateRestore, mut pod: JobPod, ordinal: Ordinal) -> JobPod {
@@ -44,6 +45,14 @@ pub fn pod(layout: &Layout, restore: &QuorateRestore, mut pod: JobPod, ordinal: 
         pod.command.push("--without-auth".to_owned());
     }
     pod
+}
+
+/// Makes the restored revision higher than any that clients have seen, although the cluster writes on until the switch.
+pub fn stay_above(pod: &mut JobPod, revision: i64) {
+    pod.set(
+        "QUORATECTL_JOB_REVISION_MIN",
+        &revision.saturating_add(REVISION_MARGIN).to_string(),
+    );
 }
 
 fn import(mut pod: JobPod, etcd: &EtcdSource) -> JobPod {

@@ -1,5 +1,5 @@
 //! Deletes the declared users whose `QuorateUser` no longer exists. A restore brings such users back, and so do volumes
-//! that have outlived their cluster.
+//! that have outlived their cluster. After a restore, it also corrects the others at once.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use tracing::{info, warn};
 use crate::crd::QuorateUser;
 use crate::facts::{History, World};
 use crate::kubernetes::Namespace;
-use crate::members::Member;
+use crate::members::{Account, Member};
+use crate::secrets;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
@@ -26,17 +27,21 @@ impl Sweep {
         if world.is_paused || self.last.as_ref().is_some_and(is_recent) {
             return;
         }
+        let has_new_history = match &self.last {
+            Some((history, _)) => *history != world.history,
+            None => world.tasks.unfinished().next().is_some(),
+        };
         self.last = Some((world.history.clone(), Instant::now()));
-        if let Err(error) = sweep(namespace, &world.name, member).await {
+        if let Err(error) = sweep(namespace, &world.name, member, has_new_history).await {
             warn!(namespace = %namespace.name, cluster = %world.name, %error, "could not check the declared users");
         }
     }
 }
 
-async fn sweep(namespace: &Namespace, cluster: &str, member: &dyn Member) -> anyhow::Result<()> {
+async fn sweep(namespace: &Namespace, cluster: &str, member: &dyn Member, corrects: bool) -> anyhow::Result<()> {
     // Before the objects, so that a user that is created in between does not look undeclared.
     let mut users = member.declared_users().await?;
-    if users.is_empty() {
+    if users.is_empty() && !corrects {
         return Ok(());
     }
     let objects = namespace
@@ -46,6 +51,30 @@ async fn sweep(namespace: &Namespace, cluster: &str, member: &dyn Member) -> any
     for user in users {
         member.delete_user(&user).await?;
         info!(namespace = %namespace.name, cluster, user, action = "delete-user", "changed a cluster");
+    }
+    for object in objects
+        .iter()
+        .filter(|object| corrects && object.metadata.deletion_timestamp.is_none())
+    {
+        correct(namespace, object, member).await?;
+    }
+    Ok(())
+}
+
+/// Restored data may have a password or permissions that were revoked since.
+async fn correct(namespace: &Namespace, user: &QuorateUser, member: &dyn Member) -> anyhow::Result<()> {
+    let name = user.status.as_ref().and_then(|status| status.secret.clone());
+    let found = secrets::found(&secrets::read(namespace, name.as_slice()).await?, |_| true);
+    if let Some(password) = found
+        .into_values()
+        .find_map(|mut secret| secret.entries.remove(secrets::PASSWORD))
+    {
+        let account = Account {
+            name: user.name_any(),
+            password,
+            permissions: user.spec.permissions.clone(),
+        };
+        member.ensure_user(&account).await?;
     }
     Ok(())
 }

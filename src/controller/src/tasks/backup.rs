@@ -125,20 +125,15 @@ impl Round<'_> {
             self.outcome(&workload, None).await?;
             return Ok(Progress::no_cluster(cluster));
         };
-        if self
-            .namespace
-            .get::<ConfigMap>(&names::binding_map(cluster))
-            .await?
-            .is_none()
-        {
+        let Some(binding) = self.namespace.get::<ConfigMap>(&names::binding_map(cluster)).await? else {
             return Ok(Progress::working(
                 "WaitsForCluster",
                 format!("waits until {cluster} serves"),
             ));
-        }
+        };
         let pod = backup_pod(self.backup, workload.pod(&set).await?);
         let progress = match (spec.mode, &spec.schedule) {
-            (BackupMode::Continuous, _) => self.continuous(&workload, &set, pod).await?,
+            (BackupMode::Continuous, _) => self.continuous(&workload, &set, &binding, pod).await?,
             (BackupMode::Scheduled, Some(schedule)) => self.scheduled(&workload, pod.cron_job(schedule)).await?,
             _ => self.once(&workload, pod.job()).await?,
         };
@@ -187,11 +182,10 @@ impl Round<'_> {
     }
 
     fn restorable(&self, reason: &'static str) -> Progress {
-        let text = match &self.status.last_restorable_time {
-            Some(time) => format!("the last restorable moment is {time}"),
-            None => "waits for the first time of the schedule".to_owned(),
-        };
-        Progress::ready(reason, text)
+        match &self.status.last_restorable_time {
+            Some(time) => Progress::ready(reason, format!("the last restorable moment is {time}")),
+            None => Progress::working("Starting", "the first backup is running"),
+        }
     }
 
     /// `annotation`: the [`LOCATION`] of a pod. Those of release 0.3 have none.

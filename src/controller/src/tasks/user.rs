@@ -23,11 +23,10 @@ use crate::observe::{MemberClients, Resources, assemble};
 use crate::ownership::NameConflict;
 use crate::progress::Progress;
 use crate::reconcile::Context;
-use crate::secrets;
+use crate::secrets::{self, PASSWORD};
 
 /// Keeps the object until the cluster has deleted the user.
 const FINALIZER: &str = "quorate.io/user";
-const PASSWORD: &str = "password";
 const POLL_BUSY: Duration = Duration::from_secs(3);
 
 pub struct User {

@@ -21,6 +21,10 @@ pub async fn report_job_without_pod() -> BTreeSet<(String, String, &'static str)
     };
     declare("missing");
     pass(20).await;
+    assert!(fixture.progress("quoratebackups", "a").starts_with("Starting"));
+    fixture.end_job("a-backup", 0, &json!({ "time": seconds_ago(0) }).to_string());
+    pass(20).await;
+    assert!(fixture.progress("quoratebackups", "a").starts_with("Scheduled"));
     let mut job = fixture.api.get("cronjobs", "a-backup").unwrap()["spec"]["jobTemplate"].take();
     job["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"].clone();
     assert_eq!(job["metadata"]["labels"]["azure.workload.identity/use"], "true");

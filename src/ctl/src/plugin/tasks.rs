@@ -93,8 +93,27 @@ pub struct Restore {
 }
 
 impl Restore {
+    fn moment(&self, kubectl: &Kubectl) -> String {
+        let backup = self
+            .store
+            .like
+            .as_ref()
+            .and_then(|name| kubectl.get(&["quoratebackup", name]).ok())
+            .unwrap_or_default();
+        match (
+            self.time,
+            self.revision,
+            backup["status"]["lastRestorableTime"].as_str(),
+        ) {
+            (Some(time), ..) => format!("those of {}", format_time(time)),
+            (_, Some(revision), _) => format!("those of revision {revision}"),
+            (.., Some(time)) => format!("the latest ones in the backup, which reaches {time}"),
+            _ => "the latest ones in the backup".to_owned(),
+        }
+    }
+
     pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
-        kubectl.get(&["statefulset", &self.cluster])?;
+        let set = kubectl.get(&["statefulset", &self.cluster])?;
         let backup = json!({
             "store": self.store.to_json(kubectl)?,
             "time": self.time.map(format_time),
@@ -102,7 +121,13 @@ impl Restore {
         });
         if !self.yes {
             let before = binding(kubectl, &self.cluster)?;
-            confirm(&format!("Replace the data of {}?", self.cluster), out)?;
+            let namespace = set["metadata"]["namespace"].as_str().unwrap_or_default();
+            let question = format!(
+                "Replace the data of {} in the namespace {namespace} with {}?",
+                self.cluster,
+                self.moment(kubectl)
+            );
+            confirm(&question, out)?;
             let after = binding(kubectl, &self.cluster)?;
             ensure!(
                 before["data"] == after["data"] && before["metadata"]["uid"] == after["metadata"]["uid"],
@@ -133,7 +158,8 @@ impl Recover {
     pub fn run(self, kubectl: &Kubectl, out: &mut impl Write) -> Result<()> {
         let mut tasks = of_cluster(kubectl, &self.cluster).into_iter();
         let is_resumable = |(kind, object): &(&str, Value)| {
-            let has_survivor = self.survivor.is_none() || object["spec"]["survivor"] == json!(self.survivor);
+            let has_survivor =
+                self.survivor.is_none() && has_begun(object) || object["spec"]["survivor"] == json!(self.survivor);
             *kind == "quoraterecovery" && !has_ended(object) && has_survivor
         };
         let task = match tasks.find(is_resumable) {
@@ -183,7 +209,15 @@ impl<'a> Task<'a> {
         let metadata = json!({ "generateName": format!("{}-", &cluster[..cluster.floor_char_boundary(30)]) });
         let object = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
         let name = kubectl.output(&["create", "--filename=-", "--output=name"], &object.to_string());
-        let name = name.with_context(|| format!("create a {kind}, which needs the chart quorate-operator"))?;
+        let is_unknown = name
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("no matches for kind"));
+        let advice = if is_unknown {
+            ", which needs the chart quorate-operator"
+        } else {
+            ""
+        };
+        let name = name.with_context(|| format!("create a {kind}{advice}"))?;
         let task = Self {
             kubectl,
             name: name.trim().to_owned(),
@@ -201,10 +235,7 @@ impl<'a> Task<'a> {
             return anyhow!("{error:#}");
         }
         let too_late = || anyhow!("{error:#}. It is too late to cancel {name}, so the controller will complete it");
-        if matches!(
-            object["status"]["phase"].as_str(),
-            Some("Forcing" | "Switching" | "Joining")
-        ) {
+        if has_begun(&object) {
             return too_late();
         }
         if self
@@ -301,6 +332,13 @@ pub fn message(object: &Value) -> &str {
 
 fn is_ready(object: &Value) -> bool {
     condition(object, "Ready")["status"] == "True"
+}
+
+fn has_begun(object: &Value) -> bool {
+    matches!(
+        object["status"]["phase"].as_str(),
+        Some("Forcing" | "Switching" | "Joining")
+    )
 }
 
 fn has_ended(object: &Value) -> bool {

@@ -57,10 +57,16 @@ pub fn deleted_users(settings: &Settings) -> String {
         release.wait_reason(&format!("quorateuser/{name}"), "Created");
     }
     with_store(&release, &["backup"]).unwrap();
+    release.declare(
+        "QuorateUser",
+        "stays",
+        json!({ "permissions": [{ "prefix": "/other/" }] }),
+    );
     release.kubectl(&["delete", "quorateuser/left"]);
     wait_for("the user to be deleted", TIMEOUT, || has_only_declared_users(&release));
     with_store(&release, &["restore", "--yes"]).unwrap();
     has_only_declared_users(&release).unwrap();
+    assert!(!release.ctl(0, &["role", "get", "quorate.io/stays"]).contains("/shop/"));
     kubectl(&["delete", "namespace", "revoked", "--timeout=150s"]);
     // The release deletes it again.
     kubectl(&["create", "namespace", "revoked"]);

@@ -163,7 +163,7 @@ pub fn in_place(settings: &Settings) -> String {
     );
     let steps = release.crash_until(actions, "quoraterestore/good", "Restored");
     release.assert_all_have(3, "state", "good");
-    wait_backed_up(&release);
+    let restored_revision = wait_backed_up(&release);
 
     let previous = release.get(&["quoraterestore", "good"]).unwrap()["status"]["previousData"].take();
     restore(
@@ -173,6 +173,7 @@ pub fn in_place(settings: &Settings) -> String {
     );
     release.wait_reason("quoraterestore/back", "Restored");
     release.assert_all_have(3, "state", "bad");
+    assert!(wait_backed_up(&release) > restored_revision);
     let refusal = release.plugin(&["drop-previous", "kv", "--yes", &without_access_to_restores(&release)]);
     assert!(refusal.unwrap_err().contains("whether a restore is under way"));
     assert!(release.plugin(&["drop-previous", "kv"]).unwrap_err().contains("--yes"));

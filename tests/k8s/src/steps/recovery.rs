@@ -22,6 +22,10 @@ pub fn majority(settings: &Settings) -> String {
         release.wait_status("Data may be left on kv-1 (term");
     };
     lose_two("first");
+    let empty = release
+        .plugin(&["recover", "kv", "--survivor=kv-7", "--yes"])
+        .unwrap_err();
+    assert!(empty.contains("with data: kv-1"), "{empty}");
     let refused = release.plugin(&["recover", "kv"]).unwrap_err();
     assert!(refused.contains("nothing was changed"), "{refused}");
     let began = Instant::now();

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{Step, member_problems, switch};
 use crate::facts::tasks::TaskPhase::Pending;
 use crate::facts::tasks::{Backup, CONSENT_MINUTES, Contents, Goal, Task, TaskStatus};
-use crate::facts::{LastEntry, MemberState, Membership, Ordinal, World};
+use crate::facts::{LastEntry, MemberState, Membership, Ordinal, Slot, World};
 use crate::plan::problems::{ACCESS_DENIED, access_denied};
 use crate::progress::Progress;
 
@@ -39,7 +39,13 @@ pub(super) fn step(
     let chosen = candidates.find(|(pod, _)| named.is_none_or(|name| name == world.pod_name(*pod)));
     let chosen = chosen.map(|(pod, end)| (*pod, *end, world.slots[pod].contents));
     let Some((pod, end, Contents::Data { id, revision })) = chosen else {
-        return no_survivor(world, named);
+        let text = no_survivor(world, named, &status.survivors);
+        let may_report =
+            |(pod, slot): (&Ordinal, &Slot)| named == Some(&world.pod_name(*pod)) && slot.contents == Contents::Unknown;
+        if named.is_some() && !world.slots.iter().any(may_report) {
+            return refuse("NoSurvivor", text);
+        }
+        return Step::working(Pending, "NoSurvivor", text);
     };
     let lineage = id.lineage.map(|lineage| format!(":{lineage}")).unwrap_or_default();
     let token = format!("{}:{}:{}{lineage}", world.pod_name(pod), end.term, end.index);
@@ -60,14 +66,18 @@ pub(super) fn step(
     Step::working(Pending, "AwaitsConfirmation", text)
 }
 
-fn no_survivor(world: &World, named: Option<&str>) -> Step {
+fn no_survivor(world: &World, named: Option<&str>, survivors: &[(Ordinal, LastEntry)]) -> String {
     let problems = match world.desired() {
         0 => "the cluster is scaled to zero".to_owned(),
         _ => member_problems(world),
     };
     let who = named.map_or("no pod reports".to_owned(), |pod| format!("{pod} does not report"));
-    let text = format!("{who} any data: {problems}. If no volume is left, create a QuorateRestore");
-    Step::working(Pending, "NoSurvivor", text)
+    let pods: Vec<_> = survivors.iter().map(|(pod, _)| *pod).collect();
+    if pods.is_empty() {
+        format!("{who} any data: {problems}. If no volume is left, create a QuorateRestore")
+    } else {
+        format!("{who} any data. Choose a pod with data: {}", world.pod_names(&pods))
+    }
 }
 
 fn survivors(world: &World) -> Vec<(Ordinal, LastEntry)> {

@@ -69,6 +69,9 @@ fn begin(world: &World, restore: &Restore, status: &mut TaskStatus) -> Step {
     status.pod = candidates(world, &restore.placement).first().copied();
     let wanted = match (status.pod, &restore.placement) {
         (Some(pod), _) => return staging(world, pod, None),
+        _ if world.desired() == 0 => {
+            return Step::working(Pending, "WaitsForPod", "the cluster is scaled to zero: scale it up");
+        }
         (None, Placement::Pod(name)) => name.to_string(),
         (None, _) => format!("a pod of {}", world.name),
     };

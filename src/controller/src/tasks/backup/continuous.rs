@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::objects::binding;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use tokio::time::Instant;
@@ -29,6 +30,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 const SECRET_VERSIONS: &str = "quorate.io/secret-versions";
 /// On the pod: the last one that stopped responding, as `NODE/POD`.
 const REPLACES: &str = "quorate.io/replaces";
+/// On the pod: changes with each restore and recovery. The old pod exits then, and Kubernetes would delay its restart.
+const DATA: &str = "quorate.io/data";
 
 /// Kept between rounds. Its loss only costs time.
 #[derive(Default)]
@@ -43,6 +46,7 @@ impl Round<'_> {
         &mut self,
         workload: &Workload<'_>,
         set: &StatefulSet,
+        binding: &ConfigMap,
         mut template: JobPod,
     ) -> Result<Progress, Error> {
         let pods = jobs::pods(self.namespace, &workload.name, &workload.owner_uid).await?;
@@ -66,6 +70,11 @@ impl Round<'_> {
         }
         let versions = self.secret_versions(set).await?.or(before.remove(SECRET_VERSIONS));
         template.annotate(SECRET_VERSIONS, &versions.unwrap_or_default());
+        let bound = binding::read(binding, &Layout::of(set));
+        let data = format!("{}/{}", bound.restored.unwrap_or_default(), bound.superseded.len());
+        // Once the new data are served, so that the new pod need not wait for them.
+        let old_data = before.remove(DATA).filter(|_| bound.switch.is_some());
+        template.annotate(DATA, &old_data.unwrap_or(data));
         let deployment = match workload
             .ensure::<Deployment>(&self.backup.spec.cluster, template.deployment())
             .await?

@@ -43,6 +43,17 @@ impl Round<'_> {
             Ok(cron_job) => cron_job,
             Err(taken) => return Ok(taken),
         };
+        let is_edited = Some(self.status.observed_generation) != self.backup.metadata.generation;
+        // The first run does not wait for the schedule, because only a run shows whether the settings work.
+        if self.status.last_restorable_time.is_none() && (self.status.last_error.is_none() || is_edited) {
+            self.status.last_error = None;
+            if let Err(taken) = workload
+                .ensure::<Job>(&self.backup.spec.cluster, spec["jobTemplate"]["spec"].clone())
+                .await?
+            {
+                return Ok(taken);
+            }
+        }
         let progress = self.outcome(workload, Some(&spec)).await?;
         if serde_json::json!(cron_job.spec)["suspend"] == true {
             return Ok(Progress::stalled(
