@@ -39,7 +39,9 @@ pub async fn report_job_without_pod() -> BTreeSet<(String, String, &'static str)
         fixture.progress("quoratebackups", "a"),
         "BackupFailed: the Job a-backup-1 has no pod: no such account"
     );
-    declare("corrected");
+    fixture.api.edit("quoratebackups", "a", "kubectl", |backup| {
+        backup["spec"]["store"]["serviceAccountName"] = "corrected".into()
+    });
     pass(20).await;
     assert!(fixture.api.all("jobs").is_empty(), "it would block the next run");
     fixture.api.permissions()
