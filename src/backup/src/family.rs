@@ -126,7 +126,10 @@ impl Family {
         let preferred = covering.iter().rfind(|lineage| preferred == Some(&lineage.name()));
         match (preferred, &candidates[..]) {
             (Some(one), _) | (None, [one]) => Ok(one),
-            (None, []) => Err(self.ask(format!("the backup does not reach {target}"), &all)),
+            (None, []) => Err(Error::Refused(format!(
+                "the backup does not reach {target}. It has these lineages:{}",
+                self.list(&all)
+            ))),
             (None, _) => Err(self.ask(
                 format!("{target} is ambiguous, because several lineages have it"),
                 &candidates,
@@ -135,11 +138,13 @@ impl Family {
     }
 
     fn ask(&self, reason: impl std::fmt::Display, candidates: &[&Catalog]) -> Error {
-        let lines: String = candidates
-            .iter()
-            .map(|lineage| format!("\n  {}", self.describe(lineage)))
-            .collect();
+        let lines = self.list(candidates);
         Error::Refused(format!("{reason}. Choose a lineage by giving its location:{lines}"))
+    }
+
+    fn list(&self, lineages: &[&Catalog]) -> String {
+        let line = |lineage: &&Catalog| format!("\n  {}", self.describe(lineage));
+        lineages.iter().map(line).collect()
     }
 
     pub fn describe(&self, lineage: &Catalog) -> String {

@@ -158,7 +158,7 @@ impl Client {
     }
 
     /// The reason why no endpoint can be reached, if that is so.
-    pub(crate) fn connection_failure(&self) -> Option<Status> {
+    pub fn connection_failure(&self) -> Option<Status> {
         self.shared.pool.failure()
     }
 

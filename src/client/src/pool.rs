@@ -18,9 +18,10 @@ use crate::status;
 
 /// How long a dial may take, with the TLS handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The pause after a failed dial. Each further failure makes it longer, up to the maximum, as in gRPC's Go library.
+/// The pause after a failed dial. Each further failure makes it longer. The maximum is far below gRPC's two minutes,
+/// because a backup or a standby protects no write until it has reconnected.
 const REDIAL_FIRST: Duration = Duration::from_secs(1);
-const REDIAL: Backoff = Backoff::growing(REDIAL_FIRST, Duration::from_secs(120), 1.6);
+const REDIAL: Backoff = Backoff::growing(REDIAL_FIRST, Duration::from_secs(5), 1.6);
 
 /// The state of the connection to one endpoint.
 #[derive(Clone, Debug)]

@@ -250,3 +250,40 @@ fn an_undo_leaves_locks_alone_and_finishes_beside_a_busy_key() {
     let leases: Vec<_> = db.keys(0).iter().map(|kv| kv.lease).collect();
     assert_eq!(leases, [vec![holder], vec![0; 801]].concat());
 }
+
+#[test]
+fn the_status_names_an_outage_before_the_dial_timeout() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::free()));
+    let line = format!(
+        "{RUN} --endpoints={} --listen-metrics={address} --dial-timeout=10m",
+        url(&node)
+    );
+    let mut run = Tool::spawn(dir.path(), &line);
+    run.wait_for("stored a base");
+    let wait_for_status = |text: &str| {
+        wait::until(text, TIMEOUT, || {
+            Some(http::get(address, "/status").unwrap().text()).filter(|status| status.contains(text))
+        })
+    };
+    wait_for_status(r#""revision":1"#);
+    node.kill();
+    wait_for_status("refused");
+    node.restart();
+    wait_for_status(r#""error":null"#);
+}
+
+#[test]
+fn a_restore_reports_no_later_time_than_the_requested_one() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    let mut run = Tool::spawn(dir.path(), &format!("{RUN} --endpoints={}", url(&node)));
+    run.wait_for("stored a base");
+    let time = wait_for_backup(&dir);
+    wait_for_backup(&dir);
+    assert_has(
+        &ok(&dir, &format!("backup restore --time={time}")),
+        &[&format!("is that of {time}")],
+    );
+}

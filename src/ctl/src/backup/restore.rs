@@ -71,14 +71,17 @@ impl Arguments {
         })?;
         let replay = stream.replay()?;
         replay.warning.iter().for_each(|warning| output.warn(warning));
-        output.line(format_args!("the restored state is that of {}", replay.moment));
+        let mut moment = replay.moment;
+        // An idle cluster keeps its state, so the checkpoint with that state may be later than the requested time.
+        moment.time_ms = moment.time_ms.min(self.moment.time.unwrap_or(i64::MAX));
+        output.line(format_args!("the restored state is that of {moment}"));
         if restored.members.len() > 1 && self.moment.time.is_none() && !replay.is_settled() {
             output.line(format_args!(
                 "if the backup is still running, restore the other members with --time={} to get the same state",
                 format_time(replay.moment.time_ms)
             ));
         }
-        output.moment = Some(replay.moment);
+        output.moment = Some(moment);
         report("restored", &restored, output);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! `quoratectl backup run`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use axum::Router;
@@ -10,7 +10,9 @@ use futures_util::TryFutureExt;
 use quorate_backup::encryption::Recipients;
 use quorate_backup::family::Family;
 use quorate_backup::writer::{self, Metrics, Options};
+use quorate_client::Client;
 use quorate_runtime::metrics::CONTENT_TYPE;
+use quorate_stream::source::Source;
 use quorate_stream::{Reporter, is_denied};
 use tokio::net::TcpListener;
 
@@ -55,6 +57,8 @@ pub struct Arguments {
 
 /// Members refuse snapshots from the same lag on.
 const STANDBY_LAG_MAX_MS: i64 = 30_000;
+/// A cluster that starts together with its backup may refuse connections for so long.
+const START_TIME: Duration = Duration::from_secs(30);
 
 impl Arguments {
     pub async fn run(self, cluster: &GlobalFlags, output: &mut Output) -> Result<()> {
@@ -70,18 +74,17 @@ impl Arguments {
         };
         let console = Arc::new(Console::default());
         let metrics = Arc::new(Metrics::default());
+        let clients = source_flags::client_per_endpoint(cluster).await?;
         if let Some(address) = &self.listen_metrics {
-            serve_metrics(address, metrics.clone()).await?;
+            serve_metrics(address, metrics.clone(), clients.clone()).await?;
         }
-        let source = source_flags::source(cluster, console.clone())
-            .await?
-            .map_err(|status| {
-                if is_denied(&status) {
-                    anyhow!("{}: a backup needs a --user with the role root", status.message())
-                } else {
-                    anyhow!("{}", status.message())
-                }
-            })?;
+        let source = Source::connect(clients, console.clone()).await.map_err(|status| {
+            if is_denied(&status) {
+                anyhow!("{}: a backup needs a --user with the role root", status.message())
+            } else {
+                anyhow!("{}", status.message())
+            }
+        })?;
         ensure!(
             source.is_quorate(),
             "a continuous backup needs Quorate 0.3 or later: use `snapshot save`, or back up a standby of this cluster"
@@ -102,7 +105,7 @@ impl Arguments {
     }
 }
 
-async fn serve_metrics(address: &str, metrics: Arc<Metrics>) -> Result<()> {
+async fn serve_metrics(address: &str, metrics: Arc<Metrics>, clients: Vec<Client>) -> Result<()> {
     let listener = if address.starts_with(':') {
         // The first serves both families, unless the machine has no IPv6.
         TcpListener::bind(format!("[::]{address}"))
@@ -113,14 +116,25 @@ async fn serve_metrics(address: &str, metrics: Arc<Metrics>) -> Result<()> {
     };
     let listener = listener.with_context(|| format!("listen at {address} for --listen-metrics"))?;
     let of_status = metrics.clone();
+    let began = Instant::now();
     let status = async move || {
-        (
-            [(http::header::CONTENT_TYPE, "application/json")],
-            of_status.status().to_string(),
-        )
+        let mut status = of_status.status();
+        let is_starting = status["time"].is_null() && began.elapsed() < START_TIME;
+        // The writer learns of an outage only after --dial-timeout.
+        if let Some(failure) = connection_failure(&clients).filter(|_| !is_starting) {
+            status["error"] = failure.into();
+        }
+        ([(http::header::CONTENT_TYPE, "application/json")], status.to_string())
     };
     let page = async move || ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], metrics.page());
     let routes = Router::new().route("/metrics", get(page)).route("/status", get(status));
     tokio::spawn(axum::serve(listener, routes).into_future());
     Ok(())
+}
+
+/// `None` unless the dials of all endpoints have failed.
+fn connection_failure(clients: &[Client]) -> Option<String> {
+    let message = |client: &Client| Some(client.connection_failure()?.message().to_owned());
+    let messages: Vec<_> = clients.iter().map(message).collect::<Option<_>>()?;
+    Some(messages.join("; "))
 }
