@@ -192,31 +192,17 @@ pub async fn report_waiting(
     objects: &TaskObjects,
     progress: &Progress,
 ) -> Result<(), kubernetes::Error> {
-    for task in objects
-        .restores
-        .iter()
-        .filter(|task| restore_phase(task) < TaskPhase::Completed)
-    {
-        status::write(
-            namespace,
-            task,
-            &task.status.clone().unwrap_or_default(),
-            status::conditions(progress),
-        )
-        .await?;
+    for task in &objects.restores {
+        if restore_phase(task) < TaskPhase::Completed {
+            let fields = task.status.clone().unwrap_or_default();
+            status::write(namespace, task, &fields, status::conditions(progress)).await?;
+        }
     }
-    for task in objects
-        .recoveries
-        .iter()
-        .filter(|task| recovery_phase(task) < TaskPhase::Completed)
-    {
-        status::write(
-            namespace,
-            task,
-            &task.status.clone().unwrap_or_default(),
-            status::conditions(progress),
-        )
-        .await?;
+    for task in &objects.recoveries {
+        if recovery_phase(task) < TaskPhase::Completed {
+            let fields = task.status.clone().unwrap_or_default();
+            status::write(namespace, task, &fields, status::conditions(progress)).await?;
+        }
     }
     Ok(())
 }

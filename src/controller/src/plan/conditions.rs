@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::cluster::{Cluster, State, majority};
 use super::problems::{ACCESS_DENIED, Problem, problems, split_brain, summary};
 use super::{Action, outage, pvc_deletion, rollout, tasks};
+use crate::facts::tasks::Request;
 use crate::facts::{Member, MemberState, Membership, Ordinal, Slot, World};
 
 /// A condition of the status, in the form that Kubernetes knows.
@@ -110,8 +111,7 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
         ),
         State::Denied(_) => (true, "QuorumServes", "the members report a leader".to_owned()),
         State::NoQuorum if world.records.cluster.is_none() && !has_data(world) && world.tasks.awaits_restore => {
-            let text = "the members serve nothing until a QuorateRestore has filled the cluster";
-            (false, "AwaitsRestore", text.to_owned())
+            (false, "AwaitsRestore", awaits_restore(world))
         }
         State::NoQuorum if world.records.cluster.is_none() && !has_data(world) => {
             let text = format!(
@@ -123,6 +123,22 @@ fn available(world: &World, state: &State<'_>, problems: &[Problem]) -> Verdict 
         }
         State::NoQuorum => (false, "QuorumLost", outage::quorum_lost(world, problems)),
         State::Split(groups) => (false, "SplitBrain", split_brain(world, groups)),
+    }
+}
+
+fn awaits_restore(world: &World) -> String {
+    let text = "the members serve nothing until a QuorateRestore has filled the cluster";
+    let mut restores = world
+        .tasks
+        .all
+        .iter()
+        .filter(|task| matches!(task.request, Request::Restore(_)));
+    match (restores.next_back(), world.tasks.unfinished().next()) {
+        (Some(ended), None) => format!(
+            "{text}. {} has ended, and runs only once: delete it, and create it again",
+            ended.title
+        ),
+        _ => text.to_owned(),
     }
 }
 
@@ -322,7 +338,8 @@ fn shared_node(world: &World) -> Verdict {
     match crowded {
         Some((node, pods)) => {
             let text = format!(
-                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
+                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and delete one pod at a time, \
+                 with its claim if the volume is local",
                 world.pod_names(pods)
             );
             (true, "QuorumOnOneNode", text)

@@ -29,7 +29,7 @@ pub(super) fn quorum_lost(world: &World, problems: &[Problem]) -> String {
     }
 }
 
-fn has_no_data(slot: &Slot) -> bool {
+pub(super) fn has_no_data(slot: &Slot) -> bool {
     matches!(slot.member_state, MemberState::Waiting { .. } | MemberState::Corrupt)
         || slot.claim.as_ref().is_some_and(|claim| claim.is_lost)
 }

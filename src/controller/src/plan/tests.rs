@@ -4,6 +4,7 @@ mod messages;
 mod repairs;
 mod rollouts;
 mod scaling;
+mod tasks;
 
 use std::collections::BTreeSet;
 
@@ -146,7 +147,7 @@ impl World {
     fn members_mut(&mut self) -> &mut Vec<Member> {
         match &mut self.table {
             Membership::Confirmed { members, .. } | Membership::Unconfirmed(members) => members,
-            Membership::Unknown | Membership::Split(_) => panic!("no members are known"),
+            Membership::Unknown | Membership::Denied(_) | Membership::Split(_) => panic!("no members are known"),
         }
     }
 

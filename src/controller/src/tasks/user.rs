@@ -158,7 +158,10 @@ impl User {
             }
             Ok(Some(Obstacle::AuthDisabled)) => Progress::stalled(
                 "AuthDisabled",
-                format!("every client of {cluster} has all rights: set its clients.requireAuth"),
+                format!(
+                    "every client of {cluster} has all rights: set its clients.requireAuth. If that is set, \
+                     root has disabled authentication: run `etcdctl auth enable`"
+                ),
             ),
             Ok(Some(Obstacle::UserTaken)) => {
                 let text = format!(

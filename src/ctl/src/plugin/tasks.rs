@@ -206,6 +206,8 @@ impl<'a> Task<'a> {
     fn create(kubectl: &'a Kubectl, kind: &str, mut spec: Value, out: &mut impl Write) -> Result<Self> {
         remove_nulls(&mut spec);
         let cluster = spec["cluster"].as_str().unwrap_or_default();
+        // The controller would wait for a misspelled cluster.
+        kubectl.get(&["statefulset", cluster])?;
         let metadata = json!({ "generateName": format!("{}-", &cluster[..cluster.floor_char_boundary(30)]) });
         let object = json!({ "apiVersion": "quorate.io/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec });
         let name = kubectl.output(&["create", "--filename=-", "--output=name"], &object.to_string());

@@ -70,3 +70,18 @@ pub fn lost_node(settings: &Settings) -> String {
     release.wait_healthy(3);
     format!("resumed after {} s", resumed.unwrap().as_secs())
 }
+
+pub fn outage(settings: &Settings) -> String {
+    let _s3 = Server::s3(settings);
+    let release = with_secret(settings, "outage", &json!({ "replicas": 1 }));
+    back_up_continuously(&release);
+    release.set_replicas(0);
+    release.wait_reason("quoratebackup/kv", "Retrying");
+    let shown = release.wait_reason("quoratebackup/kv", "BackupFailed").to_string();
+    assert!(shown.contains("kv-client"), "{shown}");
+    release.set_replicas(1);
+    release.put("state", "back");
+    let began = Instant::now();
+    wait_backed_up(&release);
+    format!("resumed {} s after the cluster", began.elapsed().as_secs())
+}

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::backup::{back_up_continuously, from_good_store, restore, wait_backed_up, with_secret, with_store};
-use crate::release::TIMEOUT;
+use crate::release::{Release, TIMEOUT};
 use crate::servers::{Server, s3_credentials};
 use crate::settings::Settings;
 
@@ -101,4 +101,16 @@ pub fn histories(settings: &Settings) -> String {
     assert!(refusal.contains("lineages"), "{refusal}");
     production.assert_all_have(1, "who", "production");
     "neither an empty cluster nor a rehearsal becomes the latest state".to_owned()
+}
+
+pub fn withdrawn(settings: &Settings) -> String {
+    let release = Release::of_object(settings, "withdrawn", &json!({ "bootstrap": "Restore" }));
+    release.wait_status("AwaitsRestore");
+    let refusal = release.plugin(&["recover", "kv", "--yes"]).unwrap_err();
+    assert!(refusal.contains("no pod reports any data"), "{refusal}");
+    let refusal = release.plugin(&["backup", "vk", "--claim=backups"]).unwrap_err();
+    assert!(refusal.contains("not found"), "{refusal}");
+    release.apply(&json!({}));
+    release.wait_healthy(3);
+    "the waiting pods found an empty cluster".to_owned()
 }

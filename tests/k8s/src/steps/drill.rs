@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_kit::background;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
@@ -115,20 +115,25 @@ impl Drill<'_> {
     fn run(&mut self, end: Instant) -> BTreeMap<Action, usize> {
         use Action::*;
         let mut counts = BTreeMap::new();
-        for round in (0u64..).take_while(|_| Instant::now() < end) {
-            let actions = [
-                Restore,
-                Restore,
-                Restore,
-                Recover,
-                Recover,
-                FailedRestore,
-                RepeatedRestore,
-                Reinstall,
-                LoseVolume,
-                BackUp,
-            ];
-            let action = *actions.choose(&mut self.random).unwrap();
+        let mut actions = [
+            Restore,
+            Restore,
+            Restore,
+            Recover,
+            Recover,
+            FailedRestore,
+            RepeatedRestore,
+            Reinstall,
+            LoseVolume,
+            BackUp,
+        ];
+        for round in (0usize..).take_while(|_| Instant::now() < end) {
+            // Independent draws could leave an action out of a whole run.
+            let position = round % actions.len();
+            if position == 0 {
+                actions.shuffle(&mut self.random);
+            }
+            let action = actions[position];
             println!("  {round}: {action:?}");
             self.act(action, &format!("task-{round}"));
             self.check();

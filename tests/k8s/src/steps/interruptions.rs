@@ -68,7 +68,16 @@ pub fn stale_survivor(settings: &Settings) -> String {
     let question = String::from_utf8_lossy(&output.stdout);
     assert!(question.contains("The backup kv has later writes"), "{output:?}");
     assert_eq!(release.get(&["quoraterecoveries"]).unwrap()["items"], json!([]));
-    release.plugin(&["restore", "kv", "--like=kv", "--yes"]).unwrap();
+
+    // A user who has confirmed too quickly can still follow the advice.
+    let printed = release.plugin(&["recover", "kv", "--yes"]).unwrap();
+    release.put("state", "recovered");
+    wait_backed_up(&release);
+    let advice = printed
+        .split('`')
+        .find_map(|part| part.strip_prefix("kubectl quorate "));
+    let command: Vec<_> = advice.unwrap().split(' ').chain(["--yes"]).collect();
+    release.plugin(&command).unwrap();
     release.assert_all_have(3, "state", "late");
     "`recover` points to the newer backup".to_owned()
 }

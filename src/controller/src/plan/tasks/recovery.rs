@@ -6,6 +6,7 @@ use super::{Step, member_problems, switch};
 use crate::facts::tasks::TaskPhase::Pending;
 use crate::facts::tasks::{Backup, CONSENT_MINUTES, Contents, Goal, Task, TaskStatus};
 use crate::facts::{LastEntry, MemberState, Membership, Ordinal, Slot, World};
+use crate::plan::outage::has_no_data;
 use crate::plan::problems::{ACCESS_DENIED, access_denied};
 use crate::progress::Progress;
 
@@ -42,7 +43,7 @@ pub(super) fn step(
         let text = no_survivor(world, named, &status.survivors);
         let may_report =
             |(pod, slot): (&Ordinal, &Slot)| named == Some(&world.pod_name(*pod)) && slot.contents == Contents::Unknown;
-        if named.is_some() && !world.slots.iter().any(may_report) {
+        if is_all_lost(world) || named.is_some() && !world.slots.iter().any(may_report) {
             return refuse("NoSurvivor", text);
         }
         return Step::working(Pending, "NoSurvivor", text);
@@ -64,6 +65,10 @@ pub(super) fn step(
         backup.unwrap_or_default()
     );
     Step::working(Pending, "AwaitsConfirmation", text)
+}
+
+fn is_all_lost(world: &World) -> bool {
+    world.desired() > 0 && !world.slots.is_empty() && world.slots.values().all(has_no_data)
 }
 
 fn no_survivor(world: &World, named: Option<&str>, survivors: &[(Ordinal, LastEntry)]) -> String {
@@ -128,9 +133,10 @@ fn newer_backup(world: &World, backup: &Backup, applied: Option<i64>) -> Option<
         Some(applied) => format!("has later writes than the survivor, which is at revision {applied}"),
         None => "may have later writes than the survivor".to_owned(),
     };
+    // The time selects the old lineage, also for a user who reads this after the recovery.
     Some(format!(
         "The backup {name} {comparison}: it reaches revision {revision} at {time}. To keep them, run `kubectl quorate \
-         restore {} --like={name}` instead. ",
+         restore {} --like={name} --time={time}` instead. ",
         world.name
     ))
 }

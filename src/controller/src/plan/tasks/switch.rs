@@ -10,6 +10,8 @@
 //! lists the pods and restarts those that need it. The new lineage can't start before the old one has stopped, so the two
 //! never both accept writes. Members of release 0.3 ignore the suspension, and may overlap until they are restarted.
 
+use std::collections::BTreeSet;
+
 use quorate_types::ClusterId;
 
 use super::{Step, confirmed_voters, member_problems, pod};
@@ -23,8 +25,28 @@ use crate::progress::Progress;
 /// How many fingerprints of restores the binding keeps.
 const USED_MAX: usize = 100;
 
-const TAINT: &str = "If a Node never comes back, run 'kubectl taint node NODE \
-    node.kubernetes.io/out-of-service=nodeshutdown:NoExecute', and delete the pods that tolerate this";
+/// Those of these pods whose Nodes are not ready.
+fn on_unready_nodes(world: &World, pods: impl IntoIterator<Item = Ordinal>) -> Vec<Ordinal> {
+    let is_unreachable = |ordinal: &Ordinal| pod(world, *ordinal).is_some_and(|pod| pod.unready_node().is_some());
+    pods.into_iter().filter(is_unreachable).collect()
+}
+
+/// How the user gets Kubernetes to give up the pods of a lost Node.
+fn taint_advice(world: &World) -> String {
+    let nodes = world
+        .slots
+        .values()
+        .filter_map(|slot| slot.pod.as_ref()?.unready_node());
+    let names: BTreeSet<_> = nodes.map(|node| &*node.name).collect();
+    let (subject, names) = match Vec::from_iter(names).join(" ") {
+        names if names.is_empty() => ("a Node never comes", "NODE".to_owned()),
+        names => ("the unready Nodes never come", names),
+    };
+    format!(
+        "If {subject} back, run 'kubectl taint node {names} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute', \
+         and delete the pods that tolerate this"
+    )
+}
 
 fn new_switch(world: &World, task: &Task, goal: Goal, first: Ordinal) -> Switch {
     let claim = world.slots.get(&first).and_then(|slot| slot.claim.as_ref());
@@ -43,11 +65,13 @@ fn new_switch(world: &World, task: &Task, goal: Goal, first: Ordinal) -> Switch 
 /// The step of no return. The task keeps its phase until the binding shows that this write has happened.
 pub(super) fn begin(world: &World, task: &Task, goal: Goal, first: Ordinal) -> Step {
     let switch = new_switch(world, task, goal, first);
-    let is_unreachable = |ordinal: &Ordinal| pod(world, *ordinal).is_some_and(|pod| pod.unready_node().is_some());
-    let unreachable: Vec<_> = world.slots.keys().copied().filter(is_unreachable).collect();
+    let unreachable = on_unready_nodes(world, world.slots.keys().copied());
     if unreachable.len() > switch.minority || unreachable.contains(&first) {
         let pods = world.pod_names(&unreachable);
-        let text = format!("the Nodes of {pods} are not ready, so these pods may still accept writes. {TAINT}");
+        let text = format!(
+            "the Nodes of {pods} are not ready, so these pods may still accept writes. {}",
+            taint_advice(world)
+        );
         return Step::working(task.status.phase, "WaitsForPod", text);
     }
     let has_data = world.records.cluster.is_some() || world.slots.values().any(|slot| data_of(slot).is_some());
@@ -179,9 +203,12 @@ fn has_old_binding(world: &World, slot: &Slot) -> bool {
     let binding = &world.tasks.binding;
     match slot.contents {
         Contents::Unknown => false,
+        // The cluster has data now, or the user has taken back `bootstrap`.
+        Contents::Empty {
+            expects: Some(NO_CLUSTER),
+        } => world.records.cluster.is_some() || !world.tasks.awaits_restore,
         Contents::Empty { expects } => {
-            let is_rebound = binding.restored.is_some() || expects == Some(NO_CLUSTER);
-            is_rebound && world.records.cluster.is_some() && expects != world.records.cluster
+            binding.restored.is_some() && world.records.cluster.is_some() && expects != world.records.cluster
         }
         Contents::Data { id, .. } => {
             let is_other = |restored| restored != id.cluster && id.cluster != ClusterId(0);
@@ -239,10 +266,11 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
     }
     let first = world.pod_name(switch.first);
     let failure = if is_recovery { "RecoveryFailed" } else { "RestoreFailed" };
+    let has_unready_node = !on_unready_nodes(world, remaining(world, old_pods)).is_empty();
     match switch.stage {
-        Stage::Stopping if world.tasks.is_switch_overdue => {
+        Stage::Stopping if world.tasks.is_switch_overdue || has_unready_node => {
             let pods = world.pod_names(&remaining(world, old_pods));
-            working(format!("waits until {pods} have stopped. {TAINT}"))
+            working(format!("waits until {pods} have stopped. {}", taint_advice(world)))
         }
         Stage::Stopping => working("waits until the members have stopped".to_owned()),
         Stage::Forcing => working(format!(
@@ -262,7 +290,10 @@ pub(super) fn step(world: &World, switch: &Switch) -> Step {
         Stage::QuorumReturned => not_needed(),
         Stage::Expired => Step::failed(
             "ConsentExpired",
-            format!("the members did not stop within {CONSENT_MINUTES} minutes, and keep their data. {TAINT}"),
+            format!(
+                "the members did not stop within {CONSENT_MINUTES} minutes, and keep their data. {}",
+                taint_advice(world)
+            ),
         ),
         Stage::VolumeLost => Step::failed(
             failure,

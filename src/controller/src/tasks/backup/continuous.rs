@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::objects::binding;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::jiff::Timestamp;
@@ -16,6 +15,7 @@ use crate::crd::backup::BackupMode;
 use crate::execute::workload::Workload;
 use crate::kubernetes::Error;
 use crate::layout::Layout;
+use crate::objects::binding;
 use crate::objects::jobs::JobPod;
 use crate::observe::jobs::{self, Run, age_secs, secs_since};
 use crate::observe::resources::node_of;

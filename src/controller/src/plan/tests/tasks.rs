@@ -1,0 +1,95 @@
+//! What restores and recoveries tell a user who has to act. `tests/model_check` checks their safety.
+
+use super::*;
+use crate::facts::tasks::{
+    Consent, Contents, Goal, NO_CLUSTER, Placement, Request, Restore, Stage, Switch, Task, TaskPhase,
+};
+use crate::plan::{TaskAction, conditions, plan};
+
+fn task(request: Request) -> Task {
+    Task {
+        uid: uid("task", 0),
+        title: "task/first".into(),
+        request,
+        is_expired: false,
+        status: Default::default(),
+    }
+}
+
+fn restore() -> Task {
+    task(Request::Restore(Restore {
+        consent: Consent::None,
+        fingerprint: "first".into(),
+        placement: Placement::Any,
+        fences_source: false,
+    }))
+}
+
+/// One pod with an empty volume.
+fn empty(expects: ClusterId) -> World {
+    healthy(1).waits(0).with(|world| {
+        world.founders = 1;
+        world.table = Membership::Unknown;
+        world.slot(0).contents = Contents::Empty { expects: Some(expects) };
+    })
+}
+
+fn awaiting_restore() -> World {
+    empty(NO_CLUSTER).with(|world| {
+        world.records.cluster = None;
+        world.tasks.awaits_restore = true;
+    })
+}
+
+#[test]
+fn pods_restart_when_they_no_longer_have_to_wait_for_a_restore() {
+    let mut world = awaiting_restore();
+    assert_eq!(decide(&world), None);
+    world.tasks.awaits_restore = false;
+    let restart = TaskAction::RestartPods(vec![(Ordinal(0), uid("pod", 0))]);
+    assert_eq!(decide(&world), Some(Action::Task(restart)));
+}
+
+#[test]
+fn a_waiting_cluster_names_the_restore_that_will_not_run_again() {
+    let mut world = awaiting_restore();
+    world.tasks.all.push(restore());
+    for (phase, has_ended) in [(TaskPhase::Staging, false), (TaskPhase::Completed, true)] {
+        world.tasks.all[0].status.phase = phase;
+        let shown = format!("{:?}", conditions(&world, None));
+        assert_eq!(shown.contains("task/first has ended"), has_ended, "{shown}");
+    }
+}
+
+#[test]
+fn a_recovery_waits_for_a_survivor_only_while_a_volume_may_have_data() {
+    let mut world = empty(CLUSTER);
+    world.tasks.all.push(task(Request::Recovery {
+        survivor: None,
+        confirm: None,
+    }));
+    assert!(plan(&world).updates[0].progress.is_stalled());
+    *world.slot(0) = slot(0, MemberState::Unresponsive);
+    assert!(!plan(&world).updates[0].progress.is_stalled());
+}
+
+#[test]
+fn a_switch_names_the_node_that_keeps_a_pod_from_stopping() {
+    let mut world = healthy(1);
+    world.pod(0).phase = Phase::Terminating;
+    world.pod(0).node.as_mut().unwrap().is_ready = Some(false);
+    world.tasks.all.push(restore());
+    world.tasks.pods.push((Ordinal(0), uid("pod", 0)));
+    world.tasks.binding.switch = Some(Switch {
+        task: uid("task", 0),
+        title: "task/first".into(),
+        goal: Goal::Restore(ClusterId(0xc2)),
+        first: Ordinal(0),
+        claim: None,
+        stage: Stage::Stopping,
+        minority: 0,
+        old_pods: Some(vec![uid("pod", 0)]),
+    });
+    let message = &plan(&world).updates[0].progress.message;
+    assert!(message.contains("kubectl taint node node-0 "), "{message}");
+}
