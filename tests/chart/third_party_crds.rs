@@ -57,6 +57,7 @@ pub struct Certificate {
 #[serde(deny_unknown_fields)]
 struct SecretTemplate {
     labels: std::collections::BTreeMap<String, String>,
+    annotations: std::collections::BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]

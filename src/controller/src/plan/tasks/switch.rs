@@ -39,7 +39,7 @@ fn taint_advice(world: &World) -> String {
         .filter_map(|slot| slot.pod.as_ref()?.unready_node());
     let names: BTreeSet<_> = nodes.map(|node| &*node.name).collect();
     let (subject, names) = match Vec::from_iter(names).join(" ") {
-        names if names.is_empty() => ("a Node never comes", "NODE".to_owned()),
+        names if names.is_empty() => ("a Node never comes", "<node>".to_owned()),
         names => ("the unready Nodes never come", names),
     };
     format!(
