@@ -55,6 +55,8 @@ fn the_longest_request_gets_to_all_members() {
     let bytes = 68 << 20;
     let mut cluster = Cluster::of(&binary())
         .members(3)
+        // A leader steps down if one append takes two election timeouts, and this one can take seconds on a shared disk.
+        .election_ms(5000)
         .flag(&format!("--max-request-bytes={}", 2 * bytes))
         .start();
     let leader = cluster.wait_leader();
