@@ -122,6 +122,9 @@ fn a_sole_member_is_recovered_from_any_corruption_of_log_and_identity() {
         println!("fault {number}");
         node.etcdctl().ok(&["put", &format!("key/before/{number}"), "x"]);
         let before = keys(&node);
+        // This commits the store. A shutdown does so only if the disk takes less than a second, and otherwise leaves
+        // the last write in the log alone.
+        node.etcdctl().ok(&["defrag"]);
         node.terminate();
         fault(&node);
         let old_files = [checksums(&node, ".wal"), checksums(&node, "damaged")].concat();
