@@ -338,8 +338,7 @@ fn shared_node(world: &World) -> Verdict {
     match crowded {
         Some((node, pods)) => {
             let text = format!(
-                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and delete one pod at a time, \
-                 with its claim if the volume is local",
+                "{} share Node {node}, so its loss costs the quorum. Make room on another Node, and move one pod at a time",
                 world.pod_names(pods)
             );
             (true, "QuorumOnOneNode", text)
