@@ -9,12 +9,12 @@
 //! * [`state`] — the state in memory that both sides share;
 //! * [`command`] — the content of a log entry: commands, their encoding, their outcomes, their kinds; [`validate`] —
 //!   checks of a request before it is proposed;
-//! * [`tables`] — replicated state beside the keys: leases, members, alarms, origins of batches;
+//! * [`tables`] — replicated state beside the keys: leases, members, alarms, limits, origins of batches;
 //! * [`lease_ttl`] — the limits of the TTL of a lease;
 //! * [`mvcc`] — the index of all versions of all keys;
 //! * [`backend`] — the durable store below all of it: one file, one writer, and consistent views for readers;
 //! * [`event`] — changes in the form in which watchers get them; [`error`]; [`simulation_hooks`] and [`yielding`], for
-//!   threads.
+//!   threads; [`prefix_map`].
 //!
 //! The feature `testing` adds two things for simulations: `testing`, disks in memory that fail on demand, and
 //! `Store::open_stepped`, a store without threads.
@@ -30,6 +30,7 @@ pub mod lease_ttl;
 pub mod mvcc;
 #[cfg(feature = "planted")]
 pub mod planted_bugs;
+pub mod prefix_map;
 mod simulation_hooks;
 mod state;
 #[cfg(any(test, feature = "testing"))]

@@ -17,6 +17,7 @@ pub(crate) mod open_reads;
 pub(crate) mod pair;
 pub(crate) mod range_scan;
 mod sorted_run;
+pub mod tally;
 pub(crate) mod value_cache;
 pub mod version;
 

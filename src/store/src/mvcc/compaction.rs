@@ -17,7 +17,8 @@ impl Record {
     /// Removes what compaction at `floor` takes: all versions before `floor`, except the one that is visible at
     /// `floor`. Versions written at `floor` itself stay, deletions included, so that a watch can start there. Removes
     /// at most `room` versions, the oldest first, so that reads at `floor` or above see the same data between slices.
-    pub fn compact(&mut self, floor: i64, room: usize, removed: &mut Vec<RowId>) -> Compacted {
+    /// Adds the lengths of their values to `value_bytes`.
+    pub fn compact(&mut self, floor: i64, room: usize, removed: &mut Vec<RowId>, value_bytes: &mut u64) -> Compacted {
         let all_below = self.main < floor;
         let ends = all_below && self.version == 0;
         let Some(more) = &mut self.more else {
@@ -36,7 +37,10 @@ impl Record {
             below - usize::from(stands)
         };
         let now = drop.min(room);
-        removed.extend(older.drain(..now).map(|version| version.row()));
+        for version in older.drain(..now) {
+            removed.push(version.row());
+            *value_bytes += u64::from(version.value_len);
+        }
         if now < drop {
             return Compacted::Unfinished;
         }

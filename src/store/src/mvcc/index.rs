@@ -16,8 +16,10 @@ use quorate_types::{KeyRange, RangeEnd};
 
 use super::compaction::Compacted;
 use super::leaf::{self, Leaf};
+use super::tally::Tally;
 use super::version::{Record, Size, Version};
 use crate::backend::RowId;
+use crate::prefix_map::PrefixMap;
 
 /// The start of the next slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +45,8 @@ pub struct Index {
     live: usize,
     /// See [`Index::heap_bytes`].
     bytes: usize,
-    /// See [`Index::prefix_bytes`].
-    tracked: Vec<(Box<[u8]>, u64)>,
+    /// See [`Index::tally`].
+    tracked: PrefixMap<Tally>,
 }
 
 impl Default for Index {
@@ -54,7 +56,7 @@ impl Default for Index {
             keys: 0,
             live: 0,
             bytes: slot_bytes(b""),
-            tracked: Vec::new(),
+            tracked: PrefixMap::default(),
         }
     }
 }
@@ -259,29 +261,30 @@ impl Index {
         })
     }
 
-    /// The bytes of the live keys and values below a prefix. `None` before [`Index::track`].
-    pub fn prefix_bytes(&self, prefix: &[u8]) -> Option<u64> {
-        let found = self.tracked.iter().find(|(tracked, _)| **tracked == *prefix);
-        found.map(|(_, bytes)| *bytes)
+    /// What the keys below a prefix take. `None` before [`Index::track`].
+    pub fn tally(&self, prefix: &[u8]) -> Option<Tally> {
+        self.tracked.get(prefix).copied()
     }
 
-    /// Counts the bytes below a prefix, and keeps that count from now on. Visits all of its keys at once.
-    pub fn track(&mut self, prefix: &[u8]) -> u64 {
-        self.prefix_bytes(prefix).unwrap_or_else(|| {
-            let mut bytes = 0;
-            self.scan(
-                &KeyRange::prefix(prefix),
-                &Resume::Start,
-                i64::MAX,
-                usize::MAX,
-                |key, version| {
-                    bytes += version.pair_bytes(key.len());
-                    true
-                },
-            );
-            self.tracked.push((prefix.into(), bytes));
-            bytes
+    /// Counts the keys below a prefix, and keeps that count from now on. Visits all of them at once.
+    pub fn track(&mut self, prefix: &[u8]) -> Tally {
+        self.tally(prefix).unwrap_or_else(|| {
+            let mut tally = Tally::default();
+            self.visit(&KeyRange::prefix(prefix), &Resume::Start, usize::MAX, |leaf, at| {
+                let mut old = None;
+                for version in leaf.record(at).versions_from(i64::MIN) {
+                    tally.add_version(leaf.key(at).len(), old, version.live());
+                    old = version.live();
+                }
+                true
+            });
+            self.tracked.insert(prefix, tally);
+            tally
         })
+    }
+
+    pub fn retain_tracked(&mut self, keep: impl Fn(&[u8]) -> bool) {
+        self.tracked.retain(keep);
     }
 
     /// The last `count` stored versions of a key before revision `before`, the newest first.
@@ -339,8 +342,14 @@ impl Index {
             let mut removed_keys = 0;
             let mut unfinished = false;
             self.bytes -= leaf.heap_bytes();
-            leaf.retain(|record| {
-                let end = record.compact(floor, full - removed.len(), removed);
+            leaf.retain(|key, record| {
+                let first = removed.len();
+                let mut value_bytes = 0;
+                let end = record.compact(floor, full - first, removed, &mut value_bytes);
+                if removed.len() > first {
+                    let freed = Tally::of_history(key.len(), (removed.len() - first) as u64, value_bytes);
+                    self.tracked.update_matching(key, |tally| *tally -= freed);
+                }
                 removed_keys += usize::from(end == Compacted::Removed);
                 unfinished |= end == Compacted::Unfinished;
                 end != Compacted::Removed
@@ -430,11 +439,8 @@ impl Inserted {
     }
 }
 
-fn count_change(tracked: &mut [(Box<[u8]>, u64)], key: &[u8], old: Option<Version>, new: Option<Version>) {
-    let size = |version: Option<Version>| version.map_or(0, |version| version.pair_bytes(key.len()));
-    for (_, bytes) in tracked.iter_mut().filter(|(prefix, _)| key.starts_with(prefix)) {
-        *bytes = *bytes + size(new) - size(old);
-    }
+fn count_change(tracked: &mut PrefixMap<Tally>, key: &[u8], old: Option<Version>, new: Option<Version>) {
+    tracked.update_matching(key, |tally| tally.add_version(key.len(), old, new));
 }
 
 /// The memory of a leaf's entry in the map of leaves.

@@ -115,8 +115,13 @@ impl Leaf {
     }
 
     /// Keeps only the keys for whose record `keep` returns true.
-    pub fn retain(&mut self, mut keep: impl FnMut(&mut Record) -> bool) {
-        let keeps: Vec<bool> = self.records.iter_mut().map(&mut keep).collect();
+    pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut Record) -> bool) {
+        let mut start = 0;
+        let mut keeps = Vec::with_capacity(self.len());
+        for (record, end) in self.records.iter_mut().zip(&self.ends) {
+            keeps.push(keep(&self.keys[start..*end as usize], record));
+            start = *end as usize;
+        }
         if keeps.iter().all(|keep| *keep) {
             return;
         }

@@ -296,7 +296,7 @@ mod tests {
             let mut end = Compacted::Unfinished;
             while end == Compacted::Unfinished {
                 let before_slice = removed.len();
-                end = record.compact(floor, room, &mut removed);
+                end = record.compact(floor, room, &mut removed, &mut 0);
                 prop_assert!(removed.len() - before_slice <= room);
                 if end == Compacted::Unfinished {
                     prop_assert_eq!(removed.len() - before_slice, room, "no slice for nothing");

@@ -19,19 +19,13 @@ use crate::mvcc::version::Size;
 /// Longer keys and folders count only for the folders above them.
 const NAME_BYTES_MAX: usize = 1024;
 
+const REGISTRY: &[u8] = b"/_etcd/registry/";
+
 impl Store {
     /// `ranges` are the ascending parts of `prefix` that the caller may see.
     pub fn usage(&self, prefix: &[u8], ranges: &[KeyRange], depth: usize, limit: usize) -> pb::UsageResponse {
         let shared = self.shared();
-        let mut tree = Tree {
-            path: prefix.to_vec(),
-            open: vec![(prefix.len(), Size::default())],
-            depth,
-            largest: Largest {
-                limit,
-                ..Largest::default()
-            },
-        };
+        let mut tree = Tree::new(prefix, depth, limit);
         for range in ranges {
             let mut resume = Some(Resume::Start);
             while let Some(at) = resume {
@@ -41,26 +35,27 @@ impl Store {
                     .scan_sizes(range, &at, SLICE_KEYS, |key, size| tree.add(key, size));
             }
         }
-        while tree.open.len() > 1 {
-            tree.close();
-        }
-        let entries = tree.largest.entries.into_iter().rev();
-        pb::UsageResponse {
-            header: None,
-            total: Some(message(prefix.to_vec(), true, 0, tree.open[0].1)),
-            entries: entries
-                .map(|((_, Reverse(level), Reverse(name)), (is_folder, size))| message(name, is_folder, level, size))
-                .collect(),
-            more: tree.largest.has_more,
-        }
+        tree.finish()
     }
 
-    /// The bytes of the live keys and values below a prefix. The first call for a prefix counts them while writes wait.
-    /// From then on each write updates the count, so call it only for a few fixed prefixes.
-    pub fn prefix_bytes(&self, prefix: &[u8]) -> u64 {
-        let shared = self.root.current.load();
-        let tracked = shared.mvcc.read().index.prefix_bytes(prefix);
-        tracked.unwrap_or_else(|| shared.mvcc.write().index.track(prefix))
+    /// The same for the v2 keys. A directory counts as a key, as it does for quotas.
+    pub fn v2_usage(&self, prefix: &[u8], depth: usize, limit: usize) -> pb::UsageResponse {
+        let mut tree = Tree::new(prefix, depth, limit);
+        self.v2(|keys| keys.nodes()).visit(prefix, |path, value_len| {
+            let size = Size {
+                keys: 1,
+                bytes: (path.len() + value_len.unwrap_or(0)) as u64,
+                ..Size::default()
+            };
+            match value_len {
+                // The names below it are the tokens of the discovery service, which are secrets.
+                _ if path.starts_with(REGISTRY) && prefix.len() > REGISTRY.len() => {}
+                _ if path.starts_with(REGISTRY) => _ = tree.count_in_folders(REGISTRY, size),
+                Some(_) => tree.add(path, size),
+                None => tree.add_directory(path, size),
+            }
+        });
+        tree.finish()
     }
 }
 
@@ -74,7 +69,46 @@ struct Tree {
 }
 
 impl Tree {
+    fn new(prefix: &[u8], depth: usize, limit: usize) -> Self {
+        Self {
+            path: prefix.to_vec(),
+            open: vec![(prefix.len(), Size::default())],
+            depth,
+            largest: Largest {
+                limit,
+                ..Largest::default()
+            },
+        }
+    }
+
+    fn finish(mut self) -> pb::UsageResponse {
+        while self.open.len() > 1 {
+            self.close();
+        }
+        let entries = self.largest.entries.into_iter().rev();
+        pb::UsageResponse {
+            total: Some(message(self.path, true, 0, self.open[0].1)),
+            entries: entries
+                .map(|((_, Reverse(level), Reverse(name)), (is_folder, size))| message(name, is_folder, level, size))
+                .collect(),
+            more: self.largest.has_more,
+            ..Default::default()
+        }
+    }
+
     fn add(&mut self, key: &[u8], size: Size) {
+        if self.count_in_folders(key, size) {
+            self.largest.offer(key, false, self.open.len(), size);
+        }
+    }
+
+    /// A v2 directory counts for its own folder, and gets no further entry.
+    fn add_directory(&mut self, path: &[u8], size: Size) {
+        self.count_in_folders(&[path, b"/"].concat(), size);
+    }
+
+    /// Returns whether the key itself lies within the depth.
+    fn count_in_folders(&mut self, key: &[u8], size: Size) -> bool {
         while self.open.len() > 1 && !key.starts_with(&self.path) {
             self.close();
         }
@@ -84,15 +118,13 @@ impl Tree {
                     self.path.extend_from_slice(&folder[self.path.len()..]);
                     self.open.push((folder.len(), Size::default()));
                 }
-                _ => {
-                    self.largest.offer(key, false, self.open.len(), size);
-                    break;
-                }
+                _ => break,
             }
         }
         if let Some((_, folder)) = self.open.last_mut() {
             *folder += size;
         }
+        self.open.len() <= self.depth
     }
 
     fn close(&mut self) {

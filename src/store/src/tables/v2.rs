@@ -14,6 +14,7 @@
 //! * [`listing`] — responses to reads; [`json`] — how etcd writes all of them;
 //! * [`write`] — runs the command that the log carries; [`records`] — how the tree is stored;
 //! * [`footprint`] — the memory of the nodes; [`readers`] — the memory that listings keep alive;
+//! * [`tally`] — what the nodes below a prefix take;
 //! * [`import`] — builds a tree from etcd's; [`replicate`] — takes over the records of another cluster.
 
 mod children;
@@ -29,6 +30,7 @@ pub mod path;
 mod readers;
 pub mod records;
 pub mod replicate;
+pub mod tally;
 #[cfg(test)]
 mod tests;
 pub mod write;
@@ -79,6 +81,7 @@ pub struct Tree {
     history: History,
     /// See [`footprint`].
     bytes: usize,
+    tallies: tally::Tallies,
     readers: Readers,
     /// The writes since [`Tree::take_changes`].
     changes: Vec<Change>,
@@ -181,6 +184,7 @@ impl Tree {
             None => {
                 let node = Node::new(write.value, index, end);
                 let view = NodeView::of(&path, &node, clock);
+                self.tallies.add(&path, node.value_len());
                 self.bytes += footprint::of_node(path.len(), &node);
                 children.insert(name, node, copied);
                 (view, None)
@@ -356,6 +360,7 @@ impl Tree {
             if children.get(name).is_none() {
                 children.insert(name, Node::new(None, created_index, None), copied);
                 self.bytes += footprint::cost(end, 0);
+                self.tallies.add(&path[..end], 0);
                 self.touched.push(path[..end].into());
             }
             let Some(Content::Directory(below)) = children.get_mut(name, copied).map(|node| &mut node.content) else {
@@ -363,6 +368,7 @@ impl Tree {
             };
             children = below;
         }
+        self.tallies.add(path, node.value_len());
         self.bytes += footprint::of_node(path.len(), &node);
         children.insert(name, node, copied);
     }
@@ -431,6 +437,7 @@ impl Tree {
             }
         }
         self.release(node.modified, footprint::of_node(path.len(), node));
+        self.tallies.remove(path, node.value_len());
         self.expires_at(path, node.end, None);
         self.touched.push(path.clone());
         removed.push(path.clone());
@@ -459,7 +466,10 @@ impl Tree {
     /// Ends a write after which the node is stored as `node` shows it.
     fn write(&mut self, action: Action, node: NodeView, before: Option<NodeView>, is_refresh: bool) -> Arc<Event> {
         if let Some(before) = &before {
-            let cost = |view: &NodeView| footprint::cost(view.path.len(), view.value.as_deref().map_or(0, <[u8]>::len));
+            let value_len = |view: &NodeView| view.value.as_deref().map_or(0, <[u8]>::len);
+            let cost = |view: &NodeView| footprint::cost(view.path.len(), value_len(view));
+            self.tallies.add(&node.path, value_len(&node));
+            self.tallies.remove(&before.path, value_len(before));
             self.bytes += cost(&node);
             self.release(before.modified, cost(before));
         }

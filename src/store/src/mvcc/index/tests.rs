@@ -62,6 +62,9 @@ proptest! {
         let mut stored: BTreeMap<RowId, (Vec<u8>, Version)> = BTreeMap::new();
         let mut main = 1;
         for step in steps {
+            let tracked = index.track(b"k001");
+            index.retain_tracked(|_| false);
+            prop_assert_eq!(tracked, index.track(b"k001"));
             main += 1;
             match step {
                 Step::Put(number) => {

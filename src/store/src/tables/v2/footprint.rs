@@ -21,7 +21,7 @@ pub(super) fn cost(path_len: usize, value_len: usize) -> usize {
 
 /// Without the nodes below it.
 pub(super) fn of_node(path_len: usize, node: &Node) -> usize {
-    cost(path_len, node.value().map_or(0, |value| value.len()))
+    cost(path_len, node.value_len())
 }
 
 fn of_subtree(path_len: usize, node: &Node) -> usize {
@@ -98,6 +98,8 @@ mod tests {
             (seed >> 33) % end
         };
         let mut tree = Tree::new(0);
+        let prefix = b"/top/1";
+        tree.track(prefix);
         for step in 0..5000 {
             let names: String = (0..below(4)).map(|_| format!("/{}", below(3))).collect();
             let dir = below(5) == 0;
@@ -116,9 +118,21 @@ mod tests {
             let before = tree.bytes();
             let growth = tree.growth(&write);
             assert!(growth <= growth_max(&write));
+            let mut predicted = tree.track(prefix);
+            if tree.target(&write).starts_with(prefix) {
+                let delta = tree.delta(prefix, &write);
+                predicted += delta.added;
+                predicted -= delta.freed;
+            }
             if tree.run(&write).is_ok() {
                 assert_eq!(tree.bytes().saturating_sub(before), growth, "{write:?}");
             }
+            let tally = tree.track(prefix);
+            if !matches!(write.kind(), Kind::Delete | Kind::CompareAndDelete) {
+                assert_eq!(tally, predicted, "{write:?}");
+            }
+            tree.retain_tracked(|_| false);
+            assert_eq!(tally, tree.track(prefix), "{write:?}");
             assert_eq!(tree.bytes(), tree.bytes_at(b"/top"), "{write:?}");
         }
     }

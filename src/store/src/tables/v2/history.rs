@@ -6,11 +6,16 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use quorate_types::limits::NAME_BYTES_MAX;
+
 use super::event::{Action, Cause, Error, ErrorCode, Event, NodeView};
 use super::path;
 
 /// etcd keeps as many.
 pub(super) const EVENTS_MAX: usize = 1000;
+
+/// Smaller events do not count as the history of a prefix. Together they take little, and they push the large ones out.
+pub(super) const LARGE_EVENT_BYTES: usize = 4 << 10;
 
 /// The events of successive indexes, without gaps.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,6 +24,8 @@ pub struct History {
     bytes: usize,
     stored: VecDeque<StoredEvent>,
     stored_bytes: usize,
+    /// The start of the path and the length of each large one in `stored`.
+    large: VecDeque<(Box<[u8]>, usize)>,
     /// `None`: no limit. The newest event is kept in any case.
     pub(super) bytes_max: Option<usize>,
 }
@@ -69,6 +76,14 @@ impl History {
             && let Some(oldest) = self.stored.pop_front()
         {
             self.stored_bytes -= oldest.bytes;
+            if oldest.bytes >= LARGE_EVENT_BYTES {
+                self.large.pop_front();
+            }
+        }
+        if stored.bytes >= LARGE_EVENT_BYTES {
+            let path = &event.node.path;
+            self.large
+                .push_back((path[..path.len().min(NAME_BYTES_MAX)].into(), stored.bytes));
         }
         self.stored.push_back(stored);
         self.stored_bytes += stored.bytes;
@@ -89,6 +104,12 @@ impl History {
     /// The length of the events in the file.
     pub fn stored_bytes(&self) -> usize {
         self.stored_bytes
+    }
+
+    /// What the large events below a prefix take in the file.
+    pub fn large_event_bytes(&self, prefix: &[u8]) -> u64 {
+        let below = self.large.iter().filter(|(path, _)| path.starts_with(prefix));
+        below.map(|(_, bytes)| *bytes as u64).sum()
     }
 
     pub(super) fn into_events(self) -> impl Iterator<Item = Arc<Event>> {

@@ -43,6 +43,10 @@ impl Node {
         matches!(self.content, Content::Directory(_))
     }
 
+    pub fn value_len(&self) -> usize {
+        self.value().map_or(0, |value| value.len())
+    }
+
     pub fn value(&self) -> Option<&Value> {
         match &self.content {
             Content::File(value) => Some(value),

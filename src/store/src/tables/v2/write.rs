@@ -18,10 +18,7 @@ impl Tree {
             ttl: write.ttl_secs,
             refresh: write.refresh,
         };
-        let condition = || Condition {
-            value: (!write.prev_value.is_empty()).then(|| write.prev_value[..].into()),
-            index: (write.prev_index != 0).then_some(write.prev_index),
-        };
+        let condition = || condition_of(write);
         match kind {
             Kind::Set => self.set(path, stored()),
             Kind::Create => self.create(path, stored()),
@@ -31,5 +28,12 @@ impl Tree {
             Kind::Delete => self.delete(path, write.dir, write.recursive),
             Kind::CompareAndDelete => self.compare_and_delete(path, &condition()),
         }
+    }
+}
+
+pub(super) fn condition_of(write: &wire::V2Write) -> Condition {
+    Condition {
+        value: (!write.prev_value.is_empty()).then(|| write.prev_value[..].into()),
+        index: (write.prev_index != 0).then_some(write.prev_index),
     }
 }
