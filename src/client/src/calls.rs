@@ -111,6 +111,8 @@ calls! {
         List(inspect::ListRequest) -> inspect::ListResponse, idempotent;
         History(inspect::HistoryRequest) -> inspect::HistoryResponse, idempotent;
         Leases(inspect::LeasesRequest) -> inspect::LeasesResponse, idempotent;
+        Limits(inspect::LimitsRequest) -> inspect::LimitsResponse, idempotent;
+        SetLimits(inspect::SetLimitsRequest) -> inspect::LimitsResponse, idempotent;
         LogLevel(inspect::LogLevelRequest) -> inspect::LogLevelResponse, idempotent;
         ReportBackup(inspect::ReportBackupRequest) -> inspect::ReportBackupResponse, idempotent;
     }

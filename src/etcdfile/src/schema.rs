@@ -101,8 +101,8 @@ impl Tables {
             entries.map(|(_, key, value)| (key.to_vec(), value.to_vec())).collect()
         };
         let mut general = auth("auth");
-        if general.is_empty() {
-            general.push((b"authRevision".to_vec(), 1u64.to_be_bytes().to_vec()));
+        if general.iter().all(|(key, _)| key.starts_with(b"quorate")) {
+            general.insert(0, (b"authRevision".to_vec(), 1u64.to_be_bytes().to_vec()));
         }
         [
             ("alarm", self.alarms.iter().map(alarm).collect()),

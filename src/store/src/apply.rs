@@ -307,6 +307,9 @@ impl Writer {
         }
         // Readers see the new revision only now, when its rows are in the backend.
         shared.publish(done.revision, entry.index);
+        if !done.ended_leases.is_empty() {
+            self.sink.leases_ended(&done.ended_leases, &done.batches);
+        }
         if done.unpublished.v3 {
             shared.publish_partial_after();
             self.sink.replaced();

@@ -36,10 +36,21 @@ pub struct EventBatch {
     pub events: Vec<Event>,
 }
 
+/// A lease that was revoked, or has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseEnd {
+    pub id: i64,
+    pub is_expiry: bool,
+    /// The revision that has deleted its keys; `None` if it had none.
+    pub revision: Option<Revision>,
+}
+
 /// Receives changes as soon as readers can see them. The applying thread calls it in revision order, so an
 /// implementation must hand the changes on and return.
 pub trait EventSink: Send {
     fn publish(&self, batches: Vec<Arc<EventBatch>>);
+    /// Receives the leases that an entry has ended, with all batches of that entry.
+    fn leases_ended(&self, _leases: &[LeaseEnd], _batches: &[Arc<EventBatch>]) {}
     /// Receives changes of the keys of the v2 API.
     fn publish_v2(&self, _changes: Vec<Change>) {}
     /// Users may have lost permissions. Called before readers can see anything that was written since. From now on only

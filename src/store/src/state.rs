@@ -46,6 +46,7 @@ use crate::mvcc::open_reads::OpenReads;
 use crate::mvcc::value_cache::ValueCache;
 use crate::simulation_hooks::OnWork;
 use crate::tables::Tables;
+use crate::tables::limits::InForce;
 use crate::tables::v2::Tree;
 
 use self::compaction_progress::Compaction;
@@ -111,6 +112,8 @@ pub(crate) struct Shared {
     pub auth: AtomicU64,
     /// The version of the v2 users while v2 authentication is enabled, else 0, for the same reason.
     pub v2_users: AtomicU64,
+    /// The limits in `tables`, for the same reason.
+    pub limits: ArcSwap<InForce>,
     /// See [`crate::tables::standby::StandbyState::partial_after`]. Every read checks it.
     pub partial_after: AtomicI64,
     /// Counts the parts of a standby's newer bases. Their rows are no gap-free changes, so each ends all feeds.
@@ -169,6 +172,17 @@ impl Shared {
         // `Release`, because a reader that sees the new revision must also see the index and rows written before.
         self.revision.store(revision, Ordering::Release);
         self.applied_index.store(applied_index, Ordering::Release);
+    }
+}
+
+/// Makes index and tree count exactly the prefixes that have a quota.
+pub(crate) fn track_quotas(limits: &InForce, index: &mut Index, v2: &mut Tree) {
+    let has_quota = |prefix: &[u8]| limits.quotas.get(prefix).is_some();
+    index.retain_tracked(has_quota);
+    v2.retain_tracked(has_quota);
+    for quota in limits.quotas.values() {
+        index.track(&quota.prefix);
+        v2.track(&quota.prefix);
     }
 }
 

@@ -6,6 +6,7 @@ mod contents;
 mod defragment;
 mod feed;
 mod history;
+mod limits;
 mod memory_demand;
 mod memory_reservation;
 mod open;
@@ -250,6 +251,11 @@ impl Store {
         let shared = self.root.current.load();
         let v2_history = shared.footprint.v2_history_stored() as u64;
         shared.backend.in_use_bytes().saturating_sub(v2_history)
+    }
+
+    /// What [`Store::quota_used_bytes`] leaves out.
+    pub fn v2_history_file_bytes(&self) -> u64 {
+        self.root.current.load().footprint.v2_history_stored() as u64
     }
 
     pub fn sizes(&self) -> Sizes {

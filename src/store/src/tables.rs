@@ -7,6 +7,7 @@ pub(crate) mod ancestry;
 pub mod auth;
 pub mod batch_dedup;
 pub mod leases;
+pub mod limits;
 pub mod members;
 pub mod standby;
 pub mod v2;
@@ -14,6 +15,7 @@ pub mod v2;
 use quorate_types::proto::quorate::{Ancestor, Ancestry};
 
 use crate::backend::{self, SystemTable};
+use crate::command::LIMITS_KNOWN;
 use crate::error::Error;
 
 use self::alarms::Alarms;
@@ -21,6 +23,7 @@ use self::ancestry::AncestryTable;
 use self::auth::Auth;
 use self::batch_dedup::Origins;
 use self::leases::Leases;
+use self::limits::{InForce, Limits};
 use self::members::Members;
 use self::standby::StandbyState;
 
@@ -35,6 +38,7 @@ pub(crate) struct Tables {
     pub auth: Auth,
     /// The memory of `auth`.
     pub auth_bytes: usize,
+    pub limits: Limits,
     pub origins: Origins,
     pub standby: StandbyState,
     pub ancestry: AncestryTable,
@@ -61,6 +65,8 @@ impl Tables {
                 let read = match table {
                     SystemTable::Cluster if name.starts_with(standby::RECORD) => tables.standby.restore(name, value),
                     SystemTable::Cluster if name == ancestry::RECORD => tables.ancestry.restore(value),
+                    SystemTable::Cluster if name == limits::FLAGS_RECORD => tables.limits.restore(name, value),
+                    SystemTable::Auth if name == quorate_types::limits::RECORD => tables.limits.restore(name, value),
                     SystemTable::Lease => tables.leases.restore(name, value),
                     SystemTable::Alarm => tables.alarms.restore(name),
                     SystemTable::Origin => tables.origins.restore(name, value),
@@ -78,6 +84,12 @@ impl Tables {
             Some(name) => Err(Error::Corrupt { what: "record", name }),
             None => Ok(tables),
         }
+    }
+
+    /// Restored limits count only once all members can enforce them.
+    pub fn limits_in_force(&self) -> InForce {
+        let is_known = self.members.level() >= LIMITS_KNOWN;
+        InForce::of(self.limits.iter().filter(|_| is_known))
     }
 
     /// The last ancestor is the lineage with which this cluster was founded, because a forced start changes the lineage

@@ -10,7 +10,7 @@ use quorate_client::Status;
 use quorate_types::proto::etcdserverpb::StatusRequest;
 use quorate_types::proto::quorate::replicate::Step;
 use quorate_types::proto::quorate::{Changes, Diverge, ReplicationStatus, StandbySource};
-use quorate_types::{Backoff, Error as ApiError};
+use quorate_types::{Backoff, Error as ApiError, limits};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
@@ -291,6 +291,10 @@ impl<'a> Replicator<'a> {
                 .and_then(|checkpoint| checkpoint.leases.as_ref())
             {
                 self.source.lease_times.observe(table);
+            }
+            let limits = changes.checkpoint.as_ref().and_then(limits::record_in);
+            if self.scope.has_v3 && limits.is_some_and(|limits| !limits.is_empty()) {
+                self.destination.prepare_for_limits().await?;
             }
             writer.write(changes, is_base).await?;
             if is_base && self.scope.has_v3 {

@@ -40,6 +40,11 @@ catalogue! {
     V2NoSpace = ResourceExhausted, "etcdserver: mvcc: database space exceeded: no memory for more v2 keys";
     RequestTooLarge = InvalidArgument, "etcdserver: request is too large";
     /// etcd's server sends Unknown here, though its client library also knows a ResourceExhausted form.
+    /// This and the next three are not in etcd. Clients get this one as `NoSpace`, which they recognise.
+    QuotaExceeded = ResourceExhausted, "the write exceeds the quota of its prefix";
+    TooManyLeases = ResourceExhausted, "this user has reached its limit of leases: revoke some, or see `quoratectl limit list`";
+    TooManyWatchers = ResourceExhausted, "this user has reached its limit of watchers: cancel some, or see `quoratectl limit list`";
+    TooManyLimits = ResourceExhausted, "a cluster can have 2,000 limits: delete some, or give many users one limit with the name *";
     TooManyRequests = Unknown, "etcdserver: too many requests";
     /// Not in etcd, which builds a response of any size. etcd's clients treat this as an unknown error and show its
     /// text.

@@ -2,6 +2,7 @@
 //! long commands, and collects the changes for the backend and the events for watchers.
 
 mod kv;
+mod limits;
 mod standby;
 
 use std::sync::Arc;
@@ -19,11 +20,13 @@ use super::response_limit::{EarlierOps, ResponseBudget};
 use crate::backend::{Row, RowId, SystemWrite, View};
 use crate::command::{Command, Effect, Outcome, Principal, Reply};
 use crate::error::Error;
-use crate::event::{Event, EventBatch};
+use crate::event::{Event, EventBatch, LeaseEnd};
+use crate::mvcc::tally::Write;
 use crate::mvcc::version::Version;
 use crate::state::{Mvcc, Shared};
 use crate::tables::Tables;
 use crate::tables::batch_dedup::Origin;
+use crate::tables::limits::InForce;
 use crate::tables::v2::Tree;
 use crate::tables::v2::event::Change;
 
@@ -33,12 +36,14 @@ pub(super) struct Step<'s> {
     pub(super) tables: RwLockWriteGuard<'s, Tables>,
     /// Locked by the first command that needs it.
     v2: Option<RwLockWriteGuard<'s, Tree>>,
+    limits: Arc<InForce>,
     term: u64,
     /// The store's revision. The current transaction writes the next one.
     pub(super) revision: i64,
     rows: Vec<Row>,
     system: Vec<SystemWrite>,
     batches: Vec<Arc<EventBatch>>,
+    ended_leases: Vec<LeaseEnd>,
     /// Events of the current transaction.
     events: Vec<Event>,
     /// A caller waits for the responses. If not, they are built without pairs, which saves the reads.
@@ -74,6 +79,7 @@ pub(super) struct EntryEffects {
     pub rows: Vec<Row>,
     pub system: Vec<SystemWrite>,
     pub batches: Vec<Arc<EventBatch>>,
+    pub ended_leases: Vec<LeaseEnd>,
     pub v2: Vec<Change>,
     pub fills: Vec<Option<RowId>>,
     /// The first error in reading a value that a response needs.
@@ -91,11 +97,13 @@ impl<'s> Step<'s> {
             mvcc,
             tables,
             v2: None,
+            limits: shared.limits.load_full(),
             term,
             revision: shared.revision(),
             rows: Vec::new(),
             system: Vec::new(),
             batches: Vec::new(),
+            ended_leases: Vec::new(),
             events: Vec::new(),
             has_waiter,
             budget: ResponseBudget::default(),
@@ -123,6 +131,7 @@ impl<'s> Step<'s> {
             rows: self.rows,
             system: self.system,
             batches: self.batches,
+            ended_leases: self.ended_leases,
             v2,
             fills: self.fills,
             unread: self.unread,
@@ -167,7 +176,7 @@ impl<'s> Step<'s> {
     pub fn run(&mut self, principal: &Principal, command: Command) -> Result<Outcome, Error> {
         let fills = self.fills.len();
         let permitted = self.authorize(principal, &command);
-        let executed = permitted.and_then(|()| self.execute(command));
+        let executed = permitted.and_then(|()| self.execute(principal, command));
         let unreadable = self.unreadable.take();
         let result = match executed {
             Ok(_) if unreadable.is_some() => {
@@ -210,10 +219,11 @@ impl<'s> Step<'s> {
         }
     }
 
-    fn execute(&mut self, command: Command) -> Result<Reply, Error> {
+    fn execute(&mut self, principal: &Principal, command: Command) -> Result<Reply, Error> {
         match command {
             Command::Put(request) => {
                 self.check_put(&request)?;
+                self.check_quotas(&[Write::Put(&request)])?;
                 if request.prev_kv {
                     let mut ahead = EarlierOps::new(self.budget.next());
                     self.charge_put(&request, &mut ahead)?;
@@ -234,7 +244,7 @@ impl<'s> Step<'s> {
             Command::LeaseGrant(grant) => {
                 let id = grant.id;
                 let ttl_secs = grant.ttl_secs;
-                self.tables.leases.grant(id, ttl_secs, &mut self.system)?;
+                self.grant(principal, grant)?;
                 Ok(Reply::LeaseGrant { id, ttl_secs })
             }
             Command::LeaseRevoke(revoke) => self.revoke(revoke.id, revoke.expired_in_term),
@@ -290,7 +300,15 @@ impl<'s> Step<'s> {
                 Ok(Reply::Done)
             }
             Command::Replicate(replicate) => self.replicate(replicate),
-            Command::V2Write(write) => Ok(Reply::V2(write.kind(), self.v2().run(&write))),
+            Command::V2Write(write) => {
+                self.check_v2_quotas(&write)?;
+                Ok(Reply::V2(write.kind(), self.v2().run(&write)))
+            }
+            Command::SetLimits(request) => {
+                self.tables.limits.run(request, &mut self.system)?;
+                self.publish_limits();
+                Ok(Reply::Done)
+            }
             Command::AuthWrite(write) => {
                 if let Some(change) = write.change {
                     let Tables { auth, auth_bytes, .. } = &mut *self.tables;
@@ -302,8 +320,9 @@ impl<'s> Step<'s> {
         }
     }
 
-    /// Users and roles that were imported count from a certain level on.
-    fn publish_level(&self) {
+    /// Users, roles and limits that were imported count from a certain level on.
+    fn publish_level(&mut self) {
+        self.publish_limits();
         self.shared.level.store(self.tables.members.level(), Ordering::Release);
         self.publish_auth();
     }
@@ -358,6 +377,11 @@ impl<'s> Step<'s> {
                 self.yield_locks();
             }
         }
+        self.ended_leases.push(LeaseEnd {
+            id,
+            is_expiry: expired_in_term != 0,
+            revision: (!self.events.is_empty()).then_some(Revision(self.own_revision())),
+        });
         Ok(Reply::LeaseRevoke)
     }
 

@@ -13,6 +13,7 @@ use super::response_limit::EarlierOps;
 use crate::error::Error;
 use crate::mvcc::compare::{CompareCheck, VALUES_SLICE};
 use crate::mvcc::range_scan::RangeOptions;
+use crate::mvcc::tally::Write;
 use crate::validate;
 
 /// The chosen branches: one result per transaction, in the order in which the transactions are visited.
@@ -24,6 +25,11 @@ impl Step<'_> {
         self.plan(request, &mut path)?;
         let mut ahead = EarlierOps::new(self.budget.next());
         self.check(request, &mut path.iter().copied(), &mut ahead)?;
+        if self.has_quotas() {
+            let mut writes = Vec::new();
+            collect_writes(request, &mut path.iter().copied(), &mut writes);
+            self.check_quotas(&writes)?;
+        }
         self.budget.take(ahead.response_bytes());
         self.execute_txn(request, &mut path.iter().copied())
     }
@@ -140,6 +146,17 @@ impl Step<'_> {
             revision: self.revision_so_far(),
             ..Default::default()
         })
+    }
+}
+
+fn collect_writes<'r>(request: &'r pb::TxnRequest, path: &mut impl Iterator<Item = bool>, writes: &mut Vec<Write<'r>>) {
+    for op in branch(request, next(path)) {
+        match &op.request {
+            Some(Request::RequestPut(put)) => writes.push(Write::Put(put)),
+            Some(Request::RequestDeleteRange(delete)) => writes.push(Write::Delete(delete)),
+            Some(Request::RequestTxn(nested)) => collect_writes(nested, path, writes),
+            Some(Request::RequestRange(_)) | None => {}
+        }
     }
 }
 

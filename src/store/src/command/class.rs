@@ -15,7 +15,7 @@ pub const FIRST_LEVEL: u32 = 1;
 ///
 /// An older member can't decode a new kind of command, and drops a new field of an old one. So a new kind or field gets
 /// a new level, and is proposed only after all members have reported that level.
-pub const LEVEL_MAX: u32 = CUTOVERS_KNOWN;
+pub const LEVEL_MAX: u32 = LIMITS_KNOWN;
 
 /// The feature level of the commands that change v2 keys.
 pub const V2_KNOWN: u32 = 2;
@@ -44,6 +44,9 @@ pub const STANDBYS_KNOWN: u32 = 8;
 /// The feature level of the commands that record a standby's cutover or divergence.
 pub const CUTOVERS_KNOWN: u32 = 9;
 
+/// The feature level of members that enforce limits at apply, and record which user has a lease.
+pub const LIMITS_KNOWN: u32 = 10;
+
 /// The feature level that a member needs to apply this command.
 pub fn level_of(command: &Command) -> u32 {
     match command {
@@ -65,6 +68,7 @@ pub fn level_of(command: &Command) -> u32 {
         Command::LevelRaise(_) | Command::V2Write(_) => V2_KNOWN,
         Command::Downgrade(_) => DOWNGRADES_KNOWN,
         Command::AuthWrite(_) => AUTH_KNOWN,
+        Command::SetLimits(_) => LIMITS_KNOWN,
         Command::Replicate(replicate) => match replicate.step {
             Some(Step::Claim(_) | Step::Advance(_) | Step::Diverge(_)) => CUTOVERS_KNOWN,
             Some(Step::Promote(promote)) if promote.source_digest != 0 => CUTOVERS_KNOWN,
@@ -112,6 +116,7 @@ impl Effect {
             | Command::AlarmSet(_)
             | Command::Downgrade(_)
             | Command::LevelRaise(_)
+            | Command::SetLimits(_)
             | Command::AuthWrite(_) => Self::Administers,
         }
     }
@@ -153,10 +158,11 @@ pub enum Op {
     TokenKey,
     /// A step of an import or a standby.
     Replicate,
+    Limits,
 }
 
 impl Op {
-    pub const ALL: [Op; 26] = [
+    pub const ALL: [Op; 27] = [
         Op::Put,
         Op::DeleteRange,
         Op::Txn,
@@ -183,6 +189,7 @@ impl Op {
         Op::AuthRoleRevokePermission,
         Op::TokenKey,
         Op::Replicate,
+        Op::Limits,
     ];
 
     pub fn of(command: &Command) -> Self {
@@ -206,6 +213,7 @@ impl Op {
             Command::LevelRaise(_) => Op::Level,
             Command::V2Write(_) => Op::V2Write,
             Command::Replicate(_) => Op::Replicate,
+            Command::SetLimits(_) => Op::Limits,
             Command::AuthWrite(write) => match write.change {
                 Some(Change::Enable(_)) => Op::AuthEnable,
                 Some(Change::Disable(_)) => Op::AuthDisable,
@@ -247,7 +255,7 @@ impl Op {
             Op::AuthRoleDelete => "AuthRoleDelete",
             Op::AuthRoleGrantPermission => "AuthRoleGrantPermission",
             Op::AuthRoleRevokePermission => "AuthRoleRevokePermission",
-            Op::Membership | Op::Level | Op::V2Write | Op::TokenKey | Op::Replicate => return None,
+            Op::Membership | Op::Level | Op::V2Write | Op::TokenKey | Op::Replicate | Op::Limits => return None,
         })
     }
 }

@@ -59,11 +59,13 @@ impl Restored {
                 view.scan_system(table, each)
             }
         })?;
-        let (index, v2) = match index {
+        let (mut index, mut v2) = match index {
             Some(index) => (index, Tree::restore(&view, options.v2_history_bytes)?),
             None => Default::default(),
         };
         index.each_newest(|key, newest| tables.leases.attach(key, newest.lease));
+        let limits = tables.limits_in_force();
+        super::track_quotas(&limits, &mut index, &mut v2);
         let level = AtomicU32::new(tables.members.level());
         let auth = AtomicU64::new(tables.auth_in_force());
         let partial_after = AtomicI64::new(tables.standby.partial_after());
@@ -96,6 +98,7 @@ impl Restored {
             level,
             auth,
             v2_users,
+            limits: ArcSwap::from_pointee(limits),
             partial_after,
             reloaded_parts: AtomicU64::new(0),
             compaction,

@@ -92,6 +92,7 @@ impl Store {
             | Command::ClusterInit(_)
             | Command::AlarmSet(_)
             | Command::Downgrade(_)
+            | Command::SetLimits(_)
             | Command::LevelRaise(_) => MemoryDemand::default(),
         }
     }

@@ -7,7 +7,7 @@ use quorate_types::proto::quorate::{Ancestor, ClusterInit, Table, V2UsersRecord,
 
 use super::Store;
 use crate::backend::{Applied, Row, SnapshotBuilder, SystemTable, SystemWrite};
-use crate::command::{AUTH_KNOWN, V2_KNOWN};
+use crate::command::{AUTH_KNOWN, LIMITS_KNOWN, V2_KNOWN};
 use crate::error::Error;
 use crate::state::load::RAFT_MEMBERSHIP_RECORD;
 use crate::state::receive_snapshot::{Incoming, Received};
@@ -129,6 +129,10 @@ impl Restorer {
             if !auth.restore(SystemTable::Auth, &name, &value) {
                 let name = name.escape_ascii().to_string();
                 return Err(Error::Corrupt { what: "record", name });
+            }
+            if name == quorate_types::limits::RECORD && !value.is_empty() {
+                // So the limits hold from the first request on.
+                members.raise_level(LIMITS_KNOWN, &mut records);
             }
             records.push((SystemTable::Auth, name, Some(value.into())));
         }

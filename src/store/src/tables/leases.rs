@@ -4,6 +4,7 @@
 //! Attachments are not stored. At a start they are rebuilt from the newest version of each key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_types::proto::quorate::{self as wire, LeaseTable};
@@ -18,6 +19,8 @@ pub struct Lease {
     ttl_secs: i64,
     remaining_secs: Option<i64>,
     keys: BTreeSet<Box<[u8]>>,
+    /// The user who was granted it, if that is known.
+    owner: Option<Arc<[u8]>>,
     checked: Checked,
 }
 
@@ -51,10 +54,12 @@ pub struct Leases {
     by_id: BTreeMap<i64, Lease>,
     /// The sum of [`attachment_bytes`] over all attached keys.
     attached_bytes: usize,
+    /// The number of leases of each owner.
+    counts: BTreeMap<Arc<[u8]>, u64>,
 }
 
 /// The memory of a lease: its entry here, its deadline at the leader, and its checkpoint.
-pub(crate) const LEASE_BYTES: usize = 256;
+pub const LEASE_BYTES: usize = 256;
 
 /// The memory of an attached key. It includes what the key's deletion needs, because an expiry can't be refused.
 pub(crate) fn attachment_bytes(key: &[u8]) -> usize {
@@ -94,6 +99,32 @@ impl Leases {
     }
 
     pub fn grant(&mut self, id: i64, ttl_secs: i64, system: &mut Vec<SystemWrite>) -> Result<(), ApiError> {
+        self.grant_to(b"", id, ttl_secs, system)
+    }
+
+    pub fn count_of(&self, owner: &[u8]) -> u64 {
+        self.counts.get(owner).copied().unwrap_or(0)
+    }
+
+    /// Counts one more lease of a user. All of them share one copy of the name.
+    fn add_owner(&mut self, name: &[u8]) -> Option<Arc<[u8]>> {
+        if name.is_empty() {
+            return None;
+        }
+        let entry = self.counts.entry(name.into());
+        let owner = entry.key().clone();
+        *entry.or_default() += 1;
+        Some(owner)
+    }
+
+    /// An empty `owner`: unknown.
+    pub fn grant_to(
+        &mut self,
+        owner: &[u8],
+        id: i64,
+        ttl_secs: i64,
+        system: &mut Vec<SystemWrite>,
+    ) -> Result<(), ApiError> {
         // In all requests, id 0 means "no lease".
         if id == 0 {
             return Err(ApiError::LeaseNotFound);
@@ -107,6 +138,7 @@ impl Leases {
         let lease = Lease {
             ttl_secs,
             remaining_secs: None,
+            owner: self.add_owner(owner),
             keys: BTreeSet::new(),
             checked: Checked::default(),
         };
@@ -137,6 +169,12 @@ impl Leases {
         let lease = self.by_id.remove(&id)?;
         system.push((SystemTable::Lease, key(id), None));
         self.attached_bytes -= lease.keys.iter().map(|key| attachment_bytes(key)).sum::<usize>();
+        if let Some(owner) = lease.owner {
+            match self.count_of(&owner) {
+                ..=1 => self.counts.remove(&owner),
+                count => self.counts.insert(owner, count - 1),
+            };
+        }
         Some(lease.keys)
     }
 
@@ -173,6 +211,7 @@ impl Leases {
         let remaining_secs = Some(new.remaining_secs).filter(|left| (1..limit).contains(left) && *left != ttl_secs);
         let lease = self.by_id.entry(new.id).or_insert_with(|| Lease {
             ttl_secs: 0,
+            owner: None,
             remaining_secs: None,
             keys: BTreeSet::new(),
             checked: Checked::default(),
@@ -210,12 +249,14 @@ impl Leases {
         let (Ok(key), Some((ttl, rest))) = (key.try_into(), value.split_first_chunk()) else {
             return false;
         };
-        let Ok(remaining) = rest.try_into().map(i64::from_le_bytes) else {
+        let Some((remaining, owner)) = rest.split_first_chunk() else {
             return false;
         };
+        let remaining = i64::from_le_bytes(*remaining);
         let lease = Lease {
             ttl_secs: i64::from_le_bytes(*ttl),
             remaining_secs: (remaining > 0).then_some(remaining),
+            owner: self.add_owner(owner),
             keys: BTreeSet::new(),
             checked: Checked::default(),
         };
@@ -234,7 +275,7 @@ pub(crate) fn change_of(name: &[u8], value: Option<&[u8]>) -> Option<wire::Lease
     if let Some(value) = value {
         let (ttl_secs, remaining_secs) = value.split_first_chunk()?;
         lease.ttl_secs = i64::from_le_bytes(*ttl_secs);
-        lease.remaining_secs = i64::from_le_bytes(remaining_secs.try_into().ok()?);
+        lease.remaining_secs = i64::from_le_bytes(*remaining_secs.first_chunk()?);
     }
     Some(lease)
 }
@@ -252,9 +293,10 @@ fn key(id: i64) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())
 }
 
-/// `id (8, big-endian) → ttl_secs (8) | remaining_secs (8, 0: none)`
+/// `id (8, big-endian) → ttl_secs (8) | remaining_secs (8, 0: none) | owner`
 fn stored(id: i64, lease: &Lease) -> SystemWrite {
     let numbers = [lease.ttl_secs, lease.remaining_secs.unwrap_or(0)];
-    let value: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
+    let mut value: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
+    value.extend_from_slice(lease.owner.as_deref().unwrap_or_default());
     (SystemTable::Lease, key(id), Some(value.into()))
 }

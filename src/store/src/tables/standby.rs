@@ -102,6 +102,10 @@ impl StandbyState {
                 _ => false,
             },
             Command::V2Write(_) => source.has_v2,
+            Command::SetLimits(request) => {
+                let is_flags = quorate_types::limits::member_of(&request.owner).is_some();
+                source.has_v3 && !is_flags && *request != Default::default()
+            }
             Command::AuthWrite(write) => match write.change {
                 // Logins need it.
                 Some(Change::TokenKey(_)) => false,

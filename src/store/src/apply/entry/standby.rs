@@ -4,6 +4,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_types::limits;
+use quorate_types::proto::quorate::LimitTable;
 use quorate_types::proto::quorate::replicate::Step as ReplicateStep;
 use quorate_types::proto::quorate::{self as wire, Bump, Changes, ChangesPart, Checkpoint, Standby, StandbySource};
 use quorate_types::{Error as ApiError, Revision};
@@ -227,6 +229,7 @@ impl Step<'_> {
         let DecodedCheckpoint {
             checkpoint,
             users,
+            limits,
             v2_keys,
         } = decoded;
         self.skip_to(checkpoint.revision);
@@ -251,6 +254,11 @@ impl Step<'_> {
             }
             self.tables.auth_bytes = self.tables.auth.bytes();
             self.publish_auth();
+        }
+        // Members below the level ignore the record. The writer raises the level before it sends one.
+        if let Some(limits) = limits.filter(|_| self.tables.members.level() >= crate::command::LIMITS_KNOWN) {
+            self.tables.limits.replace(limits, &mut self.system);
+            self.publish_limits();
         }
         if let Some(update) = v2_keys {
             let before = self.v2().index();
@@ -310,6 +318,7 @@ impl Step<'_> {
 struct DecodedCheckpoint {
     checkpoint: Checkpoint,
     users: Option<Auth>,
+    limits: Option<LimitTable>,
     v2_keys: Option<Update>,
 }
 
@@ -326,6 +335,7 @@ impl DecodedCheckpoint {
             checkpoint.v2_keys = None;
             checkpoint.v2_users = None;
         }
+        let limits = limits::record_in(&checkpoint).and_then(|record| LimitTable::decode(record).ok());
         let users = checkpoint.users.take();
         let users = users.map(|table| Auth::of_table(&table).ok_or(ApiError::InvalidChanges));
         let v2_keys = checkpoint.v2_keys.take();
@@ -336,6 +346,7 @@ impl DecodedCheckpoint {
         Ok(Self {
             checkpoint,
             users: users.transpose()?,
+            limits,
             v2_keys: v2_keys.transpose()?,
         })
     }

@@ -47,6 +47,7 @@ impl AllowedIssuer {
             | Command::AlarmSet(_)
             | Command::V2Write(_)
             | Command::Downgrade(_)
+            | Command::SetLimits(_)
             | Command::Replicate(_)
             | Command::AuthWrite(_) => Self::Root,
         }

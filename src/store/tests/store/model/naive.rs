@@ -315,7 +315,7 @@ impl Naive {
                 }
                 Ok(Reply::Done)
             }
-            LevelRaise(_) | V2Write(_) | Downgrade(_) | AuthWrite(_) => {
+            LevelRaise(_) | V2Write(_) | Downgrade(_) | AuthWrite(_) | SetLimits(_) => {
                 unreachable!("the model has no v2 keys, versions or users")
             }
             AlarmSet(set) => {

@@ -1,0 +1,70 @@
+//! Reads the limits and what counts against them, and predicts the effect of a command that is not proposed yet.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_types::proto::etcdserverpb::{TxnRequest, request_op::Request};
+
+use super::Store;
+use crate::command::Command;
+use crate::mvcc::tally::{Delta, Tally, Write};
+use crate::tables::limits::{InForce, Limits};
+
+impl Store {
+    pub fn limits(&self) -> Limits {
+        self.shared().tables.read().limits.clone()
+    }
+
+    /// Takes no lock. Each change of the limits gives a new allocation.
+    pub fn limits_in_force(&self) -> arc_swap::Guard<Arc<InForce>> {
+        self.root.current.load().limits.load()
+    }
+
+    pub fn leases_of(&self, user: &[u8]) -> u64 {
+        self.shared().tables.read().leases.count_of(user)
+    }
+
+    /// What the keys of both APIs take below a prefix. The first call for a prefix counts them while writes wait. From
+    /// then on each write updates the count, so call it only for prefixes with a quota.
+    pub fn tally(&self, prefix: &[u8]) -> Tally {
+        let shared = self.shared();
+        let v3 = shared.mvcc.read().index.tally(prefix);
+        let mut tally = v3.unwrap_or_else(|| shared.mvcc.write().index.track(prefix));
+        let v2 = shared.v2.read().tally(prefix);
+        tally += v2.unwrap_or_else(|| shared.v2.write().track(prefix));
+        tally.history_bytes += shared.v2.read().history().large_event_bytes(prefix);
+        tally
+    }
+
+    /// What a command would change below a prefix if it were applied now. `None`: it would take long to find out.
+    pub fn predict(&self, prefix: &Bytes, command: &Command) -> Option<Delta> {
+        let mut writes = Vec::new();
+        match command {
+            Command::Put(put) => writes.push(Write::Put(put)),
+            Command::Txn(txn) => self.predict_branch(txn, &mut writes)?,
+            Command::V2Write(write) => return Some(self.v2(|tree| tree.delta(prefix, write))),
+            _ => return None,
+        }
+        Some(self.shared().mvcc.read().index.delta(prefix, &writes))
+    }
+
+    fn predict_branch<'a>(&self, txn: &'a TxnRequest, writes: &mut Vec<Write<'a>>) -> Option<()> {
+        if txn.compare.iter().any(|compare| !compare.range_end.is_empty()) {
+            return None;
+        }
+        let comparisons = TxnRequest {
+            compare: txn.compare.clone(),
+            ..TxnRequest::default()
+        };
+        let succeeds = self.read_txn(&comparisons).ok()?.succeeded;
+        for op in if succeeds { &txn.success } else { &txn.failure } {
+            match op.request.as_ref()? {
+                Request::RequestPut(put) => writes.push(Write::Put(put)),
+                Request::RequestDeleteRange(delete) => writes.push(Write::Delete(delete)),
+                Request::RequestTxn(nested) => self.predict_branch(nested, writes)?,
+                Request::RequestRange(_) => {}
+            }
+        }
+        Some(())
+    }
+}
