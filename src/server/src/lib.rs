@@ -13,7 +13,7 @@
 //! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
 //! * `auto_compaction` — automatic compaction; `defragment` — defragmentation, on request and automatic;
-//! * `quota` — refuses writes beyond the quotas of backend, memory and prefixes;
+//! * `quota` — refuses writes beyond the quotas of backend and memory; `tenants` — the limits of prefixes and users;
 //! * `peer` — connections to and from other members;
 //! * `tls` — certificates and settings for listeners and outgoing connections;
 //! * `metrics` — metrics with etcd's names.
@@ -38,6 +38,7 @@ mod quota;
 mod request_limits;
 mod run;
 mod standby;
+mod tenants;
 mod tls;
 
 pub use entrypoint::exec_named_program;

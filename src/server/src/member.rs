@@ -8,8 +8,8 @@ use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
 use crate::quota::memory::MemoryQuota;
-use crate::quota::prefixes::{Pending, PrefixQuotas};
 use crate::request_limits::RequestLimits;
+use crate::tenants::Tenants;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::logging::Telemetry;
@@ -97,7 +97,7 @@ pub struct Member {
     pub serving: watch::Sender<bool>,
     pub raising_nospace: AtomicBool,
     pub memory_quota: MemoryQuota,
-    pub prefix_quotas: PrefixQuotas,
+    pub tenants: Tenants,
 }
 
 /// The parts of a [`Member`] that report on it.
@@ -137,7 +137,7 @@ impl Member {
             data_dir,
             store,
             hub,
-            prefix_quotas: PrefixQuotas::new(&limits.prefix_quotas),
+            tenants: Tenants::new(identity.member, &limits, plan),
             limits,
             users,
             counts: monitoring.counts,
@@ -188,6 +188,9 @@ impl Member {
             let outcome = self.propose(&principal, command).await?;
             // Authentication was enabled already, and this member did not know it yet. It does by now.
             if is_auth_enabled || outcome.result != Err(Error::UserEmpty) {
+                if let Some(audit) = self.activity.audit() {
+                    audit.own_command(command, &outcome);
+                }
                 return Ok(outcome);
             }
         }
@@ -206,9 +209,9 @@ impl Member {
     /// Sends a command through the log and waits until this member has applied it. The principal comes from
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
-        let _pending = match self.prefix_quotas.reserve(&self.store, command) {
-            Ok(pending) => pending,
-            Err(_) => Box::pin(self.reserve_prefixes_again(command)).await?,
+        let _pending = match self.try_reserve_share(principal, command) {
+            Some(pending) => pending,
+            None => Box::pin(self.wait_for_share(principal, command)).await?,
         };
         let reservation = self.reserve_state(command).await?;
         let proposal = self.counts.requests.proposal(Op::of(command));
@@ -223,6 +226,9 @@ impl Member {
         let error = match result {
             Ok(Ok(outcome)) => {
                 proposal.end(End::Applied);
+                if matches!(outcome.result, Err(Error::QuotaExceeded)) {
+                    return Err(self.quota_exceeded(command));
+                }
                 return Ok(outcome);
             }
             Err(_) if self.node.leader().is_none() => Error::DeadlineExceeded,
@@ -235,15 +241,6 @@ impl Member {
             }
         };
         Err(error.into())
-    }
-
-    /// The client may just have made room through another member.
-    async fn reserve_prefixes_again(&self, command: &Command) -> Result<Vec<Pending<'_>>, Status> {
-        self.linearize().await?;
-        self.prefix_quotas.reserve(&self.store, command).map_err(|prefix| {
-            self.prefix_quotas.count_refusal(prefix);
-            Error::NoSpace.into()
-        })
     }
 
     /// Reserves the memory that the state needs for a command.

@@ -3,10 +3,9 @@
 //! With `--auto-disarm-nospace` the member disarms the alarm when there is room again. Without the flag, the alarm
 //! stays until an operator disarms it, as in etcd.
 //!
-//! [`memory`] is the quota of the state that stays in memory, and [`prefixes`] has the quotas of single prefixes.
+//! [`memory`] is the quota of the state that stays in memory.
 
 pub mod memory;
-pub mod prefixes;
 
 use crate::member::Member;
 use quorate_types::proto::etcdserverpb::{AlarmMember, AlarmType};

@@ -14,6 +14,8 @@ pub struct RequestLimits {
     pub quota_bytes: Option<u64>,
     /// `--prefix-quotas`
     pub prefix_quotas: Vec<(String, u64)>,
+    /// `--user-rate-limits`
+    pub user_rate_limits: Vec<(String, u32)>,
     /// `--strict-reconfig-check`
     pub strict_reconfig: bool,
     /// `--max-learners`
@@ -33,6 +35,7 @@ impl RequestLimits {
             request_bytes: usize::try_from(config.max_request.0).unwrap_or(usize::MAX),
             txn_ops: config.max_txn_ops,
             prefix_quotas: config.prefix_quotas.clone(),
+            user_rate_limits: config.user_rate_limits.clone(),
             strict_reconfig: config.strict_reconfig_check,
             max_learners: config.max_learners,
             quota_bytes: config.quota_backend.map(|quota| quota.0),

@@ -110,6 +110,8 @@ methods! {
     InspectList = Unary, "inspectpb.Inspect", "List";
     InspectHistory = Unary, "inspectpb.Inspect", "History";
     InspectLeases = Unary, "inspectpb.Inspect", "Leases";
+    InspectLimits = Unary, "inspectpb.Inspect", "Limits";
+    InspectSetLimits = Unary, "inspectpb.Inspect", "SetLimits";
     InspectLogLevel = Unary, "inspectpb.Inspect", "LogLevel";
     InspectReportBackup = Unary, "inspectpb.Inspect", "ReportBackup";
     ReflectionV1 = Bidi, "grpc.reflection.v1.ServerReflection", "ServerReflectionInfo";
@@ -152,7 +154,7 @@ mod tests {
 
     #[test]
     fn every_method_is_found_by_its_path() {
-        assert_eq!(Method::ALL.len(), 65);
+        assert_eq!(Method::ALL.len(), 67);
         for (index, method) in Method::ALL.iter().enumerate() {
             assert_eq!(method.index(), index);
             assert_eq!(Method::from_path(method.path()), Some(*method));

@@ -148,6 +148,8 @@ const SERVICES: [Service; 13] = [
             ("List", UNARY),
             ("History", UNARY),
             ("Leases", UNARY),
+            ("Limits", UNARY),
+            ("SetLimits", UNARY),
             ("LogLevel", UNARY),
             ("ReportBackup", UNARY),
         ],

@@ -63,6 +63,8 @@ pub fn method(path: &str) -> Option<Method> {
         "inspect/list" => Method::InspectList,
         "inspect/history" => Method::InspectHistory,
         "inspect/leases" => Method::InspectLeases,
+        "inspect/limits" => Method::InspectLimits,
+        "inspect/setlimits" => Method::InspectSetLimits,
         "inspect/loglevel" => Method::InspectLogLevel,
         _ => return None,
     })

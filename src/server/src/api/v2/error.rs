@@ -122,7 +122,8 @@ impl From<Status> for KeyError {
         if status.is(ApiError::Standby) {
             return Self::new(Refusal::Internal, status.message.into_owned()).with_status(403);
         }
-        if status.is(ApiError::TooManyRequests) && status.code == Code::ResourceExhausted {
+        let is_above_rate = status.is(ApiError::TooManyRequests) && status.code == Code::ResourceExhausted;
+        if is_above_rate || status.is(ApiError::TooManyWatchers) {
             return Self::new(Refusal::Internal, status.message.into_owned()).with_status(429);
         }
         // etcd's v2 API has no error for a missing leader.

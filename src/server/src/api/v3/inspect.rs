@@ -1,13 +1,15 @@
 //! The service `inspectpb.Inspect`.
 //!
 //! * `members` — the overview and the activity, which all members contribute to;
-//! * `keys` — usage, folders and the history of a key; `leases` — leases, locks and elections.
+//! * `keys` — usage, folders and the history of a key; `leases` — leases, locks and elections;
+//! * `limits` — the limits of prefixes and users.
 //!
 //! Most methods admit every user, and leave out what that user may not read. If permissions change meanwhile, the call
 //! runs again, as every read does.
 
 mod keys;
 mod leases;
+mod limits;
 mod members;
 
 use std::sync::atomic::Ordering;
@@ -24,6 +26,7 @@ use tracing::warn;
 
 pub use self::keys::{history, list, usage};
 pub use self::leases::leases;
+pub use self::limits::{limits, set_limits};
 pub use self::members::{activity, overview, serve_peers};
 use super::{decode, reply};
 use crate::member::Member;

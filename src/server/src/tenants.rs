@@ -1,0 +1,119 @@
+//! Keeps one tenant from stopping the others. A tenant is a user or a prefix that has a limit.
+//!
+//! ```text
+//! request ─► rates, watchers ─► prefixes: share of file and memory ─► log ─► apply: bytes, keys, leases
+//!            └────── each member by itself, from its own resources ──┘       └─ all members alike
+//! ```
+//!
+//! * `requests` — what a request costs, and whether it frees something; `rates` — what each user has spent;
+//! * [`watchers`] — the watchers and open calls of each user;
+//! * `prefixes` — the checks before a write is proposed;
+//! * [`flags`] — replicates `--prefix-quotas`; [`report`] — how full each limit is.
+
+pub mod flags;
+mod prefixes;
+mod rates;
+pub mod report;
+mod requests;
+pub mod watchers;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use arc_swap::{ArcSwapOption, Guard};
+use bytes::Bytes;
+use quorate_edge::listen::limits::network;
+use quorate_runtime::memory_plan::Plan;
+use quorate_store::command::LIMITS_KNOWN;
+use quorate_store::tables::limits::{InForce, UserLimits};
+use quorate_types::MemberId;
+use quorate_types::limits::member_of;
+use quorate_types::proto::inspectpb::Limit;
+
+use self::prefixes::Prefixes;
+use self::rates::Rates;
+use self::watchers::Watchers;
+use crate::member::Member;
+use crate::request_limits::RequestLimits;
+
+pub struct Tenants {
+    flags: Vec<Limit>,
+    merged: ArcSwapOption<Merged>,
+    rates: Rates,
+    watchers: Arc<Watchers>,
+    prefixes: Prefixes,
+}
+
+/// The replicated limits together with this member's flags.
+struct Merged {
+    limits: InForce,
+    /// What apply enforces.
+    replicated: Arc<InForce>,
+    are_quotas_replicated: bool,
+}
+
+/// A caller that has a limit.
+pub struct Tenant {
+    identity: Identity,
+    limits: UserLimits,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Identity {
+    User(Bytes),
+    Nameless(Option<IpAddr>),
+}
+
+impl Tenants {
+    pub fn new(member: MemberId, settings: &RequestLimits, plan: &Plan) -> Self {
+        Self {
+            flags: flags::limits(member, settings),
+            merged: ArcSwapOption::empty(),
+            rates: Rates::new(),
+            watchers: Arc::new(Watchers::new(plan)),
+            prefixes: Prefixes::new(plan),
+        }
+    }
+}
+
+impl Member {
+    pub fn tenant(&self, name: &[u8], address: Option<SocketAddr>) -> Option<Tenant> {
+        let limits = self.merged_limits()?.limits.of_user(name)?;
+        let identity = match name {
+            [] => Identity::Nameless(address.map(|address| network(address.ip()))),
+            _ => Identity::User(Bytes::copy_from_slice(name)),
+        };
+        Some(Tenant { identity, limits })
+    }
+
+    /// `None` in a cluster that has never had a limit.
+    fn merged_limits(&self) -> Option<Arc<Merged>> {
+        if self.tenants.flags.is_empty() && self.store.level() < LIMITS_KNOWN {
+            return None;
+        }
+        // Read before the entries, so that a change between the two makes the next call merge again.
+        let replicated = self.store.limits_in_force();
+        let cached = self.tenants.merged.load_full();
+        if cached
+            .as_ref()
+            .is_some_and(|cached| Arc::ptr_eq(&cached.replicated, &replicated))
+        {
+            return cached;
+        }
+        let limits = InForce::of(self.limit_entries().iter());
+        let merged = Some(Arc::new(Merged {
+            are_quotas_replicated: limits.quotas == replicated.quotas,
+            replicated: Guard::into_inner(replicated),
+            limits,
+        }));
+        self.tenants.merged.store(merged.clone());
+        merged
+    }
+
+    /// The present flags take the place of those that this member has replicated earlier.
+    fn limit_entries(&self) -> Vec<Limit> {
+        let stored = self.store.limits();
+        let foreign = stored.iter().filter(|limit| member_of(&limit.owner) != Some(self.id.0));
+        foreign.chain(&self.tenants.flags).cloned().collect()
+    }
+}
