@@ -10,7 +10,7 @@ use quorate_types::key_range::folder_of;
 use quorate_types::proto::inspectpb::{Usage, UsageRequest, UsageResponse};
 use serde_json::json;
 
-use super::{explain, json_line, shown, table, with_bytes, with_client};
+use super::{explain, json_line, quotas, shown, table, with_bytes, with_client};
 use crate::common::{GlobalFlags, Output, size};
 
 /// Without `--command-timeout`. The member reads its whole index.
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Show which prefixes fill the store
 ///
-/// It counts the bytes of v3 keys and values. History is what a compaction would remove.
+/// It counts the bytes of keys and values. History is what a compaction would remove.
 #[derive(Debug, clap::Args)]
 pub struct Du {
     /// Only the keys that begin with this
@@ -43,7 +43,7 @@ impl Du {
         with_client(&mut self.global, async |global, client, is_json| {
             let timeout = global.given_command_timeout().ok().flatten().unwrap_or(TIMEOUT);
             let usage = client.within(timeout).send(request).await.map_err(explain)?;
-            output.text = if is_json { as_json(&usage) } else { as_tree(usage) };
+            output.text = if is_json { as_json(&usage) } else { as_text(&usage) };
             Ok(())
         })
     }
@@ -65,13 +65,31 @@ fn as_json(usage: &UsageResponse) -> String {
         "revision": usage.header.unwrap_or_default().revision,
         "total": usage.total.as_ref().map(entry),
         "entries": Vec::from_iter(usage.entries.iter().map(entry)),
+        "v2_total": usage.v2_total.as_ref().map(entry),
+        "v2_entries": Vec::from_iter(usage.v2_entries.iter().map(entry)),
+        "quotas": quotas::as_json(&usage.quotas),
         "more": usage.more,
     }))
 }
 
-fn as_tree(usage: UsageResponse) -> String {
-    let total = usage.total.unwrap_or_default();
-    let folders = usage.entries.iter().enumerate().filter(|(_, entry)| entry.is_folder);
+fn as_text(usage: &UsageResponse) -> String {
+    let mut text = as_tree(
+        &usage.total.clone().unwrap_or_default(),
+        &usage.entries,
+        "PREFIX OR KEY",
+    );
+    if let Some(total) = &usage.v2_total {
+        text += "\n";
+        text += &as_tree(total, &usage.v2_entries, "V2 DIRECTORY OR KEY");
+    }
+    if usage.more {
+        text += "Smaller ones count only in the totals; --limit shows more.\n";
+    }
+    text + &quotas::as_table(&usage.quotas)
+}
+
+fn as_tree(total: &Usage, entries: &[Usage], title: &str) -> String {
+    let folders = entries.iter().enumerate().filter(|(_, entry)| entry.is_folder);
     let ranks: HashMap<_, _> = folders.map(|(rank, entry)| (&entry.name[..], rank)).collect();
     // The ranks of an entry's folders and its own, so that each entry follows its folder, the largest first.
     let path = |(rank, entry): &(usize, &Usage)| {
@@ -81,7 +99,7 @@ fn as_tree(usage: UsageResponse) -> String {
         let above = above.take(entry.level.saturating_sub(1) as usize);
         Vec::from_iter(above.filter_map(|folder| ranks.get(folder).copied()).chain([*rank]))
     };
-    let mut entries = Vec::from_iter(usage.entries.iter().enumerate());
+    let mut entries = Vec::from_iter(entries.iter().enumerate());
     entries.sort_by_cached_key(path);
     let row = |entry: &Usage, name: String| {
         let keys = entry.keys.to_string();
@@ -93,10 +111,6 @@ fn as_tree(usage: UsageResponse) -> String {
         let indent = "  ".repeat(entry.level.saturating_sub(1) as usize);
         rows.push(row(entry, indent + &shown(&entry.name)));
     }
-    rows.push(row(&total, "total".to_owned()));
-    let mut text = table(&["LIVE", "KEYS", "HISTORY", "VERSIONS", "PREFIX OR KEY"], rows);
-    if usage.more {
-        text += "Smaller ones count only in the totals; --limit shows more.\n";
-    }
-    text
+    rows.push(row(total, "total".to_owned()));
+    table(&["LIVE", "KEYS", "HISTORY", "VERSIONS", title], rows)
 }
