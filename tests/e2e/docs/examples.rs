@@ -45,6 +45,11 @@ fn usage() {
 }
 
 #[test]
+fn limits() {
+    check_on_new_node("limits.md");
+}
+
+#[test]
 fn monitoring() {
     requires!(program("curl"));
     check_on_new_node("monitoring.md");

@@ -1,11 +1,28 @@
 //! Rate limits of users, and quotas of prefixes.
 
+mod client;
+mod isolation;
+
+use std::time::Duration;
+
 use quorate_kit::background::wait_for;
+use quorate_kit::wait::until;
 use quorate_kit::{Cluster, requires};
 
 use super::*;
 use crate::concurrency;
 use crate::support::{self, binary, metric, start_with};
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
+
+fn put_op(key: &str, value_bytes: usize) -> Value {
+    json!({ "request_put": { "key": base64(key), "value": base64(vec![7; value_bytes]) } })
+}
+
+fn delete_op(key: &str, range_end: &str) -> Value {
+    json!({ "request_delete_range": { "key": base64(key), "range_end": base64(range_end) } })
+}
 
 #[test]
 fn a_user_above_its_rate_is_refused_and_keeps_its_leases() {
@@ -56,11 +73,7 @@ fn a_prefix_stays_within_its_quota_at_every_member_and_after_a_restart() {
         .start();
     cluster.wait_leader();
     let gateways = [0, 1, 2].map(|member| Gateway::of(&cluster[member]));
-    let put = |member: usize, key: &str, bytes: usize| {
-        // The read makes the member apply what the others have admitted.
-        gateways[member].ok("kv/range", json!({ "key": base64(key) }));
-        gateways[member].put(key, vec![7; bytes - key.len()]).0
-    };
+    let put = |member: usize, key: &str, bytes: usize| gateways[member].put(key, vec![7; bytes - key.len()]).0;
     assert_eq!(
         [
             put(0, "/a/b=/x", 101),
@@ -74,9 +87,9 @@ fn a_prefix_stays_within_its_quota_at_every_member_and_after_a_restart() {
         [put(1, "/a/1", 1000), put(0, "/a/1", 1001), put(2, "/b/1", 5000)],
         [200, 429, 200]
     );
-    let nested = json!({ "request_txn": { "failure": [{ "request_put": { "key": base64("/a/3") } }] } });
+    let nested = json!({ "request_txn": { "success": [{ "request_put": { "key": base64("/a/3") } }] } });
     let (_, refusal) = gateways[0].call("kv/txn", json!({ "success": [nested] }));
-    assert_eq!(refusal["message"], "etcdserver: mvcc: database space exceeded");
+    assert_eq!(refusal["message"], NO_SPACE);
     assert_eq!(ctl(&cluster[0], "alarm list"), "");
     assert_eq!(metric(&cluster[1], "quorate_prefix_quota_refusals_total"), 1.0);
 
@@ -91,7 +104,186 @@ fn a_prefix_stays_within_its_quota_at_every_member_and_after_a_restart() {
         futures_util::future::join_all((0..40).map(put)).await
     };
     let admitted = wait_for(puts).iter().filter(|put| put.is_ok()).count();
-    assert!((1..=10).contains(&admitted), "{admitted}");
+    assert_eq!(admitted, 10);
     let quotas = gateways[2].ok("inspect/overview", json!({}))["quotas"].take();
     assert_eq!(number(&quotas[0]["bytes"]), 100 * admitted as u64);
+}
+
+/// Level 9 is a member that has to check its flag by itself.
+#[test]
+fn a_transaction_counts_with_the_net_effect_of_its_branch() {
+    for level in ["9", "10"] {
+        let test = start_with(|mut config| {
+            config
+                .env
+                .push(("QUORATE_TEST_FEATURE_LEVEL".to_owned(), level.to_owned()));
+            config.flag("--enable-v2").flag("--prefix-quotas=/a/=1000,/b/=0")
+        });
+        let gateway = Gateway::of(&test.node);
+        let v2 = |method, path, form: &str| {
+            http::request(test.node.address(), method, path, &[FORM], form.as_bytes())
+                .unwrap()
+                .status
+        };
+        let cases = [
+            (
+                json!([put_op("/a/1", 496), put_op("/a/2", 496), put_op("/b/1", 5000)]),
+                200,
+            ),
+            (json!([delete_op("/b/1", ""), put_op("/a/3", 0)]), 429),
+            (
+                json!([delete_op("/", "/a/2"), delete_op("/a/1", ""), put_op("/a/3", 497)]),
+                429,
+            ),
+            (json!([delete_op("/", "/a/2"), put_op("/a/3", 496)]), 200),
+            (json!([put_op("/a/2", 0), put_op("/a/3", 982)]), 200),
+        ];
+        for (success, status) in cases {
+            let txn = json!({ "success": success, "failure": [put_op("/a/9", 5000)] });
+            assert_eq!(gateway.call("kv/txn", txn).0, status, "level {level}: {success}");
+        }
+        assert_eq!(v2("POST", "/v2/keys/a", ""), 507);
+        assert_eq!(v2("PUT", "/v2/keys/a/4", "value=123456"), 201);
+        assert_eq!(v2("PUT", "/v2/keys/a/4?prevExist=false", "value=1234567"), 412);
+        assert_eq!(gateway.put("/a/2", "1").0, 429);
+        for command in ["status", "du"] {
+            assert!(ctl(&test.node, command).contains("1.0 kB of 1.0 kB"), "{command}");
+        }
+        assert!(ctl(&test.node, "du").contains("/a/4"));
+        let page = http::get(test.node.address(), "/metrics").unwrap().text();
+        assert!(
+            page.contains("resource=\"bytes\"} 1\n") && !page.contains("/a/"),
+            "{page}"
+        );
+    }
+}
+
+#[test]
+fn a_user_above_its_rate_can_unlock_and_resign() {
+    let test = start_with(|config| config.flag("--user-rate-limits=*=1"));
+    let gateway = Gateway::of(&test.node);
+    let puts = Vec::from_iter((0..100).map(|key| put_op(&key.to_string(), 1)));
+    gateway.ok("kv/txn", json!({ "success": puts }));
+    assert_eq!(
+        gateway.ok("kv/deleterange", json!({ "key": base64("1") }))["deleted"],
+        "1"
+    );
+    let is_own = json!({ "key": base64("2"), "target": "CREATE", "create_revision": 2 });
+    let resigned = gateway.ok(
+        "kv/txn",
+        json!({ "compare": [is_own], "success": [delete_op("2", "")] }),
+    );
+    assert_eq!(resigned["succeeded"], true);
+    assert_eq!(gateway.put("3", "1").0, 429);
+}
+
+#[test]
+fn a_compaction_makes_room_for_history() {
+    let test = start_with(|config| {
+        config
+            .flag("--prefix-quotas=/a/=1Mi")
+            .flag("--quota-backend-bytes=33554432")
+    });
+    let rpc = test.node.rpc();
+    // Each write shrinks the value, and all are pending at once.
+    let puts = async move {
+        let put = |number: usize| support::put(&rpc, "/a/1", vec![7; 600_000 - number]);
+        futures_util::future::join_all((0..80).map(put)).await
+    };
+    assert!(wait_for(puts).iter().any(Result::is_err));
+    let gateway = Gateway::of(&test.node);
+    assert_eq!(gateway.put("/a/1", vec![7; 1_000_000]).1["message"], NO_SPACE);
+    let (status, other) = gateway.put("/other", "1");
+    assert_eq!(status, 200, "{other}");
+    gateway.ok(
+        "kv/compaction",
+        json!({ "revision": other["header"]["revision"], "physical": true }),
+    );
+    assert_eq!(gateway.put("/a/1", vec![7; 1_000_000]).0, 200);
+}
+
+#[test]
+fn the_command_overrides_a_flag_and_a_flag_ends_with_a_restart() {
+    let mut test = start_with(|config| config.flag("--prefix-quotas=/a/=10"));
+    let gateway = Gateway::of(&test.node);
+    let put = |key| gateway.put(key, [7; 100]).0;
+    assert!(ctl(&test.node, "limit prefix /a/ --keys=5").contains("Warning: no key begins"));
+    assert_eq!(put("/a/1"), 429);
+    ctl(&test.node, "limit prefix /a/ --bytes=0");
+    assert_eq!(put("/a/1"), 200);
+    ctl(&test.node, "limit prefix /a/ --delete");
+    assert_eq!(put("/a/2"), 429);
+    let endpoints = format!("--endpoints={}", test.node.config.client_url());
+    assert!(quoratectl::fails(&[&endpoints, "limit", "prefix", "/a/", "--delete"]).contains("comes from flags"));
+    test.node.kill();
+    test.node
+        .config
+        .extra
+        .retain(|flag| !flag.starts_with("--prefix-quotas"));
+    test.node.restart();
+    assert_eq!(put("/a/2"), 200);
+}
+
+#[test]
+fn leases_count_after_a_restart_and_a_closed_watch_does_not() {
+    let mut test = start_with(|config| config.flag("--bcrypt-cost=4"));
+    ctl(&test.node, "limit user shop --leases=1 --watchers=1");
+    ctl(&test.node, "limit user sohp --rate=1");
+    ctl(&test.node, "limit prefix /foreign/ --keys=1");
+    enable_auth(&test.node);
+    assert!(ctl(&test.node, "--user=root:root-password limit list").contains("there is no user \"sohp\""));
+    let own = ctl(&test.node, "--user=shop:shop-password limit list");
+    assert!(
+        own.contains("shop") && !own.contains("sohp") && !own.contains("foreign"),
+        "{own}"
+    );
+    Gateway::of(&test.node)
+        .log_in("shop")
+        .ok("lease/grant", json!({ "ID": 1, "TTL": 600 }));
+    ctl(&test.node, "--user=root:root-password defrag");
+    test.node.kill();
+    test.node.restart();
+    let shop = client::Client::new(&test.node, "shop", client::Protocol::Grpc);
+    assert_eq!(shop.gateway.call("inspect/setlimits", json!({})).0, 403);
+    assert!(shop.grant("").unwrap_err().contains("limit of leases"));
+    shop.gateway.ok("lease/revoke", json!({ "ID": 1 }));
+    shop.grant("").unwrap();
+    let watch = shop.watch("/shop/a").unwrap();
+    assert!(shop.watch("/shop/a").is_err());
+    drop(watch);
+    until("room for a watcher", Duration::from_secs(20), || {
+        shop.watch("/shop/a").ok()
+    });
+}
+
+#[test]
+fn snapshots_backups_and_imports_carry_limits_but_no_flags() {
+    let source = start_with(|config| config.flag("--prefix-quotas=/flag/=1"));
+    ctl(&source.node, "put /a/1 1");
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
+    ctl(&source.node, &format!("backup run --once {dir}/backup"));
+    ctl(&source.node, "limit prefix /a/ --keys=1");
+    ctl(&source.node, &format!("backup run --once {dir}/backup"));
+    ctl(&source.node, &format!("snapshot save {dir}/snapshot"));
+    let check = |node: &Node| {
+        assert_eq!(
+            ["/a/2", "/flag/1"].map(|key| Gateway::of(node).put(key, "").0),
+            [429, 200]
+        )
+    };
+    for kind in ["backup", "snapshot"] {
+        let restored = start_with(|config| {
+            let data_dir = format!("--data-dir={}", config.data_dir().display());
+            quoratectl::ok(&[kind, "restore", &format!("{dir}/{kind}"), &data_dir]);
+            config
+        });
+        check(&restored.node);
+    }
+    let imported = support::start();
+    ctl(
+        &imported.node,
+        &format!("import --from={} --stop-writes", source.node.config.client_url()),
+    );
+    check(&imported.node);
 }
