@@ -18,9 +18,9 @@
 //!
 //! Lines have etcd's form: `level`, `ts`, optional `logger`, `caller`, `msg`, then fields.
 
+pub mod audit;
 mod journal;
 mod layer;
-mod line_log;
 mod record;
 mod rotation;
 mod sink;
@@ -40,7 +40,6 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 
 pub use layer::LogLayer;
-pub use line_log::LineLog;
 pub use record::Record;
 pub use rotation::{Rotation, RotationError};
 use sink::Sink;

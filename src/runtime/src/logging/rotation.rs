@@ -12,6 +12,7 @@
 //! its timestamps limit either their number or their age, and it compresses them inside `write`.
 
 mod config;
+mod merge;
 mod retention;
 
 use std::fs::{self, File, OpenOptions};
@@ -25,6 +26,7 @@ use jiff::Timestamp;
 use super::{Format, Level, Record, plain_io_error};
 use crate::background_thread;
 pub use config::{Rotation, RotationError};
+use merge::Merger;
 
 /// The current log file.
 pub(super) struct RotatingFile {
@@ -43,14 +45,26 @@ pub(super) struct RotatingFile {
 impl RotatingFile {
     /// Opens the file at `path` to append to it. Creates the file and its directory if they don't exist.
     pub fn open(path: &Path, config: &Rotation, format: Format) -> io::Result<Box<dyn Write + Send>> {
-        if let Some(dir) = path.parent() {
-            fs::create_dir_all(dir)?;
-        }
-        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-        let metadata = file.metadata()?;
-        if !metadata.is_file() {
+        let file = open_to_append(path)?;
+        if !file.metadata()?.is_file() {
             return Ok(Box::new(file)); // a pipe or a terminal is never full
         }
+        Ok(Box::new(Self::new(file, path, config, format, None)?))
+    }
+
+    /// Like [`Self::open`], but merges old files to keep their changes. `path` must not be a pipe or a device.
+    pub fn open_audit_log(path: &Path, config: &Rotation) -> io::Result<Self> {
+        Self::new(
+            open_to_append(path)?,
+            path,
+            config,
+            Format::Json,
+            Some(Merger::default()),
+        )
+    }
+
+    fn new(file: File, path: &Path, config: &Rotation, format: Format, mut merger: Option<Merger>) -> io::Result<Self> {
+        let metadata = file.metadata()?;
         // A capacity of 1 is enough, because each run of the thread checks all old files.
         let (clean_up, wanted) = sync_channel(1);
         let at = path.to_owned();
@@ -58,7 +72,10 @@ impl RotatingFile {
         drop(background_thread::spawn("log-cleanup", move || {
             for () in wanted {
                 // A file that can't be removed or compressed now is tried again after the next rotation.
-                let _ = retention::clean_up(&at, &thread_config, Timestamp::now());
+                let _ = match &mut merger {
+                    Some(merger) => merger.clean_up(&at, &thread_config, Timestamp::now()),
+                    None => retention::clean_up(&at, &thread_config, Timestamp::now()),
+                };
             }
         }));
         let rotated = Self {
@@ -72,7 +89,30 @@ impl RotatingFile {
             clean_up,
         };
         rotated.clean_up();
-        Ok(Box::new(rotated))
+        Ok(rotated)
+    }
+
+    /// Continues in the file that is at the path now, if another program has renamed, removed or truncated ours.
+    pub fn follow_path(&mut self) -> io::Result<()> {
+        let ours = self.file.metadata()?;
+        self.bytes = ours.len();
+        if fs::metadata(&self.path).is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())) {
+            return Ok(());
+        }
+        let is_removed = ours.nlink() == 0;
+        self.file = match open_to_append(&self.path) {
+            Ok(file) => file,
+            Err(error) if is_removed => return Err(error),
+            // Lines in the renamed file are better than none.
+            Err(_) => return Ok(()),
+        };
+        self.bytes = self.file.metadata()?.len();
+        self.full_at = self.config.bytes_max();
+        self.inside_line = false;
+        if is_removed {
+            tracing::warn!(path = %self.path.display(), "the audit log's file was removed; continuing in a new one");
+        }
+        Ok(())
     }
 
     fn clean_up(&self) {
@@ -131,6 +171,13 @@ impl RotatingFile {
         }
         created
     }
+}
+
+fn open_to_append(path: &Path) -> io::Result<File> {
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir)?;
+    }
+    OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
 impl Write for RotatingFile {

@@ -155,7 +155,7 @@ impl Writer {
         }
         match write_all(&mut *self.out, batch) {
             Ok(()) => true,
-            Err(written) => {
+            Err((written, _)) => {
                 let (done, rest) = batch.split_at(written);
                 self.torn = done.last().is_some_and(|last| *last != b'\n');
                 self.lost(rest);
@@ -185,17 +185,17 @@ impl Writer {
     }
 }
 
-/// `Err` holds the number of bytes written. The kind of error does not matter: after a closed pipe, a full disk or a
-/// vanished volume the next batch is tried all the same.
-fn write_all(out: &mut dyn Write, bytes: &[u8]) -> Result<(), usize> {
+/// `Err` holds the number of bytes written, and the cause. After a closed pipe, a full disk or a vanished volume the next
+/// batch is tried all the same.
+pub(super) fn write_all(out: &mut dyn Write, bytes: &[u8]) -> Result<(), (usize, std::io::Error)> {
     let mut written = 0;
     while written < bytes.len() {
         match out.write(&bytes[written..]) {
-            Ok(0) => return Err(written),
+            Ok(0) => return Err((written, ErrorKind::WriteZero.into())),
             Ok(taken) => written += taken,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(WOULD_BLOCK_RETRY_INTERVAL),
-            Err(_) => return Err(written),
+            Err(error) => return Err((written, error)),
         }
     }
     Ok(())

@@ -39,13 +39,13 @@ fn parts(path: &Path) -> (String, String) {
     (format!("{}-", &name[..dot]), name[dot..].to_owned())
 }
 
-struct RotatedFile {
-    path: PathBuf,
+pub(super) struct RotatedFile {
+    pub path: PathBuf,
     /// The name without `.gz`.
-    plain_name: String,
+    pub plain_name: String,
     /// The time as written in the name. Sorting by it sorts by age, in any time zone.
-    time: String,
-    packed: bool,
+    pub time: String,
+    pub packed: bool,
 }
 
 /// Removes old files that are too many or too old, and compresses the others if that is configured. After an error it
@@ -89,7 +89,7 @@ fn is_too_old(old: &RotatedFile, config: &Rotation, now: Timestamp) -> bool {
 
 /// Finds the rotated files of this log. Only exact matches of our name pattern count, because other files in the
 /// directory are not ours.
-fn find(path: &Path) -> io::Result<Vec<RotatedFile>> {
+pub(super) fn find(path: &Path) -> io::Result<Vec<RotatedFile>> {
     let (stem, extension) = parts(path);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let mut files = Vec::new();
