@@ -83,6 +83,9 @@ pub trait Api: Send + Sync + 'static {
     /// login is needed. An error does not end the call: it runs within the limits for anonymous callers.
     fn authenticate(&self, method: Method, call: &CallContext) -> impl Future<Output = Result<(), Status>> + Send;
 
+    /// Learns of a call that the transport ends, because its request was refused or could not be read.
+    fn refused_unread(&self, _method: Method, _call: &CallContext, _status: &Status) {}
+
     /// Handles a call of kind [`Kind::Unary`]. It runs inside the connection's task, so it must not block or compute
     /// for long: that would delay all other calls of the connection.
     fn unary(

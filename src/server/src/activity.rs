@@ -1,47 +1,56 @@
-//! Who makes which requests: statistics, the audit log and rate limits.
+//! Who makes which requests: statistics and the audit log.
 //!
 //! ```text
-//! gRPC, gateway, console ─► v3::Tracked ─┐  before: rate_limits
-//! v2 API ─────────────────► v2::Tracked ─┴─ after:  traffic, audit
+//! gRPC, gateway, console ─► v3::Tracked ─┐
+//! v2 API ─────────────────► v2::Tracked ─┴─► traffic, audit
 //! ```
 //!
 //! * [`v3`], [`v2`] — follow one request, also if its caller gives up; `wire` reads fields without decoding a message;
-//! * [`traffic`] — the statistics of the last minute, in `table`s of a fixed size;
-//! * [`audit`] — the audit log; `audit_fields` has what it records of each method;
-//! * [`rate_limits`] — `--user-rate-limits`.
+//! * [`traffic`] — the statistics of the last minute, in `table`s of a fixed size; [`scope`] picks the prefix;
+//! * [`audit`] — the audit log; `audit_fields` has what it records of each method.
 //!
 //! No metric has a key or a user as a label, because `/metrics` needs no login.
 
 pub mod audit;
 mod audit_fields;
-pub mod rate_limits;
+pub mod scope;
 mod table;
 pub mod traffic;
 pub mod v2;
 pub mod v3;
-mod wire;
+pub mod wire;
 
 use quorate_runtime::logging::LOG_FLUSH_TIMEOUT;
 use quorate_runtime::metrics::{Kind, Page, Source};
 
 use self::audit::Audit;
-use self::rate_limits::RateLimits;
 use self::traffic::Traffic;
 use crate::config::Config;
 
 pub struct Activity {
     pub traffic: Traffic,
     audit: Option<Audit>,
-    rate_limits: RateLimits,
 }
 
 impl Activity {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         Ok(Self {
             traffic: Traffic::new(),
-            audit: config.audit.as_ref().map(Audit::open).transpose()?,
-            rate_limits: RateLimits::new(&config.user_rate_limits),
+            audit: config
+                .audit
+                .as_ref()
+                .map(|options| Audit::open(options, &config.name))
+                .transpose()?,
         })
+    }
+
+    pub fn audit(&self) -> Option<&Audit> {
+        self.audit.as_ref()
+    }
+
+    /// Why the audit log is losing lines, if it is.
+    pub fn audit_error(&self) -> Option<String> {
+        self.audit.as_ref()?.log.error()
     }
 
     /// Waits briefly until the audit log has all lines.
@@ -59,12 +68,6 @@ impl Source for Activity {
             "Lines of the audit log that were lost because its output was blocked or failed.",
             Kind::Counter,
             self.audit.as_ref().map_or(0, |audit| audit.log.dropped()) as f64,
-        );
-        page.single(
-            "quorate_rate_limited_requests_total",
-            "Requests that were refused because of --user-rate-limits.",
-            Kind::Counter,
-            self.rate_limits.refusals() as f64,
         );
     }
 }

@@ -42,6 +42,11 @@ impl<'a> Caller<'a> {
         self.0.peer.addr
     }
 
+    /// All headers of the call. They contain secrets.
+    pub fn metadata(self) -> &'a http::HeaderMap {
+        self.0.metadata()
+    }
+
     pub fn api(self) -> ClientApi {
         match self.0.metadata().contains_key(GATEWAY_MARK) {
             true => ClientApi::JsonGateway,

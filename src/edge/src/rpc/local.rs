@@ -44,6 +44,11 @@ impl<A: Api> Rpc<A> {
         }
     }
 
+    /// See [`Api::refused_unread`].
+    pub fn refused_unread(&self, method: Method, call: &CallContext, status: &Status) {
+        self.api.refused_unread(method, call, status);
+    }
+
     /// Begins a call, for the metrics.
     pub fn begin(&self, method: Method, call: &CallContext) -> CallMetrics {
         self.observer.started(method, call);

@@ -52,7 +52,11 @@ pub(crate) async fn serve<A: Api>(
             let message = match std::future::poll_fn(|cx| reader.poll_message(cx)).await {
                 Ok(Some(message)) => message,
                 Ok(None) => return Err(Status::new(Code::Unknown, "EOF")),
-                Err(error) => return Err(read_status(&error)),
+                Err(error) => {
+                    let status = read_status(&error);
+                    api.refused_unread(method, &call, &status);
+                    return Err(status);
+                }
             };
             conn.observer.received(method, message.len());
             api.unary(method, &call, message).await

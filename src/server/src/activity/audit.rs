@@ -2,19 +2,26 @@
 //!
 //! Invariant: a line has only what its writer names field by field, so values, passwords and tokens can't get into it.
 
+mod applied;
+mod line;
+
 use std::cell::RefCell;
-use std::io::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use anyhow::Context;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use quorate_runtime::logging::LineLog;
+use arc_swap::ArcSwap;
+use http::HeaderMap;
+use quorate_runtime::logging::Output;
+use quorate_runtime::logging::audit::{AuditLog, Priority, UNCHANGED_END};
+use quorate_types::Lineage;
 
+use self::applied::Revocations;
+pub use self::line::Line;
 use crate::config::AuditOptions;
 
-/// Longer keys and names are cut.
-const TEXT_BYTES_MAX: usize = 1024;
+/// The headers in which a proxy names its client. The first one that a request has is recorded.
+pub const FORWARDING_HEADERS: [&str; 3] = ["x-forwarded-for", "forwarded", "x-real-ip"];
 
 thread_local!(static SCRATCH: RefCell<Scratch> = RefCell::default());
 
@@ -44,6 +51,40 @@ impl<T: Copy + PartialEq> Formatted<T> {
 }
 
 impl Scratch {
+    fn encode(
+        &mut self,
+        time: jiff::Timestamp,
+        identity: &[u8],
+        entry: &Entry<'_>,
+        operation: [&str; 2],
+        details: impl FnOnce(&mut Line<'_>),
+    ) -> &[u8] {
+        self.begin(time);
+        self.line.extend_from_slice(identity);
+        let mut line = Line(&mut self.line);
+        line.text("api", entry.api.as_bytes());
+        line.text("user", entry.user);
+        if let Some(address) = entry.address {
+            let field = self.address.get(address, || format!(r#","address":"{address}""#));
+            line.0.extend_from_slice(field);
+        }
+        if let Some(client) = entry.headers.and_then(forwarded_for) {
+            line.text("forwarded_for", &client);
+        }
+        for part in [r#","op":""#, operation[0], ".", operation[1], "\""] {
+            line.0.extend_from_slice(part.as_bytes());
+        }
+        details(&mut line);
+        line.text("result", entry.result.as_bytes());
+        line.optional("error", entry.error.unwrap_or_default().as_bytes());
+        line.number("revision", entry.revision.unwrap_or_default());
+        self.line.extend_from_slice(match entry.priority {
+            Priority::Change => b"}\n",
+            Priority::Read | Priority::Denial => UNCHANGED_END,
+        });
+        &self.line
+    }
+
     fn begin(&mut self, now: jiff::Timestamp) {
         let start = || now.strftime(r#"{"ts":"%Y-%m-%dT%H:%M:%S."#).to_string();
         self.line.clear();
@@ -57,152 +98,110 @@ impl Scratch {
 }
 
 pub struct Audit {
-    pub(super) log: LineLog,
+    pub(super) log: AuditLog,
+    pub(super) revocations: Revocations,
     has_reads: bool,
+    name: String,
+    /// The encoded fields that describe this member.
+    identity: ArcSwap<Vec<u8>>,
 }
 
 /// The fields that all lines of one request share.
+#[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub api: &'static str,
     pub user: &'a [u8],
     pub address: Option<SocketAddr>,
+    pub headers: Option<&'a HeaderMap>,
     pub result: &'a str,
     pub error: Option<&'static str>,
     pub revision: Option<i64>,
-    pub is_denied: bool,
+    pub priority: Priority,
+}
+
+impl Entry<'_> {
+    /// A change that no client has asked for.
+    pub fn internal(revision: Option<i64>) -> Self {
+        Self {
+            api: "internal",
+            user: b"",
+            address: None,
+            headers: None,
+            result: "OK",
+            error: None,
+            revision,
+            priority: Priority::Change,
+        }
+    }
+
+    pub fn is_denied(&self) -> bool {
+        self.priority == Priority::Denial
+    }
+
+    /// The same for an operation that only reads.
+    pub fn of_read(self) -> Self {
+        let priority = if self.is_denied() {
+            Priority::Denial
+        } else {
+            Priority::Read
+        };
+        Self { priority, ..self }
+    }
 }
 
 impl Audit {
-    pub fn open(options: &AuditOptions) -> anyhow::Result<Self> {
-        let log = LineLog::open(&options.output, Some(options.rotation.clone()));
+    pub fn open(options: &AuditOptions, name: &str) -> anyhow::Result<Self> {
+        let log = AuditLog::open(&options.output, &options.rotation, name).context("open --audit-log-output")?;
+        if matches!(options.output, Output::File(_)) {
+            // logrotate sends it. Nothing reads the flag, because the log notices a new file by itself.
+            signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default()).context("catch SIGHUP")?;
+        }
         Ok(Self {
-            log: log.context("open --audit-log-output")?,
+            log,
+            revocations: Revocations::default(),
             has_reads: options.has_reads,
+            name: name.to_owned(),
+            identity: ArcSwap::default(),
         })
     }
 
+    /// Must be called before the first line. A member that is starting applies old entries, some for the second time.
+    pub fn set_identity(&self, lineage: Option<Lineage>, is_starting: bool) {
+        let mut fields = Vec::new();
+        let mut line = Line(&mut fields);
+        line.text("server", self.name.as_bytes());
+        line.id("lineage", lineage.map_or(0, |lineage| lineage.0));
+        if is_starting {
+            line.flag("starting");
+        }
+        self.identity.store(Arc::new(fields));
+    }
+
     pub fn wants(&self, entry: &Entry<'_>, is_read: bool) -> bool {
-        self.has_reads || !is_read || entry.is_denied
+        self.has_reads || !is_read || entry.is_denied()
     }
 
     /// `operation`: the parts of its name. `details` adds the fields of that operation.
     pub fn write(&self, entry: &Entry<'_>, operation: [&str; 2], details: impl FnOnce(&mut Line<'_>)) {
         SCRATCH.with_borrow_mut(|scratch| {
-            scratch.begin(jiff::Timestamp::now());
-            let out = &mut scratch.line;
-            let mut line = Line(out);
-            line.text("api", entry.api.as_bytes());
-            line.text("user", entry.user);
-            if let Some(address) = entry.address {
-                let field = scratch.address.get(address, || format!(r#","address":"{address}""#));
-                line.0.extend_from_slice(field);
-            }
-            for part in [r#","op":""#, operation[0], ".", operation[1], "\""] {
-                line.0.extend_from_slice(part.as_bytes());
-            }
-            details(&mut line);
-            line.text("result", entry.result.as_bytes());
-            line.optional("error", entry.error.unwrap_or_default().as_bytes());
-            line.number("revision", entry.revision.unwrap_or_default());
-            out.extend_from_slice(b"}\n");
-            self.log.push(out);
+            let line = scratch.encode(jiff::Timestamp::now(), &self.identity.load(), entry, operation, details);
+            self.log.push(line, entry.priority);
         });
     }
 }
 
-pub struct Line<'a>(&'a mut Vec<u8>);
-
-impl Line<'_> {
-    /// Bytes that are not UTF-8 become the field `NAME_base64`. A text that is cut also gets `NAME_bytes`.
-    pub fn text(&mut self, name: &str, whole: &[u8]) {
-        let text = std::str::from_utf8(whole);
-        self.name(name, if text.is_ok() { "" } else { "_base64" });
-        self.0.push(b'"');
-        match text {
-            Ok(text) => self.escaped(&text[..text.floor_char_boundary(TEXT_BYTES_MAX)]),
-            Err(_) => self.escaped(&STANDARD.encode(&whole[..whole.len().min(TEXT_BYTES_MAX)])),
-        }
-        self.0.push(b'"');
-        if whole.len() > TEXT_BYTES_MAX {
-            self.name(name, "_bytes");
-            // Writing to a Vec does not fail.
-            let _ = write!(self.0, "{}", whole.len());
-        }
-    }
-
-    /// Leaves out an empty text.
-    pub fn optional(&mut self, name: &str, text: &[u8]) {
-        if !text.is_empty() {
-            self.text(name, text);
-        }
-    }
-
-    pub fn range(&mut self, key: &[u8], range_end: &[u8]) {
-        self.text("key", key);
-        self.optional("range_end", range_end);
-    }
-
-    /// Leaves out 0.
-    pub fn number(&mut self, name: &str, number: i64) {
-        if number != 0 {
-            self.name(name, "");
-            self.0.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
-        }
-    }
-
-    /// In hexadecimal, as etcdctl prints it. Leaves out 0.
-    pub fn id(&mut self, name: &str, id: u64) {
-        if id != 0 {
-            self.name(name, "");
-            let _ = write!(self.0, r#""{id:x}""#);
-        }
-    }
-
-    pub fn flag(&mut self, name: &str) {
-        self.name(name, "");
-        self.0.extend_from_slice(b"true");
-    }
-
-    fn name(&mut self, name: &str, suffix: &str) {
-        for part in [",\"", name, suffix, "\":"] {
-            self.0.extend_from_slice(part.as_bytes());
-        }
-    }
-
-    /// Also escapes what terminals act on, and what some readers take for a line break.
-    fn escaped(&mut self, text: &str) {
-        if text
-            .bytes()
-            .all(|byte| (b' '..=b'~').contains(&byte) && byte != b'"' && byte != b'\\')
-        {
-            return self.0.extend_from_slice(text.as_bytes());
-        }
-        for letter in text.chars() {
-            let _ = match letter {
-                '"' | '\\' => write!(self.0, "\\{letter}"),
-                '\0'..' ' | '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' => write!(self.0, "\\u{:04x}", letter as u32),
-                _ => write!(self.0, "{letter}"),
-            };
-        }
-    }
+/// All values of the header, because a proxy may add its own after those that its client has made up.
+fn forwarded_for(headers: &HeaderMap) -> Option<Vec<u8>> {
+    let name = FORWARDING_HEADERS
+        .into_iter()
+        .find(|name| headers.contains_key(*name))?;
+    let values = Vec::from_iter(headers.get_all(name).iter().map(|value| value.as_bytes()));
+    Some(values.join(&b", "[..]))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::*;
-
-    fn field(key: &[u8]) -> Value {
-        let mut out = br#"{"a":0"#.to_vec();
-        Line(&mut out).text("key", key);
-        let text = String::from_utf8(out).unwrap() + "}";
-        assert!(
-            !text.contains(|letter: char| letter.is_control() || letter == '\u{2028}'),
-            "{text}"
-        );
-        serde_json::from_str(&text).unwrap()
-    }
 
     #[test]
     fn each_line_has_its_own_time() {
@@ -215,17 +214,5 @@ mod tests {
             scratch.begin(time.parse().unwrap());
             assert_eq!(scratch.line, format!(r#"{{"ts":"{time}""#).as_bytes());
         }
-    }
-
-    #[test]
-    fn any_key_stays_text_in_one_line() {
-        let hostile = "\"}\n{\"user\":\"root\\\u{1b}[2J\u{85}\u{2028}é😀";
-        assert_eq!(field(hostile.as_bytes())["key"], hostile);
-        assert_eq!(field(b"\xff\0"), json!({ "a": 0, "key_base64": "/wA=" }));
-        let long = field("€".repeat(1000).as_bytes());
-        assert_eq!(
-            (&long["key"], &long["key_bytes"]),
-            (&json!("€".repeat(341)), &json!(3000))
-        );
     }
 }

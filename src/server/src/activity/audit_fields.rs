@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::Method;
+use quorate_store::command::{Command, Outcome, Reply};
+use quorate_store::event::EventBatch;
 use quorate_types::proto::etcdserverpb::{self as pb, request_op::Request};
 use quorate_types::proto::{inspectpb as inspect, v3electionpb as election, v3lockpb as lock};
 
@@ -14,11 +16,51 @@ const REFUSED_OPS_MAX: usize = 16;
 
 /// `response` is the start of the encoded response; `None` if there is none.
 pub fn write(audit: &Audit, entry: &Entry<'_>, method: Method, request: &Bytes, response: Option<&[u8]>) {
-    let service = method.service().rsplit('.').next().unwrap_or_default();
-    audit.write(entry, [service, method.name()], |line| {
+    audit.write(entry, operation(method), |line| {
         // A request that can't be decoded has no fields.
         let _ = details(line, method, request.clone(), response.unwrap_or_default());
     });
+}
+
+/// Writes the line of a request that was refused before it was read.
+pub fn write_unread(audit: &Audit, entry: &Entry<'_>, method: Method) {
+    audit.write(entry, operation(method), |_| {});
+}
+
+fn operation(method: Method) -> [&'static str; 2] {
+    [method.service().rsplit('.').next().unwrap_or_default(), method.name()]
+}
+
+pub fn write_revocation(audit: &Audit, entry: &Entry<'_>, lease: i64, deleted: &EventBatch) {
+    audit.write(entry, operation(Method::LeaseRevoke), |line| {
+        line.id("lease", lease as u64);
+        line.list("keys", deleted.events.iter().map(|event| &event.key));
+        line.number("deleted", deleted.events.len() as i64);
+    });
+}
+
+impl Audit {
+    /// Records a command that this member has proposed for its own purposes, if it concerns keys or an alarm.
+    pub fn own_command(&self, command: &Command, outcome: &Outcome) {
+        let entry = Entry::internal(Some(outcome.revision.0));
+        match (command, &outcome.result) {
+            (Command::Compact(request), Ok(_)) => self.write(&entry, operation(Method::KvCompact), |line| {
+                line.number("compact_revision", request.revision);
+            }),
+            (Command::LeaseRevoke(revoke), Ok(_)) => self.write(&entry, operation(Method::LeaseRevoke), |line| {
+                line.id("lease", revoke.id as u64);
+            }),
+            (Command::Txn(txn), Ok(Reply::Txn(response))) => {
+                write_txn(self, &entry, txn, Some(&response.encode_to_vec()), false);
+            }
+            (Command::AlarmSet(set), Ok(_)) => self.write(&entry, operation(Method::MaintenanceAlarm), |line| {
+                let alarm = pb::AlarmType::try_from(set.alarm).unwrap_or_default();
+                line.text("action", if set.active { b"ACTIVATE" } else { b"DEACTIVATE" });
+                line.text("alarm", alarm.as_str_name().as_bytes());
+            }),
+            _ => {}
+        }
+    }
 }
 
 /// Writes a line for each operation that was executed. Without a response, it writes those of both branches.
@@ -28,7 +70,7 @@ pub fn write_txn(audit: &Audit, entry: &Entry<'_>, txn: &pb::TxnRequest, respons
     write_ops(audit, entry, txn, response, &mut left);
     // Only its comparisons have read something.
     if left == before && audit.wants(entry, true) {
-        audit.write(entry, ["KV", "Txn"], |line| {
+        audit.write(&entry.of_read(), ["KV", "Txn"], |line| {
             if let Some(compare) = txn.compare.first() {
                 line.range(&compare.key, &compare.range_end);
             }
@@ -48,7 +90,9 @@ fn write_ops(audit: &Audit, entry: &Entry<'_>, txn: &pb::TxnRequest, response: O
         match &op.request {
             _ if *left == 0 => return,
             Some(Request::RequestRange(range)) if audit.wants(entry, true) => {
-                audit.write(entry, ["Txn", "Range"], |line| line.range(&range.key, &range.range_end));
+                audit.write(&entry.of_read(), ["Txn", "Range"], |line| {
+                    line.range(&range.key, &range.range_end)
+                });
             }
             Some(Request::RequestPut(request)) => audit.write(entry, ["Txn", "Put"], |line| put(line, request)),
             Some(Request::RequestDeleteRange(request)) => audit.write(entry, ["Txn", "DeleteRange"], |line| {
@@ -67,6 +111,9 @@ fn write_ops(audit: &Audit, entry: &Entry<'_>, txn: &pb::TxnRequest, response: O
 fn put(line: &mut Line<'_>, request: &pb::PutRequest) {
     line.text("key", &request.key);
     line.id("lease", request.lease as u64);
+    if request.ignore_lease {
+        line.flag("ignore_lease");
+    }
 }
 
 fn delete(line: &mut Line<'_>, request: &pb::DeleteRangeRequest, response: &[u8]) {
@@ -104,12 +151,21 @@ fn details(line: &mut Line<'_>, method: Method, request: Bytes, response: &[u8])
             &election::ResignRequest::decode(request)?.leader.unwrap_or_default().key,
         ),
 
-        ClusterMemberAdd => line.id(
-            "member",
-            field(response, 2).and_then(|member| integer(member, 1)).unwrap_or(0) as u64,
-        ),
+        ClusterMemberAdd => {
+            let request = pb::MemberAddRequest::decode(request)?;
+            let id = field(response, 2).and_then(|member| integer(member, 1));
+            line.id("member", id.unwrap_or(0) as u64);
+            line.peer_urls(&request.peer_ur_ls);
+            if request.is_learner {
+                line.flag("learner");
+            }
+        }
         ClusterMemberRemove => line.id("member", pb::MemberRemoveRequest::decode(request)?.id),
-        ClusterMemberUpdate => line.id("member", pb::MemberUpdateRequest::decode(request)?.id),
+        ClusterMemberUpdate => {
+            let request = pb::MemberUpdateRequest::decode(request)?;
+            line.id("member", request.id);
+            line.peer_urls(&request.peer_ur_ls);
+        }
         ClusterMemberPromote => line.id("member", pb::MemberPromoteRequest::decode(request)?.id),
         MaintenanceMoveLeader => line.id("member", pb::MoveLeaderRequest::decode(request)?.target_id),
         MaintenanceAlarm => {
@@ -153,8 +209,29 @@ fn details(line: &mut Line<'_>, method: Method, request: Bytes, response: &[u8])
         InspectUsage => line.text("key", &inspect::UsageRequest::decode(request)?.prefix),
         InspectList => line.text("key", &inspect::ListRequest::decode(request)?.prefix),
         InspectHistory => line.text("key", &inspect::HistoryRequest::decode(request)?.key),
+        InspectSetLimits => {
+            let request = inspect::SetLimitsRequest::decode(request)?;
+            text("action", if request.delete { "DELETE" } else { "SET" });
+            line.optional("owner", request.owner.as_bytes());
+            line.list("limits", request.limits.iter().map(described));
+        }
         InspectLogLevel => text("level", &inspect::LogLevelRequest::decode(request)?.level),
         _ => {}
     }
     Ok(())
+}
+
+/// As in `/shop/ bytes=1000 keys=10`.
+fn described(limit: &inspect::Limit) -> String {
+    let figures = [
+        ("bytes", limit.bytes),
+        ("keys", limit.keys),
+        ("rate", limit.requests_per_second),
+        ("leases", limit.leases),
+        ("watchers", limit.watchers),
+    ];
+    let given = figures
+        .into_iter()
+        .filter_map(|(name, figure)| Some(format!(" {name}={}", figure?)));
+    String::from_utf8_lossy(&limit.name).into_owned() + &String::from_iter(given)
 }

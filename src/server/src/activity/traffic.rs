@@ -29,6 +29,8 @@ pub const SLOWEST_MAX: usize = 20;
 pub struct Sample<'a> {
     pub operation: &'static str,
     pub key: Option<&'a [u8]>,
+    /// A prefix of all its keys, if it concerns more than `key`.
+    pub scope: Option<&'a [u8]>,
     pub is_v2: bool,
     pub user: &'a [u8],
     pub address: Option<SocketAddr>,
@@ -84,19 +86,29 @@ impl Traffic {
             IpAddr::V6(address) => address.octets(),
         });
         let names = [
-            sample.key.map(|key| (prefix_of(key), *is_v2)),
+            sample.scope.or(sample.key).map(|key| (prefix_of(key), *is_v2)),
             Some((sample.user, false)),
             Some((octets.as_ref().map_or(&[][..], |octets| octets), false)),
             // A part of a response is no request for its key.
             sample.key.filter(|_| counts.requests > 0).map(|key| (key, *is_v2)),
         ];
+        // The bytes of other keys must not show in the row of this one.
+        let of_key = match sample.scope {
+            Some(_) => Counts {
+                received_bytes: 0,
+                sent_bytes: 0,
+                ..*counts
+            },
+            None => *counts,
+        };
         let hashes = names.map(|name| self.hasher.hash_one(name));
         let mut state = self.state.lock();
         state.advance(now);
         state.since_start.add(counts);
         let window = &mut state.current;
         window.total.add(counts);
-        for ((table, name), hash) in window.tables.iter_mut().zip(names).zip(hashes) {
+        let rows = names.into_iter().zip(hashes).zip([counts, counts, counts, &of_key]);
+        for (table, ((name, hash), counts)) in window.tables.iter_mut().zip(rows) {
             if let Some((name, is_v2)) = name {
                 table.add(hash, name, is_v2, counts);
             }
@@ -241,6 +253,7 @@ mod tests {
         let sample = Sample {
             operation: "Put",
             key: Some(b"a/b"),
+            scope: None,
             is_v2: false,
             user: b"alice",
             address: Some(([10, 0, 0, 1], 1).into()),

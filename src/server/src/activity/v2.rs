@@ -9,12 +9,13 @@ use futures_util::TryStreamExt;
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
-use quorate_types::Status;
+use quorate_runtime::logging::audit::Priority;
 
 use super::Activity;
-use super::audit::Entry;
+use super::audit::{Entry, Line};
 use super::traffic::{Counts, Sample, prefix_of};
 use crate::access::v2::V2Caller;
+use crate::api::v2::FromConsole;
 
 const KEYS: &[u8] = b"/v2/keys";
 /// The names below it are the tokens of the discovery service, which are secrets.
@@ -42,11 +43,18 @@ impl<'a> Tracked<'a> {
         }
     }
 
+    /// Ends a request that its entry point has denied.
+    pub fn deny(mut self, response: &Response, reason: &'static str) {
+        if let Some(activity) = self.activity.take() {
+            self.record(activity, Some(response), Some(reason));
+        }
+    }
+
     pub fn end(&mut self, response: Response) -> Response {
         let Some(activity) = self.activity.take() else {
             return response;
         };
-        self.record(activity, Some(&response));
+        self.record(activity, Some(&response), None);
         // A request that waits keeps no more memory than it must.
         let is_long_listing = response.body().size_hint().exact().is_none() && !self.caller.waits();
         let Some(key) = self.key().filter(|_| is_long_listing) else {
@@ -60,6 +68,7 @@ impl<'a> Tracked<'a> {
             let sample = Sample {
                 operation: "GET",
                 key: Some(&prefix),
+                scope: None,
                 is_v2: true,
                 user: &user,
                 address,
@@ -74,11 +83,10 @@ impl<'a> Tracked<'a> {
     }
 
     fn key(&self) -> Option<&'a [u8]> {
-        let key = self.path.strip_prefix(KEYS)?;
-        Some(if key.starts_with(REGISTRY) { REGISTRY } else { key })
+        self.path.strip_prefix(KEYS).map(without_token)
     }
 
-    fn record(&self, activity: &Activity, response: Option<&Response>) {
+    fn record(&self, activity: &Activity, response: Option<&Response>, denial: Option<&'static str>) {
         let status = response.map(Response::status);
         let key = self.key();
         let user = self.caller.name();
@@ -108,7 +116,9 @@ impl<'a> Tracked<'a> {
             };
             let sample = Sample {
                 operation,
-                key,
+                // Looking at a key in the console must not make it the hottest.
+                key: key.filter(|_| !is_read || self.head.extensions.get::<FromConsole>().is_none()),
+                scope: None,
                 is_v2: true,
                 user,
                 address,
@@ -122,9 +132,16 @@ impl<'a> Tracked<'a> {
             user,
             address,
             result: status.as_ref().map_or("Canceled", StatusCode::as_str),
-            error: None,
+            headers: Some(&self.head.headers),
+            error: denial,
             revision: response.map(|response| number(response.headers(), "x-etcd-index") as i64),
-            is_denied: status == Some(StatusCode::UNAUTHORIZED),
+            priority: if denial.is_some() || status == Some(StatusCode::UNAUTHORIZED) {
+                Priority::Denial
+            } else if is_read || status.is_some_and(|status| status.is_client_error()) {
+                Priority::Read
+            } else {
+                Priority::Change
+            },
         };
         if audit.wants(&entry, is_read) {
             audit.write(&entry, ["v2", operation], |line| {
@@ -132,7 +149,10 @@ impl<'a> Tracked<'a> {
                 if self.caller.is_recursive() {
                     line.flag("recursive");
                 }
-                if entry.is_denied {
+                if let Some(Details(fields)) = response.and_then(|response| response.extensions().get()) {
+                    line.0.extend_from_slice(fields);
+                }
+                if entry.is_denied() {
                     line.optional("target_user", self.caller.claimed_user().unwrap_or_default().as_bytes());
                 }
             });
@@ -143,17 +163,27 @@ impl<'a> Tracked<'a> {
 impl Drop for Tracked<'_> {
     fn drop(&mut self) {
         if let Some(activity) = self.activity.take() {
-            self.record(activity, None);
+            self.record(activity, None, None);
         }
     }
 }
 
-impl Activity {
-    /// Refuses a request if its caller is above its rate limit. The caller has been authenticated.
-    pub fn admit_v2(&self, caller: &V2Caller) -> Result<(), Status> {
-        self.rate_limits
-            .check(caller.name(), caller.socket_address(), Instant::now())
+/// Encoded fields that only the handler of a request knows.
+#[derive(Clone)]
+struct Details(Vec<u8>);
+
+/// Adds fields to the line that the audit log gets for this response.
+pub fn with_details(activity: &Activity, mut response: Response, details: impl FnOnce(&mut Line<'_>)) -> Response {
+    if activity.audit.is_some() {
+        let mut fields = Vec::new();
+        details(&mut Line(&mut fields));
+        response.extensions_mut().insert(Details(fields));
     }
+    response
+}
+
+pub fn without_token(key: &[u8]) -> &[u8] {
+    if key.starts_with(REGISTRY) { REGISTRY } else { key }
 }
 
 /// 0 if the header is missing.

@@ -3,15 +3,17 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_edge::rpc::{Caller, ClientApi, Method, Reply};
+use quorate_runtime::logging::audit::Priority;
 use quorate_runtime::metrics::GRPC_CODES;
-use quorate_types::proto::etcdserverpb::WatchCreateRequest;
+use quorate_types::proto::etcdserverpb::{TxnRequest, TxnResponse, WatchCreateRequest};
 use quorate_types::{Code, Error, Status};
 
-use super::audit::Entry;
+use super::audit::{Audit, Entry};
 use super::traffic::{Counts, Sample};
 use super::wire::{field, fields, integer};
-use super::{Activity, audit_fields};
+use super::{Activity, audit_fields, scope};
 use crate::access;
 use crate::member::Member;
 
@@ -27,22 +29,17 @@ pub struct Tracked<'a> {
 
 impl<'a> Tracked<'a> {
     pub fn begin(member: &'a Member, method: Method, caller: Caller<'a>, request: Bytes) -> Self {
+        if method == Method::LeaseRevoke
+            && let Some(audit) = &member.activity.audit
+        {
+            audit.revocations.begin(integer(&request, 1).unwrap_or_default());
+        }
         Self {
             member,
             method,
             caller,
             request: Some(request),
             began: Instant::now(),
-        }
-    }
-
-    /// Refuses the request if its caller is above its rate limit.
-    pub fn admit(&self) -> Result<(), Status> {
-        let limits = &self.member.activity.rate_limits;
-        if is_limited(self.method) {
-            limits.check(self.caller.name(), self.caller.address(), self.began)
-        } else {
-            Ok(())
         }
     }
 
@@ -75,23 +72,33 @@ impl<'a> Tracked<'a> {
                 latency_us,
                 latency_max_us: latency_us,
             };
-            activity.count(self.caller, method, first_key(method, &request), counts, now);
+            let key = first_key(method, &request);
+            let scope = key.and_then(|key| scope::of_request(method, &request, key));
+            activity.count(self.caller, method, key, scope, counts, now);
         }
         let Some(audit) = &activity.audit else { return };
         let response = result.ok().flatten().map(Reply::head);
         let mut entry = entry(self.caller, result.err());
         entry.revision = response.and_then(|response| integer(field(response, 1)?, 3));
+        if method == Method::LeaseRevoke {
+            let lease = integer(&request, 1).unwrap_or_default();
+            let deleted = audit.revocations.end(lease);
+            if let Some(deleted) = deleted.filter(|deleted| Some(deleted.revision.0) == entry.revision) {
+                return audit_fields::write_revocation(audit, &entry, lease, &deleted);
+            }
+        }
         // The log decides for each operation of a transaction, because `is_read` has not decoded it.
         let depth_max = self.member.limits.txn_ops.saturating_add(1);
         if method == Method::KvTxn
             && let Ok(txn) = quorate_types::txn::decode(request.clone(), depth_max)
         {
             let is_refused = result.is_err_and(|status| !may_be_applied(status));
-            // The head of a long response may end before it names the branch.
-            let response = response.filter(|_| matches!(result, Ok(Some(Reply::Message(_)))));
             return audit_fields::write_txn(audit, &entry, &txn, response, is_refused);
         }
-        if entry.is_denied || !is_routine(method) && audit.wants(&entry, is_read) {
+        if entry.is_denied() || !is_routine(method) && audit.wants(&entry, is_read) {
+            // A client may log in for each of its reads.
+            let changes_nothing = is_read || method == Method::AuthAuthenticate;
+            let entry = if changes_nothing { entry.of_read() } else { entry };
             audit_fields::write(audit, &entry, method, &request, response);
         }
     }
@@ -123,7 +130,7 @@ impl Activity {
             sent_bytes: bytes as u64,
             ..Counts::default()
         };
-        self.count(caller, method, key, counts, Instant::now());
+        self.count(caller, method, key, None, counts, Instant::now());
     }
 
     /// Records one request of a watch stream or a keepalive stream.
@@ -138,10 +145,11 @@ impl Activity {
             caller,
             method,
             watch.map(|watch| &watch.key[..]),
+            watch.map(|watch| scope::of_range(&watch.key, &watch.range_end)),
             counts,
             Instant::now(),
         );
-        let entry = entry(caller, refusal);
+        let entry = entry(caller, refusal).of_read();
         if let (Some(watch), Some(audit)) = (watch, &self.audit)
             && audit.wants(&entry, true)
         {
@@ -151,16 +159,64 @@ impl Activity {
         }
     }
 
-    fn count(&self, caller: Caller<'_>, method: Method, key: Option<&[u8]>, counts: Counts, now: Instant) {
+    fn count(
+        &self,
+        caller: Caller<'_>,
+        method: Method,
+        key: Option<&[u8]>,
+        scope: Option<&[u8]>,
+        counts: Counts,
+        now: Instant,
+    ) {
         let sample = Sample {
             operation: method.name(),
-            key,
+            // Looking at a key in the console must not make it the hottest.
+            key: key.filter(|_| counts.writes > 0 || !matches!(caller.api(), ClientApi::Console)),
+            scope,
             is_v2: false,
             user: caller.name(),
             address: caller.address(),
             counts,
         };
         self.traffic.record(&sample, now);
+    }
+}
+
+impl Audit {
+    /// Records a request that was not read, if the reason is that its caller has no valid login.
+    pub fn refused_unread(&self, caller: Caller<'_>, method: Method, status: &Status) {
+        let entry = entry(caller, Some(status));
+        if entry.is_denied() {
+            audit_fields::write_unread(self, &entry, method);
+        }
+    }
+
+    /// Records a request that its entry point has denied. `request` is `None` if it could not be read.
+    pub fn denied(&self, caller: Caller<'_>, method: Method, request: Option<&Bytes>, reason: &'static str) {
+        /// A transaction that is nested deeper gets a line without keys.
+        const DEPTH_MAX: usize = 16;
+        let entry = Entry {
+            error: Some(reason),
+            ..entry(caller, Some(&Error::PermissionDenied.into()))
+        };
+        let Some(request) = request else {
+            return audit_fields::write_unread(self, &entry, method);
+        };
+        if method == Method::KvTxn
+            && let Ok(txn) = quorate_types::txn::decode(request.clone(), DEPTH_MAX)
+        {
+            return audit_fields::write_txn(self, &entry, &txn, None, true);
+        }
+        audit_fields::write(self, &entry, method, request, None);
+    }
+
+    /// Records a transaction that a lock or an election has run for its caller, whose request does not name the key.
+    pub fn queue_written(&self, caller: Caller<'_>, txn: &TxnRequest, response: &TxnResponse) {
+        let entry = Entry {
+            revision: response.header.map(|header| header.revision),
+            ..entry(caller, None)
+        };
+        audit_fields::write_txn(self, &entry, txn, Some(&response.encode_to_vec()), false);
     }
 }
 
@@ -178,7 +234,12 @@ fn entry<'a>(caller: Caller<'a>, error: Option<&Status>) -> Entry<'a> {
         // Other texts may quote the request.
         error: kind.map(Error::text),
         revision: None,
-        is_denied: error.is_some_and(access::is_auth_error) || kind == Some(Error::AuthFailed),
+        headers: Some(caller.metadata()),
+        priority: match error {
+            Some(error) if access::is_auth_error(error) || kind == Some(Error::AuthFailed) => Priority::Denial,
+            Some(error) if !may_be_applied(error) => Priority::Read,
+            _ => Priority::Change,
+        },
     }
 }
 
@@ -212,16 +273,6 @@ fn is_counted(method: Method) -> bool {
             | ElectionObserve
             | ElectionResign
     )
-}
-
-/// A caller above its limit can still renew and release what it holds, and an administrator can still act.
-fn is_limited(method: Method) -> bool {
-    use Method::*;
-    match method {
-        LeaseRevoke | LockUnlock | ElectionResign | KvCompact => false,
-        InspectUsage | InspectList | InspectHistory | InspectLeases | InspectActivity => true,
-        _ => is_counted(method),
-    }
 }
 
 /// Calls that programs repeat all the time, and that touch no key. The audit log has only their denials.

@@ -144,6 +144,8 @@ impl Gateway {
             return refuse(&Error::Stopped.into());
         };
         if self.expects_name(member, peer) {
+            let reason = "the gateway accepts no certificate with a common name";
+            Box::pin(self.record_denial(request, peer, call::context, reason)).await;
             return plain_error(
                 StatusCode::BAD_REQUEST,
                 "CommonName of client sending a request against gateway will be ignored and not used as expected",
@@ -198,9 +200,34 @@ impl Gateway {
         }
     }
 
+    /// Records a request that is not served in the audit log, with its user and its keys.
+    pub async fn record_denial(
+        &self,
+        request: Request<RequestBody>,
+        peer: &Arc<PeerInfo>,
+        context: ContextOf,
+        reason: &'static str,
+    ) {
+        let Some(audit) = self.member().and_then(|member| member.activity.audit()) else {
+            return;
+        };
+        let (head, body) = request.into_parts();
+        let Ok(call) = Call::new(head, peer.clone(), body.ticket(), context) else {
+            return;
+        };
+        let rpc = &self.0.rpc;
+        let decoded = match rpc.admit(call.method, &call.context, &call.ticket, 0).await {
+            Ok(()) if call.method.kind() == Kind::Unary => call.decoder(rpc).only(body).await.ok(),
+            _ => None,
+        };
+        let message = decoded.as_ref().map(|decoded| &decoded.message.bytes);
+        audit.denied(call.context.caller(), call.method, message, reason);
+    }
+
     async fn unary(&self, call: Call, body: RequestBody) -> Result<Response, Status> {
         let rpc = &self.0.rpc;
-        let mut decoded = call.decoder(rpc).only(body).await?;
+        let decoded = call.decoder(rpc).only(body).await.map_err(Status::from);
+        let mut decoded = decoded.inspect_err(|status| rpc.refused_unread(call.method, &call.context, status))?;
         let message = std::mem::take(&mut decoded.message.bytes);
         let _permit = self.acquire_permit(&call.context).await?;
         let mut counted = rpc.begin(call.method, &call.context);

@@ -6,6 +6,7 @@ use super::observers::Observers;
 use super::stop_signals::{Reporter, StopReason};
 use super::{force_new_cluster, watch_hub};
 use crate::access::authentication::Users;
+use crate::activity::Activity;
 use crate::api::ops::node_state::MemberSource;
 use crate::api::v2::events::KeyEvents;
 use crate::api::v3;
@@ -32,7 +33,7 @@ use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::ServerTls;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
-use quorate_store::event::EventBatch;
+use quorate_store::event::{EventBatch, LeaseEnd};
 use quorate_store::tables::v2::event::Change;
 use quorate_store::watch::Hub;
 use quorate_store::{EventSink, Store};
@@ -74,6 +75,9 @@ impl Starting {
             ..
         } = prepared;
         let config = &self.config;
+        if let Some(audit) = self.observers.activity.audit() {
+            audit.set_identity(record.history.lineage, true);
+        }
         let hub: Arc<OnceLock<Hub>> = Arc::default();
         let Files {
             store,
@@ -173,6 +177,7 @@ impl Starting {
                 hub,
                 counts,
                 keys,
+                activity: observers.activity.clone(),
                 reporter: self.reporter.clone(),
             }),
             // Only with `auto` does a member continue when this finds corruption.
@@ -351,6 +356,7 @@ struct EventPublisher {
     hub: Arc<OnceLock<Hub>>,
     counts: Arc<Counts>,
     keys: KeyEvents,
+    activity: Arc<Activity>,
 }
 
 impl EventSink for EventPublisher {
@@ -372,7 +378,16 @@ impl EventSink for EventPublisher {
         }
     }
 
+    fn leases_ended(&self, leases: &[LeaseEnd], batches: &[Arc<EventBatch>]) {
+        if let Some(audit) = self.activity.audit() {
+            audit.leases_ended(leases, batches);
+        }
+    }
+
     fn publish_v2(&self, changes: Vec<Change>) {
+        if let Some(audit) = self.activity.audit() {
+            audit.v2_changed(&changes);
+        }
         self.keys.changed(changes);
     }
 

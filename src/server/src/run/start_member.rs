@@ -61,6 +61,9 @@ pub(super) async fn open(
         never = admit_operators(&member, frontend), if was_here => match never {},
     };
     if joined.is_continue() {
+        if let Some(audit) = member.activity.audit() {
+            audit.set_identity(member.handshake.lineage.get(), false);
+        }
         require_auth::enable(&member, config).await?;
     }
     Ok(joined.map_continue(|()| member))

@@ -10,6 +10,8 @@ use quorate_edge::rpc::call::timeout;
 use quorate_types::{Code, Status};
 use tokio::time::Instant;
 
+use crate::activity::audit::FORWARDING_HEADERS;
+
 /// Headers with this prefix become metadata without it.
 const METADATA: &str = "grpc-metadata-";
 const TIMEOUT: &str = "grpc-timeout";
@@ -27,8 +29,8 @@ pub fn context(headers: &HeaderMap, peer: Arc<PeerInfo>) -> Result<CallContext, 
     };
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        if name == AUTHORIZATION {
-            metadata.append(AUTHORIZATION, value.clone());
+        if name == AUTHORIZATION || FORWARDING_HEADERS.contains(&name.as_str()) {
+            metadata.append(name, value.clone());
         } else if let Some(name) = name.as_str().strip_prefix(METADATA)
             && let Ok(name) = HeaderName::try_from(name)
         {

@@ -28,7 +28,11 @@ impl Gateway {
             Ok(tokio::select! {
                 ended = rpc.stream(call.method, call.context.clone(), incoming, outgoing) => ended,
                 // The client may close its side and still wait for responses.
-                Err(error) = send_requests(call.decoder(rpc), body, requests, &counted) => Err(error.of_stream()),
+                Err(error) = send_requests(call.decoder(rpc), body, requests, &counted) => {
+                    let status = error.of_stream();
+                    rpc.refused_unread(call.method, &call.context, &status);
+                    Err(status)
+                }
                 () = self.0.stopping.cancelled() => Err(Error::Stopped.into()),
             })
         };

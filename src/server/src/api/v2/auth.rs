@@ -24,6 +24,7 @@ use super::{response, with_cluster_id};
 use crate::access::v2::records::{Role, User};
 use crate::access::v2::{AuthVersions, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Secret};
+use crate::activity::v2::with_details;
 use crate::member::Member;
 
 /// Longest body. A role may have many patterns.
@@ -129,7 +130,10 @@ async fn handle_user(
             body.push_str(r#","roles":"#);
             show_names(&mut body, user.roles.as_deref());
             body.push_str("}\n");
-            Ok(response::json(if created { 201 } else { 200 }, body))
+            let response = response::json(if created { 201 } else { 200 }, body);
+            Ok(with_details(&member.activity, response, |line| {
+                line.list("roles", user.roles());
+            }))
         }
         _ => {
             change(member, caller, |users| changes::delete_user(users, name)).await?;
@@ -168,7 +172,11 @@ async fn handle_role(
     let mut body = String::new();
     show_role(&mut body, &role);
     body.push('\n');
-    Ok(response::json(if created { 201 } else { 200 }, body))
+    let response = response::json(if created { 201 } else { 200 }, body);
+    Ok(with_details(&member.activity, response, |line| {
+        line.list("read", role.permissions.kv.read.iter().flatten());
+        line.list("write", role.permissions.kv.write.iter().flatten());
+    }))
 }
 
 async fn enable(member: &Arc<Member>, caller: &V2Caller, method: &Method) -> HandlerResult {

@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::body::read_json;
 use super::{response, with_cluster_id};
 use crate::access::v2::{V2Caller, V2Requirement};
+use crate::activity::v2::with_details;
 use crate::member::Member;
 use crate::member_changes;
 
@@ -107,7 +108,10 @@ async fn add(member: &Arc<Member>, principal: &Principal, request: Request<Reque
     let mut body = String::new();
     show(&mut body, &added);
     body.push('\n');
-    Ok(response::json(201, body))
+    Ok(with_details(&member.activity, response::json(201, body), |line| {
+        line.id("member", added.id);
+        line.peer_urls(&added.peer_ur_ls);
+    }))
 }
 
 async fn remove(member: &Arc<Member>, principal: &Principal, id: u64) -> HandlerResult {
@@ -124,9 +128,12 @@ async fn update(member: &Arc<Member>, principal: &Principal, id: u64, request: R
     if member.store.is_removed(MemberId(id)) {
         return Err(response::error(500, "Internal Server Error"));
     }
-    let updated = member_changes::update(member, principal, id, peer_urls).await;
+    let updated = member_changes::update(member, principal, id, peer_urls.clone()).await;
     updated.map_err(|error| unknown_or_refused(id, error))?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let response = StatusCode::NO_CONTENT.into_response();
+    Ok(with_details(&member.activity, response, |line| {
+        line.peer_urls(&peer_urls);
+    }))
 }
 
 fn unknown_or_refused(id: u64, error: Status) -> Response {

@@ -266,7 +266,12 @@ async fn deletion(member: &Member, caller: Caller<'_>, keys: [&Bytes; 2], revisi
 /// Runs a transaction with the permissions of the caller.
 pub async fn write(member: &Arc<Member>, caller: Caller<'_>, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
     let size = prost::Message::encoded_len(&txn);
-    kv::write_txn(member, caller, txn, size).await
+    let audited = member.activity.audit().map(|audit| (audit, txn.clone()));
+    let response = kv::write_txn(member, caller, txn, size).await?;
+    if let Some((audit, txn)) = audited {
+        audit.queue_written(caller, &txn, &response);
+    }
+    Ok(response)
 }
 
 pub fn txn(compare: Option<pb::Compare>, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
