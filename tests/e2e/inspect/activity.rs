@@ -74,6 +74,29 @@ fn top_adds_the_requests_of_all_members_and_protocols() {
 }
 
 #[test]
+fn a_narrow_user_does_not_see_the_bytes_of_foreign_keys() {
+    let test = support::start_with(|config| config.flag("--bcrypt-cost=4"));
+    enable_auth(&test.node);
+    let root = Gateway::of(&test.node).log_in("root");
+    root.put("/vault/large", vec![0; 100_000]);
+    let read = |key, end| json!({ "key": base64(key), "range_end": base64(end) });
+    for end in ["\0", "/w", "/shop0"] {
+        root.ok("kv/range", read("/shop/a", end));
+    }
+    let ops = ["/shop/a", "/vault/large"].map(|key| json!({ "request_range": read(key, "") }));
+    root.ok("kv/txn", json!({ "success": ops }));
+    let top = |user| -> Value {
+        serde_json::from_str(&ctl(&test.node, &format!("top -w json --user={user}:{user}-password"))).unwrap()
+    };
+    let narrow = top("shop");
+    assert_eq!(row(&narrow, "prefixes", "/shop/")["requests"], 1);
+    for row in list(&narrow["prefixes"]).iter().chain(list(&narrow["keys"])) {
+        assert!(row["sent_bytes"].as_u64().unwrap() < 1000, "{row}");
+    }
+    assert!(row(&top("root"), "prefixes", "")["sent_bytes"].as_u64().unwrap() > 300_000);
+}
+
+#[test]
 fn a_watcher_that_does_not_read_is_listed_first() {
     let test = start();
     let watch = |key: &'static str| {

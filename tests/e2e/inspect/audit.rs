@@ -1,5 +1,12 @@
 //! The audit log, and the log level at run time.
+//!
+//! - [`fields`]: what is recorded; [`output`]: files and lost lines; [`story`]: `quoratectl audit`.
 
+mod fields;
+mod output;
+mod story;
+
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_kit::wait::until;
@@ -9,7 +16,61 @@ use crate::support::{self, config, metric, start_with};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `act` against a member with an audit log. Returns that as text, and its lines without their time and address.
+/// A member whose audit log is the only file in its directory.
+fn start_audited(flags: &[&str]) -> (support::TestNode, PathBuf) {
+    let path = |config: &quorate_kit::Config| config.data_dir().with_file_name("logs/audit.log");
+    let test = start_with(|config| {
+        let output = format!("--audit-log-output={}", path(&config).display());
+        let config = config.flag(&output).flag("--bcrypt-cost=4").flag("--enable-v2");
+        flags.iter().fold(config, |config, flag| config.flag(flag))
+    });
+    let path = path(&test.node.config);
+    (test, path)
+}
+
+/// The complete lines that have all of these fields.
+fn lines_with(path: &Path, fields: &Value) -> Vec<Value> {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let has_fields = |line: &Value| {
+        fields
+            .as_object()
+            .unwrap()
+            .iter()
+            .all(|(name, value)| line[name] == *value)
+    };
+    lines
+        .map(|line| serde_json::from_str(line).unwrap())
+        .filter(has_fields)
+        .collect()
+}
+
+fn wait_line(path: &Path, fields: Value) -> Value {
+    until(&format!("a line with {fields}"), TIMEOUT, || {
+        lines_with(path, &fields).pop()
+    })
+}
+
+fn v2(node: &Node, method: &str, path: &str, body: Value) -> Value {
+    let headers = [("Content-Type", "application/json")];
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let response = http::request(
+        node.address(),
+        method,
+        &format!("/v2/{path}"),
+        &headers,
+        body.as_bytes(),
+    )
+    .unwrap();
+    assert!(response.status < 300, "{path}: {}", response.text());
+    serde_json::from_str(&response.text()).unwrap_or_default()
+}
+
+/// Runs `act` against a member with an audit log. Returns that as text, and its lines without time, member and address.
 fn audited(flags: &[&str], act: impl FnOnce(&Node)) -> (String, Vec<Value>) {
     let (config, dir) = config();
     let path = dir.path().join("logs/audit.log");
@@ -34,6 +95,8 @@ fn audited(flags: &[&str], act: impl FnOnce(&Node)) -> (String, Vec<Value>) {
                 .unwrap()
                 .starts_with("127.0.0.1:")
         );
+        assert_eq!(line.remove("server").unwrap(), node.config.name);
+        assert!(line.remove("lineage").is_some());
         Value::Object(line)
     };
     let text = read();
@@ -79,13 +142,13 @@ fn every_protocol_is_recorded_without_values_and_secrets() {
     for expected in [
         json!({ "api": "grpc", "user": "", "op": "Auth.UserAdd", "target_user": "shop", "result": "OK", "revision": 1 }),
         json!({ "api": "grpc", "user": "shop", "op": "KV.Put", "key": "/shop/a", "result": "OK", "revision": 2 }),
-        json!({ "api": "gateway", "user": "shop", "op": "KV.Put", "key": "/other", "result": "PermissionDenied", "error": denied }),
-        json!({ "api": "gateway", "user": "shop", "op": "Auth.Authenticate", "target_user": "root", "result": "InvalidArgument", "error": failed }),
+        json!({ "api": "gateway", "user": "shop", "op": "KV.Put", "key": "/other", "result": "PermissionDenied", "error": denied, "unchanged": true }),
+        json!({ "api": "gateway", "user": "shop", "op": "Auth.Authenticate", "target_user": "root", "result": "InvalidArgument", "error": failed, "unchanged": true }),
         json!({ "api": "gateway", "user": "shop", "op": "Txn.DeleteRange", "key": "/shop/", "range_end": "/shop0", "deleted": 1, "result": "OK", "revision": 3 }),
         json!({ "api": "gateway", "user": "shop", "op": "KV.Put", "key_base64": base64(b"/shop/\xff"), "result": "OK", "revision": 4 }),
-        json!({ "api": "grpc", "user": "root", "op": "KV.Range", "key": "/shop/a", "result": "OK", "revision": 4 }),
+        json!({ "api": "grpc", "user": "root", "op": "KV.Range", "key": "/shop/a", "result": "OK", "revision": 4, "unchanged": true }),
         json!({ "api": "grpc", "user": "root", "op": "Maintenance.Snapshot", "result": "Started" }),
-        json!({ "api": "v2", "user": "", "op": "v2.PUT", "key": "/old", "target_user": "root", "result": "401" }),
+        json!({ "api": "v2", "user": "", "op": "v2.PUT", "key": "/old", "target_user": "root", "result": "401", "unchanged": true }),
     ] {
         assert!(lines.contains(&expected), "{expected} is not in\n{text}");
     }
@@ -131,16 +194,6 @@ fn reads_can_be_left_out_but_not_their_denials_and_no_discovery_token_is_written
         token.len() == 32 && !text.contains(&token) && !text.contains("/shop/read"),
         "{text}"
     );
-}
-
-#[test]
-fn an_output_that_fails_loses_lines_and_no_request() {
-    let test = start_with(|config| config.flag("--audit-log-output=/dev/full"));
-    for _ in 0..5 {
-        assert_eq!(Gateway::of(&test.node).put("a", "1").0, 200);
-    }
-    let dropped = || metric(&test.node, "quorate_audit_dropped_lines_total");
-    until("the lines to be counted", TIMEOUT, || (dropped() >= 5.0).then_some(()));
 }
 
 #[test]

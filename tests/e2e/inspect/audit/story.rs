@@ -1,0 +1,169 @@
+//! `quoratectl audit`.
+
+use quorate_kit::Cluster;
+
+use super::*;
+use crate::concurrency;
+use crate::support::{TestDir, binary};
+
+/// Checks whether the command is certain, and that it prints these texts in this order. Returns what it printed.
+#[track_caller]
+fn assert_story(key: &str, logs: &[impl AsRef<Path>], is_certain: bool, texts: &[&str]) -> String {
+    let paths = logs.iter().map(|log| log.as_ref().to_str().unwrap());
+    let command = Vec::from_iter(["audit", key].into_iter().chain(paths));
+    let story = if is_certain {
+        quoratectl::ok(&command)
+    } else {
+        quoratectl::fails(&command)
+    };
+    let mut rest = &story[..];
+    for text in texts {
+        rest = rest
+            .split_once(text)
+            .unwrap_or_else(|| panic!("no {text:?} in\n{story}"))
+            .1;
+    }
+    story
+}
+
+#[test]
+fn a_story_spans_members_a_new_leader_and_a_restart() {
+    let _permit = concurrency::shared();
+    let dir = TestDir::new();
+    let logs = [0, 1, 2].map(|member| dir.path().join(format!("{member}.log")));
+    let options = (0..3).fold(Cluster::of(&binary()).members(3), |options, member| {
+        options.flag_of(member, &format!("--audit-log-output={}", logs[member].display()))
+    });
+    let mut cluster = options.start();
+    cluster.wait_leader();
+    let [first, second, third] = [0, 1, 2].map(|member| Gateway::of(&cluster[member]));
+    let put_leased = |id: u64, ttl: u64| {
+        first.ok("lease/grant", json!({ "ID": id, "TTL": ttl }));
+        first.ok("kv/put", json!({ "key": base64("/app/a"), "lease": id }));
+    };
+    for key in ["/app/a", "/app/b"] {
+        first.put(key, "");
+        second.ok(
+            "kv/deleterange",
+            json!({ "key": base64("/app/"), "range_end": base64("/app0") }),
+        );
+    }
+    put_leased(10, 600);
+    third.ok("lease/revoke", json!({ "ID": 10 }));
+    for log in &logs {
+        wait_line(log, json!({ "op": "Lease.Revoked" }));
+    }
+    wait_line(&logs[2], json!({ "op": "Lease.LeaseRevoke" }));
+    assert_story("/app/a", &logs[..2], false, &["Unknown: who has revoked lease a"]);
+    assert_story(
+        "/app/b",
+        &[&logs[0], &logs[2]],
+        false,
+        &["Unknown: the logs lack 1 of the revisions 5 to 7"],
+    );
+    assert_story("/app/b", &logs[1..], false, &["if it existed"]);
+
+    put_leased(11, 5);
+    wait_line(&logs[0], json!({ "op": "KV.Put", "lease": "b" }));
+    let leader = cluster.wait_leader();
+    cluster[leader].kill();
+    wait_line(
+        &logs[(leader + 1) % 3],
+        json!({ "op": "Lease.Expired", "key": "/app/a", "starting": null }),
+    );
+    cluster[leader].restart();
+    wait_line(&logs[leader], json!({ "op": "Lease.Expired", "starting": true }));
+    let texts = [
+        "2  written by an anonymous client at 127.0.0.1:",
+        "3  deleted with the range [/app/, /app0) by",
+        "(gateway, m1)",
+        "6  written with lease a",
+        "7  deleted because lease a was revoked by",
+        "(gateway, m2)",
+        "8  written with lease b",
+        "9  deleted because lease b expired\n",
+        "Up to revision 9, the key was last deleted because lease b expired.",
+        "From the logs of m0, m1, m2.",
+    ];
+    let story = assert_story("/app/a", &[dir.path()], true, &texts);
+    assert_eq!(story.lines().count(), 9, "{story}");
+    assert_story("/app/never", &logs, true, &["no change of the key"]);
+}
+
+#[test]
+fn v2_keys_locks_and_refusals_have_stories() {
+    let (test, log) = start_audited(&[]);
+    let node = &test.node;
+    for (method, path) in [
+        ("PUT", "dir/a?value=1"),
+        ("DELETE", "dir?recursive=true"),
+        ("PUT", "dir/a?value=2"),
+        ("PUT", "dir?dir=true&prevExist=true&ttl=1"),
+    ] {
+        v2(node, method, &format!("keys/{path}"), Value::Null);
+    }
+    wait_line(&log, json!({ "op": "v2.Expired", "key": "/dir/a" }));
+    let texts = ["written", "deleted with the directory /dir by", "written", "expired"];
+    let story = assert_story("dir/a", &[&log], true, &texts);
+    assert!(!story.contains("lack"), "{story}");
+
+    enable_auth(node);
+    let shop = Gateway::of(node).log_in("shop");
+    shop.ok("lease/grant", json!({ "ID": 10, "TTL": 600 }));
+    let lock = shop.ok("lock/lock", json!({ "name": base64("/shop/lock"), "lease": 10 }));
+    shop.call(
+        "kv/deleterange",
+        json!({ "key": base64("/"), "range_end": base64("0") }),
+    );
+    shop.ok("lock/unlock", json!({ "key": lock["key"] }));
+    wait_line(&log, json!({ "op": "Lock.Unlock" }));
+    let texts = [
+        "written with lease a by user shop",
+        "was refused",
+        "last deleted by user shop",
+    ];
+    assert_story("/shop/lock/a", &[&log], true, &texts);
+}
+
+#[test]
+fn what_the_logs_leave_open_is_said() {
+    let dir = TestDir::new();
+    let log = dir.path().join("log");
+    let check = |key: &str, fields: Value, is_certain, texts: &[&str]| {
+        let put = json!({ "ts": "2026-01-01T00:00:00Z", "server": "m0", "lineage": "1", "op": "KV.Put", "key": "/a", "result": "OK", "revision": 2 });
+        let mut next = put.as_object().unwrap().clone();
+        next.extend(fields.as_object().unwrap().clone());
+        std::fs::write(
+            &log,
+            format!("another log\n[pod/m0] {put}\r\n{}\n{{\"ts\":\"20", json!(next)),
+        )
+        .unwrap();
+        assert_story(key, &[&log], is_certain, texts);
+    };
+    check("/a", json!({}), true, &["last written", "damaged lines: 1"]);
+    let loss = json!({ "op": "", "msg": "log records dropped", "dropped": 9, "dropped-changes": 3 });
+    check("/a", loss, false, &["Unknown: m0 has lost lines of changes (3)"]);
+    let open = json!({ "op": "KV.DeleteRange", "result": "Canceled", "revision": null });
+    check("/a", open, false, &["Unknown: a deletion", "may have been applied"]);
+    check(
+        "/abc",
+        json!({ "key_bytes": 4, "revision": 3 }),
+        false,
+        &["only the start"],
+    );
+    let slow_clock = json!({ "ts": "2025-01-01T00:00:00Z", "op": "KV.DeleteRange", "deleted": 1, "revision": 3 });
+    check("/a", slow_clock, true, &["last deleted"]);
+    let restored = json!({ "lineage": "2", "key": "/b", "revision": 3 });
+    check(
+        "/a",
+        restored,
+        false,
+        &["lineage 1", "last written", "lineage 2", "Unknown:"],
+    );
+    assert_story(
+        "/a",
+        &[dir.path().join("missing")],
+        false,
+        &["can't read all of", "found no line"],
+    );
+}
