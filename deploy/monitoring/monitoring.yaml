@@ -113,6 +113,17 @@ spec:
       labels:
         quorate_cluster: kv
         severity: warning
+    - alert: QuorateAuditLinesLost
+      annotations:
+        summary: '{{ $labels.pod }} has lost lines of its audit log. Its ordinary log
+          says why.'
+      expr: increase(quorate_audit_dropped_lines_total{namespace="default",pod=~"kv-[0-9]+"}[10m])
+        > 0 or (quorate_audit_dropped_lines_total{namespace="default",pod=~"kv-[0-9]+"}
+        > 0 unless quorate_audit_dropped_lines_total{namespace="default",pod=~"kv-[0-9]+"}
+        offset 10m)
+      labels:
+        quorate_cluster: kv
+        severity: warning
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -64,3 +64,12 @@ groups:
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
           summary: "{{ $labels.pod }} can't use its new certificates, and keeps the old ones. Its log says why."
+      - alert: QuorateAuditLinesLost
+        # The second part is for lines that were lost before the first scrape.
+        expr: >-
+          increase(quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}[10m]) > 0
+          or (quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} > 0
+          unless quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} offset 10m)
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "{{ $labels.pod }} has lost lines of its audit log. Its ordinary log says why."
