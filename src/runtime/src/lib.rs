@@ -9,6 +9,7 @@
 //! * [`panics`]: a panic aborts the process in every build.
 //! * [`pause_detection`]: detects that the process was frozen or suspended.
 //! * [`background_thread`]: low-priority threads for large background work.
+//! * [`text_file`]: reads the files that people write.
 //! * [`rfc3339`]: formats times.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -22,6 +23,7 @@ pub mod metrics;
 pub mod panics;
 pub mod pause_detection;
 pub mod rfc3339;
+pub mod text_file;
 pub mod tls;
 
 /// Properties of the parsers, for seeded tests and fuzz targets.

@@ -7,7 +7,7 @@ mod parse;
 
 pub use duration::GoDuration;
 pub use float::GoFloat;
-pub use parse::{NumberError, parse_bool, parse_duration, parse_int, parse_uint};
+pub use parse::{NumberError, parse_bool, parse_decimal, parse_duration, parse_int, parse_uint};
 
 /// Formats texts as Go prints a list of strings.
 pub fn quoted_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {

@@ -74,6 +74,11 @@ pub fn parse_int(text: &str) -> Result<i64, NumberError> {
     i64::try_from(if negative { -magnitude } else { magnitude }).map_err(|_| NumberError::Range)
 }
 
+/// Like [`parse_int`], except that leading zeros do not mean octal.
+pub fn parse_decimal(text: &str) -> Result<i64, NumberError> {
+    text.parse().or_else(|_| parse_int(text))
+}
+
 /// Parses `1h30m`, `300ms`, `-1.5h` or `0` and returns nanoseconds. The error texts are those of Go's `time`.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {text:?}");
