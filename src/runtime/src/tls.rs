@@ -11,7 +11,7 @@
 //! * [`server`] — the TLS of a listener;
 //! * [`client`] — the TLS of connections to other members;
 //! * [`files`] — reads PEM files, also those that an editor saved as UTF-16, with errors that name the file;
-//! * [`suites`] — cipher suites and versions by the names that etcd's flags use;
+//! * [`suites`] — cipher suites and versions by the names that etcd's flags use; `key_exchange` — further groups;
 //! * [`address`] — whether a certificate may be used from the address that its owner connects from;
 //! * [`identity`] — what a verified certificate says about its owner;
 //! * [`self_signed`] — the certificates that a member generates for `--auto-tls` and `--peer-auto-tls`;
@@ -40,6 +40,7 @@ mod distinguished_name;
 pub mod files;
 pub mod handshake_error;
 pub mod identity;
+mod key_exchange;
 mod names;
 mod policies;
 #[cfg(any(test, feature = "testing"))]

@@ -77,6 +77,7 @@ fn supported_names() -> Vec<String> {
 /// manifests list them among others. An unknown name is an error.
 pub(super) fn provider(names: &[String]) -> Result<CryptoProvider, UnknownSuite> {
     let mut provider = aws_lc_rs::default_provider();
+    provider.kx_groups.extend(super::key_exchange::further_groups());
     if names.is_empty() {
         return Ok(provider);
     }
