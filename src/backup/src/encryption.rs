@@ -5,7 +5,8 @@ use std::path::Path;
 
 use age::{Identity, Recipient};
 use aws_lc_rs::digest::{SHA256, digest};
-use quorate_types::encoding;
+use quorate_runtime::text_file;
+use quorate_types::list;
 
 use crate::{Error, Result};
 
@@ -24,10 +25,14 @@ impl Recipients {
         if texts.is_empty() {
             return Ok(Self::default());
         }
-        let texts: BTreeSet<_> = texts.iter().map(|text| text.trim()).collect();
         // The text is not repeated, because it may be a secret key.
         let invalid =
             || Error::refused("--recipient needs a public key of age, which begins with `age1`: see `age-keygen -y`");
+        // An unset variable must not turn encryption off, or leave a key out.
+        if texts.iter().any(|text| list::words(text).next().is_none()) {
+            return Err(invalid());
+        }
+        let texts: BTreeSet<_> = texts.iter().flat_map(|text| list::words(text)).collect();
         let keys = texts
             .iter()
             .map(|text| recipient(text).ok_or_else(invalid))
@@ -48,14 +53,15 @@ impl Identities {
         let mut identities = Self::default();
         for file in files {
             let name = file.as_ref().display().to_string();
-            let bytes = std::fs::read(file).map_err(|error| {
+            let text = text_file::read(file).map_err(|error| {
                 if name.to_uppercase().contains(SECRET_KEY_PREFIX) {
                     Error::refused("--identity needs the name of a file with the secret key, not the key itself")
+                } else if error.kind() == std::io::ErrorKind::InvalidData {
+                    Error::Refused(format!("{name}: {error}"))
                 } else {
                     Error::local(error).context(format!("read {name}"))
                 }
             })?;
-            let text = encoding::decode(&bytes).map_err(|reason| Error::refused(reason).context(&name))?;
             identities.add(&text, &name)?;
         }
         Ok(identities)
@@ -95,5 +101,30 @@ fn identity(text: &str) -> Option<Box<dyn Identity>> {
     match text.parse::<age::pq::Identity>() {
         Ok(key) => Some(Box::new(key)),
         Err(_) => Some(Box::new(text.parse::<age::x25519::Identity>().ok()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A key whose bytes are all 0x42.
+    const KEY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
+
+    #[test]
+    fn key_files_are_read_as_editors_save_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("\u{feff}# created\r{KEY}\r");
+        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into_bytes(), utf16] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(Identities::read(&[&file]).unwrap().0.len(), 1);
+        }
+        assert!(!Identities::read(&[KEY]).err().unwrap().to_string().contains(KEY));
+    }
+
+    #[test]
+    fn an_empty_recipient_does_not_turn_encryption_off() {
+        assert!(Recipients::parse(&[String::new()]).is_err());
     }
 }

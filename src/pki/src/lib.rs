@@ -27,8 +27,9 @@ pub use certificate::Certificate;
 pub enum Error {
     #[error("it can't be parsed as a certificate")]
     Certificate(#[source] x509_parser::error::X509Error),
+    /// Without the cause, which can quote a key.
     #[error("it is not valid PEM")]
-    Pem(#[source] rustls::pki_types::pem::Error),
+    Pem,
     #[error("it holds no certificate")]
     NoCertificate,
     #[error("it holds no private key that can be used")]

@@ -149,10 +149,7 @@ impl FromStr for Member {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let (name, hosts) = text.split_once('=').unwrap_or((text, ""));
         let name: Name = name.parse()?;
-        let hosts = hosts
-            .split(',')
-            .map(str::trim)
-            .filter(|host| !host.is_empty())
+        let hosts = quorate_types::list::items(hosts)
             .map(str::parse)
             .collect::<Result<Vec<Host>, _>>()?;
         if hosts.is_empty() {

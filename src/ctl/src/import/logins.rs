@@ -57,7 +57,15 @@ pub async fn is_root_at(source: &Client, to: &GlobalFlags, accepts_certificates:
         // Only its issuer can tell.
         Credentials::Token(_) => true,
         Credentials::Password { user: name, password } => {
-            is_root(name.clone()).await? && source.send(AuthenticateRequest { name, password }).await.is_ok()
+            let accepts = async |password| {
+                let name = name.clone();
+                source.send(AuthenticateRequest { name, password }).await.is_ok()
+            };
+            match to.fallback_password.clone() {
+                _ if !is_root(name.clone()).await? => false,
+                Some(fallback) => accepts(password).await || accepts(fallback).await,
+                None => accepts(password).await,
+            }
         }
         Credentials::None => false,
     })
@@ -67,10 +75,10 @@ pub fn certificate_name(settings: &GlobalFlags) -> Result<Option<String>> {
     let Some(file) = settings.cert.as_ref().filter(|file| !file.is_empty()) else {
         return Ok(None);
     };
-    let text = std::fs::read(file).with_context(|| format!("read {file}"))?;
-    let blocks = pem::parse_many(text).with_context(|| format!("read {file}"))?;
-    let leaf = blocks.iter().find(|block| block.tag() == "CERTIFICATE");
-    Ok(leaf.and_then(|leaf| CertificateIdentity::of(&leaf.contents().into())?.common_name))
+    let chain = quorate_runtime::tls::files::certificates(file.as_ref())?;
+    Ok(chain
+        .first()
+        .and_then(|leaf| CertificateIdentity::of(leaf)?.common_name))
 }
 
 pub async fn would_be_open(copy: &Copier) -> Result<bool> {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_types::encoding::lossy_text;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
@@ -31,8 +32,8 @@ pub enum FileError {
     Read { path: PathBuf, source: io::Error },
     #[error("{path} is too long for a certificate, key or CRL file ({len} bytes)")]
     TooLong { path: PathBuf, len: u64 },
-    #[error("{path} is not valid PEM: {source}")]
-    Pem { path: PathBuf, source: pem::Error },
+    #[error("{path} is not valid PEM: {why}")]
+    Pem { path: PathBuf, why: &'static str },
     #[error("{path} holds no {what}; expected a PEM section of that kind")]
     Missing { path: PathBuf, what: &'static str },
     #[error("{path} holds a {what} that cannot be parsed: {why}")]
@@ -55,37 +56,7 @@ fn read(path: &Path) -> Result<Vec<u8>, FileError> {
             len,
         });
     }
-    std::fs::read(path).map(plain).map_err(error)
-}
-
-/// Converts UTF-16 to UTF-8 and removes byte-order marks, which Windows and some editors add to text files. Joined
-/// files can contain several marks. DER is returned unchanged.
-fn plain(bytes: Vec<u8>) -> Vec<u8> {
-    const BOM: &[u8] = "\u{feff}".as_bytes();
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        let text: String = char::decode_utf16(units)
-            .map(|read| read.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .filter(|read| *read != '\u{feff}')
-            .collect();
-        text.into_bytes()
-    };
-    match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ if is_der(&bytes) || !bytes.contains(&BOM[0]) => bytes,
-        _ => {
-            let mut plain = Vec::with_capacity(bytes.len());
-            let mut rest = &bytes[..];
-            while let Some((first, after)) = rest.split_first() {
-                rest = rest.strip_prefix(BOM).unwrap_or_else(|| {
-                    plain.push(*first);
-                    after
-                });
-            }
-            plain
-        }
-    }
+    std::fs::read(path).map_err(error)
 }
 
 /// Whether the bytes begin like DER: a sequence longer than 127 bytes. All certificates and CRLs are longer.
@@ -95,9 +66,14 @@ fn is_der(bytes: &[u8]) -> bool {
 
 fn invalid_pem(path: &Path) -> impl Fn(pem::Error) -> FileError {
     let path = path.to_owned();
-    move |source| FileError::Pem {
+    move |error| FileError::Pem {
         path: path.clone(),
-        source,
+        // The library's errors quote a line, which is the whole key if the line ends were lost.
+        why: match error {
+            pem::Error::MissingSectionEnd { .. } => "a section has no END line, or the line ends are missing",
+            pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed, or the line ends are missing",
+            _ => "a section is not valid base64",
+        },
     }
 }
 
@@ -114,7 +90,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 
 /// All certificates of a PEM text. `path` names it in errors.
 pub(super) fn certificates_in(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let certificates = CertificateDer::pem_slice_iter(text)
+    let certificates = CertificateDer::pem_slice_iter(lossy_text(text).as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(invalid_pem(path))?;
     if certificates.is_empty() {
@@ -132,11 +108,11 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
 
 /// The private key of a PEM text. `path` names it in errors.
 pub(super) fn private_key_in(path: &Path, text: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
-    const ENCRYPTED: &[u8] = b"-----BEGIN ENCRYPTED PRIVATE KEY-----";
-    PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
+    let text = lossy_text(text);
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         pem::Error::NoItemsFound => FileError::Missing {
             path: path.to_owned(),
-            what: if text.windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
+            what: if text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
                 "private key that can be read without a password"
             } else {
                 "private key"
@@ -186,7 +162,7 @@ pub(super) fn revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError
     let lists: Vec<CertificateRevocationListDer<'_>> = if is_der(&bytes) {
         vec![CertificateRevocationListDer::from(&bytes[..])]
     } else {
-        CertificateRevocationListDer::pem_slice_iter(&bytes)
+        CertificateRevocationListDer::pem_slice_iter(lossy_text(&bytes).as_bytes())
             .collect::<Result<_, _>>()
             .map_err(invalid_pem(path))?
     };

@@ -9,6 +9,7 @@ use aws_lc_rs::signature::{self as algorithms, EcdsaKeyPair, Ed25519KeyPair, Key
 use aws_lc_rs::signature::{EcdsaSigningAlgorithm, RsaEncoding, RsaParameters, RsaPublicKeyComponents};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_types::encoding::lossy_text;
 use serde::Deserialize;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -131,11 +132,11 @@ impl Keys {
         let public = public.filter(|file| !file.is_empty());
         let private = private.filter(|file| !file.is_empty());
         let mut verifiers = match public {
-            Some(file) => public_keys(&family, method, file)?,
+            Some(file) => public_keys(&family, method, lossy_text(file).as_bytes())?,
             None => Vec::new(),
         };
         let signer = match private {
-            Some(file) => Some(private_key(&family, method, file)?),
+            Some(file) => Some(private_key(&family, method, lossy_text(file).as_bytes())?),
             None => None,
         };
         let mut id = None;
@@ -248,7 +249,8 @@ fn public_keys(
 }
 
 fn private_key(family: &Family, method: SignMethod, file: &[u8]) -> Result<Signer, String> {
-    let sections = pem::parse_many(file).map_err(|error| format!("read priv-key: {error}"))?;
+    // The library's error can quote a line of the key.
+    let sections = pem::parse_many(file).map_err(|_| "read priv-key: it is not valid PEM")?;
     let found = sections.iter().find_map(|section| family.private(section.contents()));
     found.ok_or_else(|| format!("no private key for {} in the file of priv-key", method.name()))
 }
