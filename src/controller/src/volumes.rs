@@ -129,7 +129,6 @@ fn class(claim: &PersistentVolumeClaim) -> Option<&String> {
     claim.spec.as_ref()?.storage_class_name.as_ref()
 }
 
-/// Kubernetes stores a quantity as a whole number with a unit.
 fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
     let size = &claim
         .spec
@@ -140,10 +139,5 @@ fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<u64> {
         .as_ref()?
         .get("storage")?
         .0;
-    let (number, unit) = size.split_at(size.trim_end_matches(char::is_alphabetic).len());
-    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000u64), |prefix| (prefix, 1024));
-    let power = ["", "K", "M", "G", "T", "P"]
-        .iter()
-        .position(|known| known.eq_ignore_ascii_case(prefix) && prefix != "m")?;
-    number.parse::<u64>().ok()?.checked_mul(base.pow(power as u32))
+    quorate_types::size::parse_size(size).ok()
 }

@@ -117,12 +117,5 @@ pub(super) fn escaped(flag: &str) -> String {
 
 /// The sizes that the schema allows: a whole number of Mi, Gi or Ti.
 pub fn mebibytes(size: &str) -> Option<u64> {
-    let (number, unit) = size.split_at_checked(size.len().checked_sub(2)?)?;
-    let unit = match unit {
-        "Mi" => 1,
-        "Gi" => 1 << 10,
-        "Ti" => 1 << 20,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
+    quorate_types::size::parse_size(size).ok().map(|bytes| bytes >> 20)
 }

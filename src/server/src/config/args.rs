@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use quorate_client::http::{Location, Proxy};
 use quorate_runtime::logging::{Level, Record};
+use quorate_types::redact;
 
 use super::experimental_flags::{Renamed, Successor};
 use super::flags::{TABLE, find};
@@ -60,7 +61,7 @@ pub(super) fn read_args(settings: &mut Settings, words: &[String]) -> Result<Opt
                 )));
             }
             Err(reason) => {
-                let value = hide_credentials(value);
+                let value = redact::secrets(value);
                 return Err(Exit::usage(&format!(
                     "invalid value {value:?} for flag -{name}: {reason}"
                 )));
@@ -122,7 +123,7 @@ pub(super) fn read_env(
             let value = if looks_secret(name) {
                 "(hidden)".to_owned()
             } else {
-                hide_credentials(&value)
+                redact::secrets(&value)
             };
             let record = Record::new(Level::Warn, "unrecognized environment variable");
             notices.push(record.field("environment-variable", format!("{name}={value}")));
@@ -162,25 +163,6 @@ fn looks_secret(name: &str) -> bool {
         .any(|part| name.contains(part))
 }
 
-/// Replaces the user and password in `scheme://user:password@host`.
-fn hide_credentials(text: &str) -> String {
-    let mut shown = String::new();
-    let mut rest = text;
-    while let Some(at) = rest.find("://") {
-        let (before, after) = rest.split_at(at + 3);
-        shown.push_str(before);
-        let end = after.find(['/', ',']).unwrap_or(after.len());
-        rest = match after[..end].rfind('@') {
-            Some(at) => {
-                shown.push_str("(hidden)");
-                &after[at..]
-            }
-            None => after,
-        };
-    }
-    shown + rest
-}
-
 /// The command line for the log, without the values of secret flags.
 pub(super) fn loggable(words: &[String]) -> Vec<String> {
     let mut previous = "";
@@ -207,11 +189,13 @@ fn redact(flag: &str, value: &str) -> String {
     let shown = match flag {
         _ if value.is_empty() => Some(String::new()),
         "discovery-user" | "discovery-password" | "discovery-token" => None,
+        // It may be the password itself.
+        "root-password-file" if !std::path::Path::new(value).exists() => None,
         "discovery" => Location::parse(value)
             .ok()
             .map(|url| format!("{}/(hidden)", url.server)),
         "discovery-proxy" => Proxy::parse(value).ok().map(|proxy| proxy.to_string()),
-        _ => Some(hide_credentials(value)),
+        _ => Some(redact::secrets(value)),
     };
     shown.unwrap_or_else(|| "(hidden)".to_owned())
 }

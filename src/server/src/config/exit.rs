@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use quorate_runtime::logging::{LOG_FLUSH_TIMEOUT, Level, Options, Record, Telemetry};
+use quorate_types::redact;
 
 /// A planned exit of the process. `--help` and `--version` use it, too, with code 0.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,7 +41,7 @@ impl Exit {
     /// An invalid command line. Prints the reason and the usage.
     pub(super) fn usage(reason: &str) -> Self {
         Self {
-            stderr: format!("{reason}\n{}", super::usage::synopsis()),
+            stderr: format!("{}\n{}", redact::secrets(reason), super::usage::synopsis()),
             ..Self::with_code(2)
         }
     }
@@ -48,7 +49,7 @@ impl Exit {
     /// Prints a single line.
     pub(super) fn plain(line: &str) -> Self {
         Self {
-            stderr: format!("{line}\n"),
+            stderr: redact::secrets(line) + "\n",
             ..Self::with_code(1)
         }
     }
@@ -56,14 +57,16 @@ impl Exit {
     /// A valid setting that can't be accepted.
     #[track_caller]
     pub fn refused(reason: impl fmt::Display) -> Self {
-        Self::fatal(Record::new(Level::Warn, "failed to verify flags").field("error", reason.to_string()))
+        Self::fatal(
+            Record::new(Level::Warn, "failed to verify flags").field("error", redact::secrets(&reason.to_string())),
+        )
     }
 
     /// Settings that are valid one by one but prevent the start. The message is etcd's, which calls all of them
     /// "discovery".
     #[track_caller]
     pub fn discovery_failed(reason: impl fmt::Display) -> Self {
-        Self::fatal(Record::new(Level::Fatal, "discovery failed").field("error", reason.to_string()))
+        Self::fatal(Record::new(Level::Fatal, "discovery failed").field("error", redact::secrets(&reason.to_string())))
     }
 
     pub fn fatal(record: Record) -> Self {

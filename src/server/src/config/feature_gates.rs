@@ -65,7 +65,7 @@ impl Gates {
     /// Parses `A=true,B=false`. If a gate is named twice, the last value counts.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut explicit = BTreeMap::new();
-        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        for item in quorate_types::list::items(text) {
             let (name, state) = item
                 .split_once('=')
                 .ok_or_else(|| format!("missing bool value for {item}"))?;

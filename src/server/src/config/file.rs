@@ -1,9 +1,11 @@
 //! Reads the configuration file. The values have the types of the flags, with two differences that etcd has, too:
-//! durations are integers in nanoseconds, and lists are YAML lists.
+//! durations are integers in nanoseconds, and lists can be YAML lists.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use quorate_runtime::logging::plain_io_error;
+use quorate_runtime::text_file;
 
 use super::Exit;
 use super::experimental_flags::{Renamed, Successor};
@@ -11,7 +13,6 @@ use super::flags::{FileKey, Flag, TABLE};
 use super::settings::{SettingSource, Settings};
 use super::value::{Kind, Value, unique};
 use super::yaml::{Document, Node};
-use quorate_types::encoding::decode;
 use quorate_types::url::parse_list;
 
 /// Keys whose value must be a mapping.
@@ -32,9 +33,10 @@ pub(super) fn key_path(flag: &Flag) -> String {
 /// Reads the file at `path` into `settings`. Unknown keys are ignored, as in etcd, and returned.
 pub(super) fn read_file(settings: &mut Settings, path: &Path) -> Result<Vec<String>, Exit> {
     let shown = path.display();
-    let bytes =
-        std::fs::read(path).map_err(|error| Exit::refused(format_args!("open {shown}: {}", plain_io_error(&error))))?;
-    let text = decode(&bytes).map_err(|problem| Exit::refused(format_args!("read {shown}: {problem}")))?;
+    let text = text_file::read(path).map_err(|error| match error.kind() {
+        ErrorKind::InvalidData => Exit::refused(format_args!("read {shown}: {error}")),
+        _ => Exit::refused(format_args!("open {shown}: {}", plain_io_error(&error))),
+    })?;
     read_text(settings, &text).map_err(|problem| match problem {
         Problem::Url { key, reason } => Exit::plain(&format!("unexpected error setting up {key}: {reason}")),
         Problem::Other(reason) => Exit::refused(format_args!("read {shown}: {reason}")),
@@ -148,21 +150,30 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
     };
     let invalid =
         |text: &str, reason: String| Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)));
+    match (flag.kind, node) {
+        (Kind::Size | Kind::IntSize | Kind::UintSize | Kind::List, Node::Text(text)) => {
+            return flag.kind.parse(text).map_err(|reason| invalid(text, reason));
+        }
+        // YAML takes its values `on` and `off` for booleans.
+        (_, Node::Bool(on)) if flag.name == "console" => {
+            return Ok(Some(Value::Text(if *on { "on" } else { "off" }.to_owned())));
+        }
+        _ => {}
+    }
     let value = match flag.kind {
         Kind::Bool => match node {
             Node::Bool(value) => Value::Bool(*value),
             _ => return Err(wrong("true or false")),
         },
-        Kind::Int => Value::Int(whole(node).ok_or_else(|| wrong("an integer"))?),
-        Kind::Uint => Value::Uint(whole(node).ok_or_else(|| wrong("an integer that is not negative"))?),
+        Kind::Int | Kind::IntSize => Value::Int(whole(node).ok_or_else(|| wrong("an integer"))?),
+        Kind::Uint | Kind::UintSize => {
+            Value::Uint(whole(node).ok_or_else(|| wrong("an integer that is not negative"))?)
+        }
         Kind::Uint32 => {
             let value: u32 = whole(node).ok_or_else(|| wrong("an integer from 0 to 4294967295"))?;
             Value::Uint(value.into())
         }
-        Kind::Size => match node {
-            Node::Text(text) => return flag.kind.parse(text).map_err(|reason| invalid(text, reason)),
-            _ => Value::Uint(whole(node).ok_or_else(|| wrong("a number of bytes"))?),
-        },
+        Kind::Size => Value::Uint(whole(node).ok_or_else(|| wrong("a number of bytes"))?),
         Kind::Duration => Value::Duration(whole(node).ok_or_else(|| wrong("an integer, in nanoseconds"))?),
         Kind::List => {
             let Node::List(items) = node else {

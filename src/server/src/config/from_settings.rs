@@ -22,7 +22,7 @@ use super::{
     AuthToken, AutoCompaction, ByteSize, Config, ConsoleMode, Exit, MetricsLevel, REQUEST_BYTES_MAX, ServeDiscovery,
     TlsFiles, auto_compaction_flags, validate,
 };
-use quorate_types::Url;
+use quorate_types::{Url, list};
 
 const DEFAULT_NAME: &str = "default";
 const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=31;
@@ -42,6 +42,12 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
     if settings.text("discovery-fallback") == "proxy" {
         let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"";
         return Err(Exit::refused(text));
+    }
+    // Later errors and log lines would repeat the key.
+    if let Some(flag) = settings.with_inline_key() {
+        return Err(Exit::refused(format_args!(
+            "--{flag} needs the name of a file, not its content"
+        )));
     }
     notices.append(&mut settings.without_effect());
 
@@ -111,8 +117,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         enable_grpc_reflection: settings.bool("enable-grpc-reflection"),
         console: console(settings)?,
         audit: audit_options(settings)?,
-        user_rate_limits: limits::user_rate_limits(settings)?,
-        prefix_quotas: limits::prefix_quotas(settings)?,
+        user_rate_limits: limits::user_rate_limits(settings, notices)?,
+        prefix_quotas: limits::prefix_quotas(settings, notices)?,
         serve_discovery: if settings.bool("serve-discovery") {
             ServeDiscovery::Yes
         } else {
@@ -365,12 +371,7 @@ fn cors(text: &str) -> Cors {
 /// Splits a comma-separated list of allowed items. `None` means that everything is allowed: the text is empty or has a
 /// `*`.
 fn only(text: &str) -> Option<Vec<String>> {
-    let listed: Vec<String> = text
-        .split(',')
-        .map(str::trim)
-        .filter(|item| !item.is_empty())
-        .map(str::to_owned)
-        .collect();
+    let listed: Vec<String> = list::items(text).map(str::to_owned).collect();
     (!listed.is_empty() && !listed.iter().any(|item| item == "*")).then_some(listed)
 }
 

@@ -6,7 +6,7 @@ use super::experimental_flags::Renamed;
 use super::feature_gates::Gates;
 use super::flags::{Support, TABLE, find};
 use super::value::{Kind, Value};
-use quorate_types::Url;
+use quorate_types::{Url, redact};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SettingSource {
@@ -125,6 +125,13 @@ impl Settings {
             None => Vec::new(),
             other => wrong_kind(name, &other),
         }
+    }
+
+    /// The first setting that has the content of a key file in place of its name.
+    pub fn with_inline_key(&self) -> Option<&'static str> {
+        let has_key = |slot: &Slot| matches!(&slot.value, Some(Value::Text(text)) if redact::has_key(text));
+        let index = self.slots.iter().position(has_key)?;
+        Some(TABLE[index].name)
     }
 
     /// One warning for each given setting that has no effect.

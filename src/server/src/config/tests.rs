@@ -13,6 +13,7 @@ mod environment;
 mod file;
 mod refusals;
 mod renamed;
+mod spellings;
 mod values;
 
 fn load_with(args: &[&str], env: &[(&str, &str)]) -> Result<Loaded, Exit> {

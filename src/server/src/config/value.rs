@@ -2,8 +2,9 @@
 //! etcd's own flag types.
 
 use super::feature_gates::Gates;
-use quorate_types::go;
+use quorate_types::size::parse_size;
 use quorate_types::url::{Url, parse_list};
+use quorate_types::{go, list};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -12,11 +13,14 @@ pub(super) enum Kind {
     Uint,
     Uint32,
     Duration,
-    /// A size in bytes: an integer, or a text with a binary unit.
+    /// A size in bytes: an integer, or a text with a unit.
     Size,
+    /// Sizes that are an `Int` or a `Uint` in etcd. They keep its errors, but may have a unit.
+    IntSize,
+    UintSize,
     Text,
     Urls,
-    /// A comma-separated text on the command line, a list in the file. Duplicates are removed.
+    /// A comma-separated text or, in the file, also a list. Duplicates are removed.
     List,
     /// `*`, an empty text, or URLs.
     Cors,
@@ -61,11 +65,15 @@ impl Kind {
             }
             Kind::Duration => Value::Duration(go::parse_duration(text).map_err(|_| "parse error")?),
             Kind::Size => Value::Uint(parse_size(text)?),
+            Kind::IntSize => return Kind::Int.parse(&without_unit(text)),
+            Kind::UintSize => return Kind::Uint.parse(&without_unit(text)),
             Kind::Text | Kind::Anything => Value::Text(text.to_owned()),
             // An empty URL list keeps the current value.
             Kind::Urls if text.is_empty() => return Ok(None),
             Kind::Urls => Value::Urls(parse_list(text)?),
-            Kind::List => Value::List(unique(text.split(',').map(str::to_owned))),
+            // An empty list of allowed names must not allow all.
+            Kind::List if list::items(text).next().is_none() => Value::List(vec![String::new()]),
+            Kind::List => Value::List(unique(list::items(text).map(str::to_owned))),
             Kind::Cors => {
                 if !matches!(text, "" | "*") {
                     parse_list(text)?;
@@ -84,20 +92,12 @@ impl Kind {
     }
 }
 
-/// Parses `64MiB`, `64 MiB` or `67108864`.
-pub(super) fn parse_size(text: &str) -> Result<u64, String> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("", 0)];
-    let (number, shift) = units
-        .iter()
-        .find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)))
-        .unwrap_or((text, 0));
-    let number = go::parse_uint(number.trim_end(), 64).map_err(|error| match error {
-        go::NumberError::Syntax => "expected a number of bytes, or one that ends with KiB, MiB or GiB".to_owned(),
-        go::NumberError::Range => error.flag_text(),
-    })?;
-    number
-        .checked_mul(1 << shift)
-        .ok_or_else(|| go::NumberError::Range.flag_text())
+/// Converts a size with a unit to its number of bytes, and keeps any other text.
+fn without_unit(text: &str) -> String {
+    match parse_size(text) {
+        Ok(bytes) if text.ends_with(char::is_alphabetic) => bytes.to_string(),
+        _ => text.to_owned(),
+    }
 }
 
 fn choice(text: &str, known: &[&str], error_text: impl FnOnce() -> String) -> Result<Value, String> {
@@ -128,28 +128,5 @@ mod tests {
         let list = |items: &[&str]| Ok(Some(Value::List(items.iter().map(|item| (*item).to_owned()).collect())));
         assert_eq!(Kind::List.parse("b,a,b"), list(&["b", "a"]));
         assert_eq!(Kind::List.parse(""), list(&[""]));
-    }
-
-    #[test]
-    fn sizes_may_have_a_binary_unit() {
-        for (text, bytes) in [
-            ("0", Some(0)),
-            ("67108864", Some(64 << 20)),
-            ("512KiB", Some(512 << 10)),
-            ("64 MiB", Some(64 << 20)),
-            ("2GiB", Some(2 << 30)),
-            ("", None),
-            ("MiB", None),
-            ("-1", None),
-            ("1.5GiB", None),
-            ("64MB", None),
-            ("17179869184GiB", None),
-        ] {
-            assert_eq!(
-                Kind::Size.parse(text).ok(),
-                bytes.map(|bytes| Some(Value::Uint(bytes))),
-                "{text}"
-            );
-        }
     }
 }

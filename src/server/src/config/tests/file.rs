@@ -166,8 +166,8 @@ fn bad_files_are_refused() {
             "listen-client-urls: expected a string, with commas between URLs, found a list",
         ),
         (
-            "log-outputs: stderr",
-            "log-outputs: expected a list of strings, found a string",
+            "log-outputs: 5",
+            "log-outputs: expected a list of strings, found a number",
         ),
         ("pre-vote: 'true'", "pre-vote: expected true or false, found a string"),
         (
