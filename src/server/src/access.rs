@@ -37,7 +37,7 @@ pub mod v2;
 
 use std::num::NonZeroU64;
 
-use quorate_edge::rpc::{Caller, Method};
+use quorate_edge::rpc::{Caller, ClientApi, Method};
 use quorate_store::command::Principal;
 use quorate_types::{Error, Status};
 
@@ -95,8 +95,14 @@ pub fn check_against(
     let requirement = || Requirement::of(method, request);
     let has_nameless_certificate =
         identity.is_none() && member.users.accepts_certificates() && caller.has_certificate();
-    if has_nameless_certificate && requirement() == Requirement::Credentials {
-        return Ok(Principal::Unnamed);
+    if has_nameless_certificate {
+        match requirement() {
+            Requirement::Credentials => return Ok(Principal::Unnamed),
+            Requirement::Administration | Requirement::User(_) | Requirement::Role(_) => {}
+            // As in etcd. `etcdctl endpoint health` takes only this refusal for a sign of health.
+            _ if caller.api() == ClientApi::Grpc => return Err(Error::PermissionDenied.into()),
+            _ => {}
+        }
     }
     Ok(authorize(identity.as_ref(), leases, requirement)?)
 }
@@ -122,6 +128,7 @@ fn authorize(
             Requirement::Nothing
             | Requirement::Permissions(_)
             | Requirement::ReadableKeys
+            | Requirement::ReadableKeysOrAdministration
             | Requirement::LeaseKeys(..) => Err(Error::PermissionDenied),
         };
     };
@@ -137,7 +144,10 @@ fn authorize(
         // A token from before the last change says nothing about keys. As in etcd, it still names an administrator.
         Requirement::Permissions(needed) if *is_stale && !needed.is_empty() => return Err(Error::AuthOldRevision),
         Requirement::ReadableKeys if *is_stale => return Err(Error::AuthOldRevision),
-        Requirement::ReadableKeys => true,
+        Requirement::ReadableKeysOrAdministration if *is_stale && !permissions.is_root => {
+            return Err(Error::AuthOldRevision);
+        }
+        Requirement::ReadableKeys | Requirement::ReadableKeysOrAdministration => true,
         Requirement::Permissions(needed) => needed.iter().all(|permission| permission.is_held(permissions)),
         Requirement::LeaseKeys(access, ids) => {
             let is_permitted = |key: &[u8]| !is_stale && access.is_permitted(permissions, key);

@@ -75,7 +75,7 @@ fn the_last_common_name_counts_in_every_encoding() {
 fn monitoring_needs_a_certificate_but_no_user() {
     let site = Site::start();
     set_up(&site.node.rpc());
-    for (client, refused) in [(site.client(&["monitor".into()]), DENIED), (site.client(&[]), EMPTY)] {
+    for client in [site.client(&["monitor".into()]), site.client(&[])] {
         for path in [
             "/etcdserverpb.Maintenance/Status",
             "/etcdserverpb.Maintenance/Alarm",
@@ -83,8 +83,8 @@ fn monitoring_needs_a_certificate_but_no_user() {
         ] {
             assert_eq!(refusal(manage(&client, path, ())), "", "{path}");
         }
-        assert_eq!(refusal(get(&client, "a")), refused);
-        assert_eq!(refusal(manage(&client, "/etcdserverpb.Lease/LeaseGrant", ())), refused);
+        assert_eq!(refusal(get(&client, "a")), DENIED);
+        assert_eq!(refusal(manage(&client, "/etcdserverpb.Lease/LeaseGrant", ())), DENIED);
     }
 }
 
