@@ -1,6 +1,7 @@
 //! How the client identifies itself: not at all, as a user with a password, or by a token.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_types::Error;
 use quorate_types::proto::etcdserverpb::AuthenticateRequest;
@@ -24,6 +25,12 @@ pub enum Credentials {
     Password { user: String, password: String },
     /// A token that was made elsewhere, such as a JWT.
     Token(String),
+}
+
+impl Credentials {
+    pub fn has_password(&self) -> bool {
+        matches!(self, Self::Password { .. })
+    }
 }
 
 /// Without the secrets.
@@ -55,12 +62,15 @@ enum TokenState {
 #[derive(Debug)]
 pub struct Authenticator {
     credentials: Credentials,
+    fallback: Credentials,
+    /// The fallback has worked last. Members throttle a client that keeps sending a wrong password.
+    prefers_fallback: AtomicBool,
     /// Held while a request fetches a token, so that the others wait for it instead of fetching their own.
     state: Mutex<TokenState>,
 }
 
 impl Authenticator {
-    pub fn new(credentials: Credentials) -> Result<Self, InvalidToken> {
+    pub fn new(credentials: Credentials, fallback: Credentials) -> Result<Self, InvalidToken> {
         let state = match &credentials {
             Credentials::None => TokenState::Present(None),
             Credentials::Password { .. } => TokenState::Missing,
@@ -68,8 +78,19 @@ impl Authenticator {
         };
         Ok(Self {
             credentials,
+            fallback,
+            prefers_fallback: AtomicBool::new(false),
             state: Mutex::new(state),
         })
+    }
+
+    /// The credentials in the order in which a login tries them.
+    pub fn in_order(&self) -> [&Credentials; 2] {
+        if self.prefers_fallback.load(Ordering::Relaxed) {
+            [&self.fallback, &self.credentials]
+        } else {
+            [&self.credentials, &self.fallback]
+        }
     }
 
     /// The token to send. Requests one over `channel` if necessary.
@@ -78,17 +99,14 @@ impl Authenticator {
         if let TokenState::Present(token) = &*state {
             return Ok(token.clone());
         }
-        let Credentials::Password { user, password } = &self.credentials else {
-            return Ok(None);
-        };
-        let request = AuthenticateRequest {
-            name: user.clone(),
-            password: password.clone(),
-        };
-        let token = match unary(channel.clone(), Request::new(request)).await {
-            Ok(response) => Some(parse_token(&response.token).map_err(|error| Status::internal(error.to_string()))?),
-            Err(status) if status.is(Error::AuthNotEnabled) => None,
-            Err(status) => return Err(status),
+        let [first, second] = self.in_order();
+        let token = match log_in(first, channel).await {
+            Err(status) if status.is(Error::AuthFailed) && second.has_password() => {
+                let token = log_in(second, channel).await?;
+                self.prefers_fallback.fetch_not(Ordering::Relaxed);
+                token
+            }
+            result => result?,
         };
         *state = TokenState::Present(token.clone());
         Ok(token)
@@ -96,13 +114,30 @@ impl Authenticator {
 
     /// Called when a server refused `token`. Returns whether the client can get another one.
     pub async fn renew(&self, token: &Option<Token>) -> bool {
-        let has_password = matches!(self.credentials, Credentials::Password { .. });
+        let has_password = self.credentials.has_password();
         let mut state = self.state.lock().await;
         // Another request may have got a new token already.
         if has_password && matches!(&*state, TokenState::Present(now) if now == token) {
             *state = TokenState::Missing;
         }
         has_password
+    }
+}
+
+async fn log_in(credentials: &Credentials, channel: &Channel) -> Result<Option<Token>, Status> {
+    let Credentials::Password { user, password } = credentials else {
+        return Ok(None);
+    };
+    let request = AuthenticateRequest {
+        name: user.clone(),
+        password: password.clone(),
+    };
+    match unary(channel.clone(), Request::new(request)).await {
+        Ok(response) => parse_token(&response.token)
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string())),
+        Err(status) if status.is(Error::AuthNotEnabled) => Ok(None),
+        Err(status) => Err(status),
     }
 }
 

@@ -33,11 +33,14 @@ const TOKEN_RENEWALS_MAX: usize = 3;
 /// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `https://host:port`, `http://host:port`, `unix:///path` or `host:port`, at least one.
+    /// `https://host:port`, `http://host:port`, `unix:///path` or `host:port`. Malformed ones are
+    /// skipped if another one is left.
     pub endpoints: Vec<String>,
     /// The files for endpoints with TLS. Endpoints without a scheme use TLS if this is set.
     pub tls: Option<ClientTlsOptions>,
     pub credentials: Credentials,
+    /// A second password, for when the first is refused. See [`quorate_types::password::with_fallback`].
+    pub fallback_credentials: Credentials,
     /// How long a request waits for a connection if no endpoint can be reached.
     pub connect_timeout: Duration,
     /// How long a request may take, all attempts together. [`Client::within`] changes it.
@@ -52,6 +55,7 @@ impl Config {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             tls: None,
             credentials: Credentials::None,
+            fallback_credentials: Credentials::None,
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(10),
             addresses: HashMap::new(),
@@ -117,8 +121,11 @@ impl Client {
     }
 
     fn build(config: Config, tls: Option<Arc<ClientTls>>) -> Result<Self, ConfigError> {
-        let urls = config.endpoints.into_iter().map(|endpoint| {
-            endpoint::parse(&endpoint, tls.is_some()).map_err(|why| ConfigError::Endpoint { endpoint, why })
+        let urls = endpoint::usable(config.endpoints).into_iter().map(|endpoint| {
+            endpoint::parse(&endpoint, tls.is_some()).map_err(|why| ConfigError::Endpoint {
+                endpoint: endpoint::without_login(&endpoint),
+                why,
+            })
         });
         let urls: Vec<_> = urls.collect::<Result<_, _>>()?;
         if urls.is_empty() {
@@ -131,7 +138,7 @@ impl Client {
             }
             tls => tls,
         };
-        let auth = Authenticator::new(config.credentials)?;
+        let auth = Authenticator::new(config.credentials, config.fallback_credentials)?;
         let shared = Shared {
             pool: Pool::new(urls, tls, config.addresses),
             auth,
@@ -169,6 +176,17 @@ impl Client {
             Some(cause) => format!("context deadline exceeded: {}", cause.message()),
             None => "context deadline exceeded".to_owned(),
         })
+    }
+
+    /// Logs in now instead of with the first request. Returns the credentials that the cluster has accepted.
+    pub async fn log_in(&self) -> Result<&Credentials, Status> {
+        let auth = &self.shared.auth;
+        if auth.in_order()[0].has_password() {
+            let login = self.with_retries(true, |_, _| std::future::ready(Ok(())));
+            let done = tokio::time::timeout(self.request_timeout, login).await;
+            done.unwrap_or_else(|_| Err(self.timeout_error()))?;
+        }
+        Ok(auth.in_order()[0])
     }
 
     /// Sends a request and returns its response. A write is sent again only if no server can have applied it.

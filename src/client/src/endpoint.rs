@@ -1,6 +1,6 @@
 //! Endpoints as users write them.
 
-use quorate_types::Url;
+use quorate_types::{Url, list};
 
 /// An endpoint that is not a valid URL. The text is that of Go's parser.
 #[derive(Debug, thiserror::Error)]
@@ -12,7 +12,7 @@ pub struct InvalidEndpoint(String);
 /// ignored, as in etcdctl.
 pub fn parse(text: &str, tls: bool) -> Result<Url, InvalidEndpoint> {
     let text = text.trim();
-    if text.starts_with("unix:") || text.starts_with("unixs:") {
+    if is_unix(text) {
         return Url::parse(text).map_err(InvalidEndpoint);
     }
     let (scheme, rest) = match text.split_once("://") {
@@ -25,9 +25,51 @@ pub fn parse(text: &str, tls: bool) -> Result<Url, InvalidEndpoint> {
     Url::parse(&format!("{scheme}://{address}")).map_err(InvalidEndpoint)
 }
 
+/// The entries of a list of endpoints.
+pub fn split(text: &str) -> Vec<String> {
+    // Paths and passwords may have spaces and semicolons.
+    let entries = list::items(text).flat_map(|item| {
+        if is_unix(item) || item.contains('@') {
+            vec![item]
+        } else {
+            list::words(item).collect()
+        }
+    });
+    entries.map(without_login).collect()
+}
+
+/// Leaves out malformed entries, as etcd's client does. If all are, it keeps them, so that the error names one.
+pub fn usable(mut endpoints: Vec<String>) -> Vec<String> {
+    let is_usable = |text: &String| parse(text, false).is_ok();
+    if endpoints.iter().any(is_usable) {
+        endpoints.retain(is_usable);
+    }
+    endpoints
+}
+
+/// The login has no effect, and messages must not repeat it.
+pub(crate) fn without_login(text: &str) -> String {
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + 3));
+    match rest.rsplit_once('@') {
+        Some((_, address)) if !is_unix(text) => format!("{scheme}{address}"),
+        _ => text.to_owned(),
+    }
+}
+
+fn is_unix(text: &str) -> bool {
+    text.starts_with("unix:") || text.starts_with("unixs:")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_keeps_its_usable_entries() {
+        let listed = split("'a:1', b:2 c,http://u:p;q@d:4,unix:///a b@c,");
+        assert_eq!(usable(listed), ["a:1", "b:2", "http://d:4", "unix:///a b@c"]);
+        assert_eq!(usable(split("c,")), ["c"]);
+    }
 
     #[test]
     fn endpoints_are_read_as_users_write_them() {

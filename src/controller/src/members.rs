@@ -5,6 +5,7 @@
 
 mod accounts;
 mod connection;
+mod limits;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,7 +34,7 @@ pub struct Credentials {
     pub certificate: String,
     pub key: String,
     pub trusted_ca: String,
-    /// If the members ask for no certificate.
+    /// The unparsed entry of the Secret, if the members ask for no certificate.
     pub password: Option<String>,
     pub mode: ClientMode,
 }

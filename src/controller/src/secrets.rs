@@ -199,7 +199,7 @@ pub async fn check(namespace: &Namespace, secrets: &SecretNames) -> Result<Secre
                 status.fault = Some(CertificateError::Other(text));
                 return Ok(status);
             };
-            Some(text.trim_end_matches(['\r', '\n']).to_owned())
+            Some(text.clone())
         }
         None => None,
     };

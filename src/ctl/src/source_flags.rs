@@ -42,7 +42,8 @@ pub struct SourceFlags {
 impl SourceFlags {
     /// The settings for the old cluster; `None` without `--from`.
     pub fn settings(&self, destination: &GlobalFlags) -> Option<GlobalFlags> {
-        let password = self.from_password.clone();
+        let variable = std::env::var("QUORATECTL_FROM_PASSWORD").ok();
+        let password = self.from_password.clone().or(variable);
         Some(GlobalFlags {
             endpoints: Some(self.from.clone()?),
             cacert: self.from_cacert.clone(),
@@ -50,7 +51,10 @@ impl SourceFlags {
             key: self.from_key.clone(),
             insecure_skip_tls_verify: self.from_insecure_skip_tls_verify.then(|| "true".to_owned()),
             user: self.from_user.clone(),
-            password: password.or_else(|| std::env::var("QUORATECTL_FROM_PASSWORD").ok()),
+            fallback_password: password
+                .as_deref()
+                .and_then(quorate_types::password::fallback_of_variable),
+            password,
             dial_timeout: destination.dial_timeout.clone(),
             command_timeout: destination.command_timeout.clone(),
             ..GlobalFlags::default()
@@ -75,7 +79,7 @@ pub async fn source(settings: &GlobalFlags, reporter: Arc<dyn Reporter>) -> Resu
 }
 
 pub async fn client_per_endpoint(settings: &GlobalFlags) -> Result<Vec<Client>> {
-    let endpoints = settings.endpoints().await?.into_iter();
+    let endpoints = settings.listed_endpoints().await?.into_iter();
     let clients = endpoints.map(|endpoint| patient(settings.client_for(vec![endpoint])?, settings));
     Ok(clients.collect::<Result<_, _>>()?)
 }
@@ -86,6 +90,7 @@ pub async fn without_login(settings: &GlobalFlags) -> Result<GlobalFlags> {
     Ok(GlobalFlags {
         user: None,
         password: None,
+        fallback_password: None,
         auth_jwt_token: None,
         ..settings.with_endpoints(endpoints.join(","))
     })
@@ -102,6 +107,7 @@ pub async fn destination(
         if let Credentials::Password { user, password } = source.credentials()? {
             as_source.user = Some(user);
             as_source.password = Some(password);
+            as_source.fallback_password = source.fallback_password.clone();
         }
         second = Some(client(&as_source, "new").await?);
     }

@@ -40,14 +40,21 @@ impl Network for TlsNetwork {
             trusted_ca: credentials.trusted_ca.clone(),
         };
         let tls = Arc::new(ClientTls::from_pem(&pem).map_err(config_error)?);
+        let (password, fallback) = credentials
+            .password
+            .as_deref()
+            .map(quorate_types::password::with_fallback)
+            .unzip();
+        let as_root = |password| {
+            let user = "root".to_owned();
+            quorate_client::Credentials::Password { user, password }
+        };
         let config = Config {
             connect_timeout: CALL_TIMEOUT,
             request_timeout: CALL_TIMEOUT,
             addresses: [(host.to_owned(), address)].into(),
-            credentials: credentials.password.clone().map_or_else(Default::default, |password| {
-                let user = "root".to_owned();
-                quorate_client::Credentials::Password { user, password }
-            }),
+            credentials: password.map(as_root).unwrap_or_default(),
+            fallback_credentials: fallback.flatten().map(as_root).unwrap_or_default(),
             ..Config::new([format!("{}://{host}:{CLIENT_PORT}", credentials.mode.scheme())])
         };
         let client = match credentials.mode {

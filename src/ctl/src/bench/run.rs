@@ -88,7 +88,7 @@ impl Target {
 
 /// Logs in, if the user has given a password.
 async fn token(global: &GlobalFlags) -> Result<Option<HeaderValue>> {
-    let token = match global.credentials()? {
+    let token = match global.http_credentials().await? {
         Credentials::None => return Ok(None),
         Credentials::Token(token) => token,
         Credentials::Password { user, password } => {

@@ -41,7 +41,7 @@ impl Upstream {
             endpoints: endpoints.iter().map(parse).collect::<Result<_>>()?,
             http: Client::new(Direct::new(tls)).with_body_limit(RESPONSE_BYTES_MAX),
             current: AtomicUsize::new(0),
-            credentials: global.credentials()?,
+            credentials: global.http_credentials().await?,
             token: Mutex::default(),
         };
         let page = upstream.send(Request::get("/console/").body(Bytes::new())?).await?;

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
+use quorate_runtime::text_file;
 use quorate_store::command::{AUTH_KNOWN, Command};
 use quorate_types::proto::quorate::auth_write::Change;
 use quorate_types::proto::quorate::{AuthEnable, AuthRoleAdd, AuthUserAdd, AuthUserDelete, AuthUserRole, AuthWrite};
-use quorate_types::{Error, Status};
+use quorate_types::{Error, Status, password};
 use tracing::{debug, info, warn};
 
 use crate::access::{self, Secret};
@@ -30,7 +31,7 @@ pub(super) async fn enable(member: &Arc<Member>, config: &Config) -> anyhow::Res
     let hash = match &config.root_password_file {
         Some(file) => {
             let hashed = member.users.hash(None, ROOT, read_password(file)?).await;
-            Some(hashed.map_err(|error| anyhow::anyhow!("--root-password-file: {}", error.text()))?)
+            Some(hashed.map_err(|error| anyhow!("--root-password-file: {}", error.text()))?)
         }
         None => None,
     };
@@ -49,11 +50,20 @@ pub(super) async fn enable(member: &Arc<Member>, config: &Config) -> anyhow::Res
 }
 
 fn read_password(file: &Path) -> anyhow::Result<Secret> {
-    let text = std::fs::read_to_string(file);
-    let mut text = text.with_context(|| format!("read --root-password-file {}", file.display()))?;
-    text.truncate(text.trim_end_matches(['\r', '\n']).len());
-    ensure!(!text.is_empty(), "--root-password-file {} is empty", file.display());
-    Ok(Secret::from(text))
+    // The value may be the password itself.
+    ensure!(
+        file.exists(),
+        "read --root-password-file: no file of that name can be found"
+    );
+    let reading = || format!("read --root-password-file {}", file.display());
+    let text = text_file::read(file).with_context(reading)?;
+    let password = password::parse(&text)
+        .map_err(anyhow::Error::msg)
+        .with_context(reading)?;
+    if password != password::verbatim(&text) {
+        warn!("--root-password-file: the spaces, blank lines or comments around the password are not part of it");
+    }
+    Ok(Secret::from(password))
 }
 
 async fn attempt(member: &Arc<Member>, hash: Option<Bytes>) -> Result<(), Status> {

@@ -1,0 +1,76 @@
+//! `--root-password-file` as editors save it.
+
+use std::time::Duration;
+
+use quorate_kit::tools::{self, require};
+use quorate_kit::{Config, Node};
+
+use super::QUICK;
+use crate::quoratectl::{ok, program};
+use crate::support::{TestDir, binary, config};
+
+fn with_file(content: &[u8]) -> (Config, TestDir) {
+    let (config, dir) = config();
+    let file = dir.path().join("password");
+    std::fs::write(&file, content).unwrap();
+    let flag = format!("--root-password-file={}", file.display());
+    (config.flag(QUICK).flag("--require-auth").flag(&flag), dir)
+}
+
+/// Logs in as `quoratectl` does in a member's pod.
+fn assert_pod_logs_in(node: &Node, dir: &TestDir) {
+    let ended = program(&["put", "a", "1"])
+        .env("QUORATECTL_DEFAULT_ENDPOINTS", node.config.client_url())
+        .env("QUORATECTL_DEFAULT_USER", "root")
+        .env("QUORATECTL_DEFAULT_PASSWORD_FILE", dir.path().join("password"))
+        .output()
+        .unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+}
+
+#[test]
+fn root_gets_the_password_that_an_editor_shows() {
+    for content in [
+        &b"\xef\xbb\xbfpw\r\n"[..],
+        b"pw \n \n# since May\n",
+        b"\xff\xfep\0w\0\r\0\n\0",
+    ] {
+        let (config, dir) = with_file(content);
+        let node = Node::start(config);
+        let url = node.config.client_url();
+        ok(&["--endpoints", &url, "--user=root:pw", "get", "a"]);
+        assert_pod_logs_in(&node, &dir);
+        // The chart's import gets the Secret in a variable.
+        if let Ok(text) = str::from_utf8(content) {
+            let mut get = program(&["--endpoints", &url, "--user=root", "get", "a"]);
+            assert!(get.env("ETCDCTL_PASSWORD", text).output().unwrap().status.success());
+        }
+    }
+}
+
+#[test]
+fn two_lines_are_refused_without_being_shown_and_the_corrected_file_works() {
+    let (config, dir) = with_file(b"hunter2\nhunter3\n");
+    let mut node = Node::launch(config);
+    assert!(!node.wait_exit(Duration::from_secs(30)).success());
+    let log = node.log();
+    assert!(log.contains("several lines") && !log.contains("hunter"), "{log}");
+    std::fs::write(dir.path().join("password"), "hunter2\n").unwrap();
+    node.restart();
+    assert_pod_logs_in(&node, &dir);
+}
+
+#[test]
+fn a_password_that_the_last_release_has_set_keeps_working() {
+    let Some(old) = require(tools::LastRelease) else { return };
+    for content in ["\u{feff}pw \r\n", "pw\n# since May\n"] {
+        let (mut config, dir) = with_file(content.as_bytes());
+        config.binary = old.clone();
+        let mut node = Node::start(config);
+        assert_pod_logs_in(&node, &dir);
+        node.terminate();
+        node.config.binary = binary();
+        node.restart();
+        assert_pod_logs_in(&node, &dir);
+    }
+}
