@@ -1,14 +1,17 @@
 //! What all commands share. It imports no other module of this package.
 //!
 //! * [`global_flags`] — the flags that name a cluster, and the client that follows from them;
+//! * [`command_line`] — finds the command; [`table`] — etcd's tables;
 //! * [`failure`] — errors and exit codes; [`error_style`] — the wording of errors;
 //! * [`output`] — what a command prints; [`json`] — JSON as Go writes it; [`terminal`] — line widths.
 
+pub mod command_line;
 pub mod error_style;
 mod failure;
 pub mod global_flags;
 pub mod json;
 mod output;
+pub mod table;
 pub mod terminal;
 
 use tokio::runtime::{Builder, Runtime};

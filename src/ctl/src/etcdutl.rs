@@ -4,18 +4,20 @@
 use std::ffi::OsString;
 
 use anyhow::anyhow;
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use serde_json::json;
 
-use crate::common::{Output, UsageError};
+use crate::common::{BAD_ARGS, BAD_FEATURE, FAILED, Output, UsageError};
 use crate::snapshot::{Command, Format};
-use crate::{bool_flags, completion, offline};
-
-/// Exit code for a wrong number of arguments, and for flags that don't go together.
-const BAD_ARGS: u8 = 128;
+use crate::{completion, go_flags, offline};
 
 #[derive(Debug, Parser)]
-#[command(name = "etcdutl", about = "Check and restore snapshots, as etcd's etcdutl does")]
+#[command(
+    name = "etcdutl",
+    args_override_self = true,
+    about = "Check and restore snapshots, as etcd's etcdutl does"
+)]
 struct CommandLine {
     /// Output of a command: simple, json, fields or table
     #[arg(short, long, global = true, default_value = "simple", value_name = "FORMAT")]
@@ -48,11 +50,16 @@ enum Subcommand {
 /// Runs one command. `words` begins with the name of the program.
 pub fn run(words: impl Iterator<Item = OsString>, output: &mut Output) -> Result<(), (u8, String)> {
     let words: Vec<_> = words.collect();
-    let words = bool_flags::resolve(&words, &CommandLine::command()).map_err(|text| (1, format!("Error: {text}\n")))?;
-    let line = match CommandLine::try_parse_from(words) {
+    let words = go_flags::resolve(&words, &CommandLine::command()).map_err(|text| (1, format!("Error: {text}\n")))?;
+    let line = match CommandLine::try_parse_from(&words) {
         Ok(line) => line,
-        Err(error) if error.use_stderr() => {
-            return Err((1, error.render().to_string().replacen("error: ", "Error: ", 1)));
+        Err(error) if error.use_stderr() && error.kind() != ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let code = match error.kind() {
+                ErrorKind::MissingRequiredArgument if words[1] == "snapshot" => BAD_ARGS,
+                ErrorKind::InvalidValue if error.to_string().contains("--write-out") => BAD_FEATURE,
+                _ => FAILED,
+            };
+            return Err((code, error.render().to_string().replacen("error: ", "Error: ", 1)));
         }
         Err(help) => {
             output.text = help.render().to_string();

@@ -7,7 +7,7 @@
 //! * [`import`] — takes over the data of another cluster; [`standby`] — keeps a read-only copy of one;
 //! * [`new_member`], [`source_flags`] and [`time_flags`] — the flags that these share;
 //! * [`status`] — a cluster on one screen; [`bench`] — loads one and measures it;
-//! * [`inspect`] — `du`, `top` and `log-level`; [`console`] — the web console on loopback;
+//! * [`inspect`] — `du`, `top`, `limit`, `audit` and `log-level`; [`console`] — the web console on loopback;
 //! * [`template`] — keeps configuration files equal to keys; [`text_file`] — reads the files of users;
 //! * [`offline`] — checks, repairs and defragments the data directory of a stopped member;
 //! * [`kubernetes`] — Secrets in Kubernetes; [`job`] — the command of the controller's pods;
@@ -17,7 +17,7 @@
 //! * [`etcdutl`] — the program under that name;
 //! * [`help`] — the first page of the help; [`completion`] — shell completions; [`man`] — manual pages;
 //! * [`progress`] — progress bars; [`signals`] — Ctrl-C and SIGTERM;
-//! * [`bool_flags`] — flags that are on or off.
+//! * [`go_flags`] — flags as Go reads them.
 //!
 //! Exit codes: 0 done, 1 failed, 2 wrong command line.
 
@@ -25,12 +25,12 @@
 
 mod backup;
 mod bench;
-mod bool_flags;
 mod common;
 mod completion;
 mod console;
 mod etcdctl;
 mod etcdutl;
+mod go_flags;
 mod help;
 mod import;
 mod inspect;
@@ -62,7 +62,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
-use self::common::global_flags::command_first;
+use self::common::command_line::{command_first, help_as_flag};
 use self::common::{Dialect, FAILED, Output, UsageError, WRONG_COMMAND_LINE, error_style, print, terminal};
 
 /// The command line of Quorate
@@ -89,6 +89,8 @@ enum Command {
     Status(Box<status::Arguments>),
     Du(Box<inspect::Du>),
     Top(Box<inspect::Top>),
+    Limit(Box<inspect::Limit>),
+    Audit(inspect::Audit),
     LogLevel(Box<inspect::LogLevel>),
     Console(Box<console::Arguments>),
     Template(Box<template::Arguments>),
@@ -116,11 +118,8 @@ enum Command {
 /// Runs one command. `args` does not contain the program's name. If the output is closed, the exit code says that the
 /// command failed.
 pub fn run(args: impl Iterator<Item = OsString>, out: &mut impl Write, err: &mut impl Write) -> ExitCode {
-    let mut args: Vec<_> = args.collect();
-    if args.len() > 1 && args[0] == "help" {
-        args.remove(0);
-        args.push("--help".into());
-    }
+    let args: Vec<_> = args.collect();
+    let args = help_as_flag(&args).unwrap_or(args);
     if args.first().is_some_and(|word| word == "v2") {
         return ExitCode::from(v2::run("quoratectl v2", &args[1..], out, err));
     }
@@ -249,7 +248,9 @@ impl CommandLine {
             Some(Command::Standby(arguments)) => return arguments.run(output),
             Some(Command::Status(status)) => return status.run(output),
             Some(Command::Du(du)) => return du.run(output),
+            Some(Command::Audit(audit)) => return audit.run(output),
             Some(Command::Top(top)) => return top.run(output),
+            Some(Command::Limit(limit)) => return limit.run(output),
             Some(Command::LogLevel(level)) => return level.run(output),
             Some(Command::Console(console)) => return console.run(),
             Some(Command::Template(template)) => return template.run(),

@@ -8,6 +8,7 @@ use quorate_datadir::restore::Input;
 use quorate_etcdfile::snapshot::{HashError, Status, check_hash};
 use serde_json::json;
 
+use crate::common::table::render_table;
 use crate::common::{Output, UsageError, size};
 use crate::new_member::NewMember;
 
@@ -154,14 +155,5 @@ fn format_status(status: &Status, format: Format) -> String {
 }
 
 pub fn table(heads: &[&str], cells: &[String]) -> String {
-    let mut rule = String::new();
-    let mut head_line = String::new();
-    let mut cell_line = String::new();
-    for (head, cell) in heads.iter().zip(cells) {
-        let width = head.len().max(cell.len());
-        rule += &format!("+{}", "-".repeat(width + 2));
-        head_line += &format!("| {head:^width$} ");
-        cell_line += &format!("| {cell:>width$} ");
-    }
-    format!("{rule}+\n{head_line}|\n{rule}+\n{cell_line}|\n{rule}+")
+    render_table(heads, &[cells.to_vec()]).trim_end().to_owned()
 }

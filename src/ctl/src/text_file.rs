@@ -1,13 +1,31 @@
-//! Reads text files as they come from editors and from Windows: with a byte-order mark, as UTF-16, with CRLF.
+//! Reads the text that users write, from files and from standard input.
 
+use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow};
-use quorate_types::encoding::decode;
+use anyhow::{Context, Result};
+use quorate_types::encoding;
 
 /// The text of a file, with `\n` at the end of each line.
 pub fn read(path: &Path) -> Result<String> {
-    let bytes = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    let text = decode(&bytes).map_err(|why| anyhow!("{}: {why}", path.display()))?;
-    Ok(text.replace("\r\n", "\n"))
+    quorate_runtime::text_file::read(path).with_context(|| format!("read {}", path.display()))
+}
+
+/// Standard input as UTF-8 without a byte-order mark. It waits for the first bytes, which show the encoding.
+pub fn stdin() -> io::Result<Box<dyn BufRead>> {
+    const MARK: &[u8] = "\u{feff}".as_bytes();
+    let mut stdin = io::stdin().lock();
+    let start = stdin.fill_buf()?;
+    if !encoding::is_utf16(start) {
+        if start.starts_with(MARK) {
+            stdin.consume(MARK.len());
+        }
+        // A person may be typing, so each line must arrive before the input ends.
+        return Ok(Box::new(stdin));
+    }
+    let mut bytes = Vec::new();
+    stdin.read_to_end(&mut bytes)?;
+    Ok(Box::new(io::Cursor::new(
+        encoding::text(&bytes).map_err(io::Error::other)?,
+    )))
 }

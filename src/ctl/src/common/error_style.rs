@@ -2,6 +2,7 @@
 
 use clap::error::{ContextKind, ContextValue};
 use quorate_pki::text::printable_lines;
+use quorate_types::redact;
 
 /// The hint for an error that contains one of these texts. The first match counts.
 const HINTS: [(&[&str], &str); 6] = [
@@ -54,7 +55,7 @@ impl Dialect {
 
     /// The lines for standard error, without the last line break.
     pub fn error(self, text: &str) -> String {
-        let mut text = text.to_owned();
+        let mut text = redact::secrets(text);
         if self == Self::Quoratectl {
             text = without_strconv(&text).unwrap_or(text);
             if let Some((_, hint)) = HINTS

@@ -10,6 +10,8 @@ pub const BAD_INPUT: u8 = 3;
 pub const BAD_FEATURE: u8 = 4;
 pub const INTERRUPTED: u8 = 5;
 pub const BAD_ARGS: u8 = 128;
+/// What a shell reports for a process that SIGPIPE has ended.
+const BROKEN_PIPE: u8 = 141;
 
 /// The exit code of quoratectl's own commands for a [`UsageError`].
 pub const WRONG_COMMAND_LINE: u8 = 2;
@@ -63,7 +65,11 @@ impl From<Status> for Failure {
 /// The output has been closed.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
-        Self::new(FAILED, error.to_string())
+        match error.kind() {
+            // A reader such as `head` has all that it wants.
+            std::io::ErrorKind::BrokenPipe => Self::already_printed(BROKEN_PIPE),
+            _ => Self::new(FAILED, error.to_string()),
+        }
     }
 }
 

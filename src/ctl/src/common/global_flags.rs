@@ -1,17 +1,17 @@
 //! The flags that all commands share. What they don't give comes from the environment, as `ETCDCTL_ENDPOINTS`.
 
-use std::ffi::OsString;
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, ClientTls, ClientTlsOptions, Config, Credentials, Trust, srv};
-use quorate_types::go;
+use quorate_client::{Client, ClientTls, ClientTlsOptions, Config, ConfigError, Credentials, Trust, endpoint, srv};
 use quorate_types::proto::etcdserverpb::MemberListRequest;
+use quorate_types::{encoding, go, password, redact};
 
 use super::terminal::help_entry;
-use super::{BAD_CONNECTION, Dialect, FAILED, Failure};
+use super::{BAD_ARGS, BAD_CONNECTION, Dialect, FAILED, Failure};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,60 +90,9 @@ pub struct GlobalFlags {
     /// The password from the prompt, so that each command prompts once.
     #[arg(skip)]
     pub prompted_password: OnceLock<String>,
-}
-
-/// The position of the command among these words. Flags may come before it, also those of the command itself.
-pub fn command_at(words: &[OsString]) -> Option<usize> {
-    let mut at = 0;
-    loop {
-        let word = words.get(at)?.to_str()?;
-        if !word.starts_with('-') {
-            return Some(at);
-        }
-        at += if takes_value(word) { 2 } else { 1 };
-    }
-}
-
-/// Moves the command before its flags, where the parser looks for it. `words` begins with the name of the program.
-pub fn command_first(words: &[OsString]) -> Vec<OsString> {
-    let mut words = words.to_vec();
-    if let Some(at) = command_at(&words[1..]) {
-        words[1..at + 2].rotate_right(1);
-    }
-    words
-}
-
-/// Whether the word after this flag is its value. As in etcdctl, that is so for all but the known ones without a value.
-fn takes_value(flag: &str) -> bool {
-    let known = GlobalFlags::augment_args(clap::Command::new(""));
-    let is_switch = known.get_arguments().any(|argument| {
-        let long = argument.get_long().map(|long| format!("--{long}"));
-        argument.is_require_equals_set() && long.as_deref() == Some(flag)
-    });
-    !(is_switch || flag.contains('=') || ["-h", "--help", "--version", "--all-members"].contains(&flag))
-}
-
-/// Joins the lists of endpoints, which may be given several times. Of other flags, the last one counts.
-pub fn merge_endpoint_flags(words: &[OsString]) -> Vec<OsString> {
-    const FLAG: &str = "--endpoints";
-    let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
-    let (flags, rest) = words.split_at(end);
-    let mut others = Vec::new();
-    let mut lists = Vec::new();
-    let mut flags = flags.iter();
-    while let Some(word) = flags.next() {
-        let text = word.to_str().unwrap_or_default();
-        match text.strip_prefix(FLAG) {
-            Some("") => lists.extend(flags.next().map(|list| list.to_string_lossy().into_owned())),
-            Some(list) if list.starts_with('=') => lists.push(list[1..].to_owned()),
-            _ => others.push(word.clone()),
-        }
-    }
-    if !lists.is_empty() {
-        others.push(format!("{FLAG}={}", lists.join(",")).into());
-    }
-    others.extend_from_slice(rest);
-    others
+    /// Another reading of a password from a file or a Secret, for when `password` is refused.
+    #[arg(skip)]
+    pub fallback_password: Option<String>,
 }
 
 /// The flags with what they do.
@@ -201,8 +150,29 @@ impl GlobalFlags {
                 *value = Some(found);
             }
         }
+        // Scripts pass unset variables, which etcdctl takes for absent flags.
+        self.auth_jwt_token.take_if(|token| token.is_empty());
+        self.discovery_srv.take_if(|domain| domain.is_empty());
+        if self.user.as_ref().is_some_and(|user| user.contains(':')) {
+            self.password.take_if(|password| password.is_empty());
+        }
+        if dialect == Dialect::Quoratectl {
+            self.fallback_password = self.password.as_deref().and_then(password::fallback_of_variable);
+            self.warn_of_unusable_endpoints();
+        }
         self.fill_defaults();
         Ok(())
+    }
+
+    fn warn_of_unusable_endpoints(&self) {
+        let listed = endpoint::split(self.endpoints.as_deref().unwrap_or_default());
+        let usable = endpoint::usable(listed.clone());
+        for entry in listed.iter().filter(|entry| !usable.contains(entry)) {
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: cannot use the endpoint {entry:?}: expected host:port or a URL with a port"
+            );
+        }
     }
 
     /// A member's pod has `QUORATECTL_DEFAULT_…`, because `ETCDCTL_…` would conflict with the flags of its users. They
@@ -220,10 +190,21 @@ impl GlobalFlags {
         }
         if self.user.is_none() && self.password.is_none() {
             // Kubernetes updates the file when the Secret changes, and never the variable.
-            let in_file = default("PASSWORD_FILE").and_then(|file| std::fs::read_to_string(file).ok());
-            let password = in_file.or_else(|| default("PASSWORD"));
+            let in_file = default("PASSWORD_FILE").and_then(|file| std::fs::read(file).ok());
+            // The fallback includes the byte-order mark of UTF-8, so only UTF-16 is decoded here.
+            let in_file = in_file.and_then(|bytes| {
+                if encoding::is_utf16(&bytes) {
+                    encoding::text(&bytes).ok()
+                } else {
+                    String::from_utf8(bytes).ok()
+                }
+            });
             self.user = default("USER");
-            self.password = password.map(|text| text.trim_end_matches(['\r', '\n']).to_owned());
+            if let Some(text) = in_file.or_else(|| default("PASSWORD")) {
+                let (password, fallback) = password::with_fallback(&text);
+                self.password = Some(password);
+                self.fallback_password = fallback;
+            }
         }
     }
 
@@ -267,7 +248,7 @@ impl GlobalFlags {
             ("USER", user),
             ("WRITE_OUT", text(&self.write_out, "simple")),
         ]
-        .map(|(name, value)| format!("ETCDCTL_{name}={value}\n"))
+        .map(|(name, value)| format!("ETCDCTL_{name}={}\n", redact::secrets(&value)))
         .concat()
     }
 
@@ -289,6 +270,7 @@ impl GlobalFlags {
             insecure_transport: self.insecure_transport.clone(),
             user: self.user.clone(),
             password: self.password.clone(),
+            fallback_password: self.fallback_password.clone(),
             auth_jwt_token: self.auth_jwt_token.clone(),
             dial_timeout: self.dial_timeout.clone(),
             command_timeout: self.command_timeout.clone(),
@@ -307,7 +289,13 @@ impl GlobalFlags {
         Ok(loaded.map(Arc::new))
     }
 
+    /// The endpoints of which any one can serve a request.
     pub async fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        Ok(endpoint::usable(self.listed_endpoints().await?))
+    }
+
+    /// Also the malformed ones, for a command that must reach each. There is at least one unless they come from DNS.
+    pub async fn listed_endpoints(&self) -> Result<Vec<String>, Failure> {
         if let Some(domain) = &self.discovery_srv {
             let found = srv::endpoints(domain, self.discovery_srv_name.as_deref().unwrap_or_default()).await;
             let mut found = found.map_err(|error| Failure::new(FAILED, error.to_string()))?;
@@ -316,8 +304,11 @@ impl GlobalFlags {
             }
             return Ok(found);
         }
-        let listed = self.endpoints.as_deref().unwrap_or(ENDPOINT).split(',');
-        Ok(listed.map(|endpoint| endpoint.trim().to_owned()).collect())
+        let listed = endpoint::split(self.endpoints.as_deref().unwrap_or(ENDPOINT));
+        if listed.is_empty() {
+            return Err(Failure::new(BAD_CONNECTION, "etcdclient: no available endpoints"));
+        }
+        Ok(listed)
     }
 
     /// The domain of `--discovery-srv`, if servers have to prove that they belong to it.
@@ -351,6 +342,7 @@ impl GlobalFlags {
         let config = Config {
             tls: self.tls()?,
             credentials: self.credentials()?,
+            fallback_credentials: self.fallback_credentials(),
             connect_timeout: if dial_timeout.is_zero() {
                 Duration::MAX
             } else {
@@ -359,7 +351,14 @@ impl GlobalFlags {
             request_timeout: duration("command-timeout", &self.command_timeout, COMMAND_TIMEOUT)?,
             ..Config::new(endpoints)
         };
-        Client::new(config).map_err(|error| Failure::new(BAD_CONNECTION, error.to_string()))
+        Client::new(config).map_err(|error| {
+            let code = match error {
+                ConfigError::Tls(_) => BAD_ARGS,
+                ConfigError::Endpoint { .. } => FAILED,
+                ConfigError::NoEndpoint | ConfigError::Token(_) => BAD_CONNECTION,
+            };
+            Failure::new(code, redact::secrets(&error.to_string()))
+        })
     }
 
     fn tls(&self) -> Result<Option<ClientTlsOptions>, Failure> {
@@ -390,6 +389,23 @@ impl GlobalFlags {
             trust,
             ..ClientTlsOptions::default()
         }))
+    }
+
+    /// The credentials for requests over HTTP. Of two passwords, it finds the one that the cluster accepts.
+    pub async fn http_credentials(&self) -> Result<Credentials, Failure> {
+        if self.fallback_password.is_some()
+            && let Ok(accepted) = self.client().await?.log_in().await
+        {
+            return Ok(accepted.clone());
+        }
+        self.credentials()
+    }
+
+    fn fallback_credentials(&self) -> Credentials {
+        match (self.user.clone(), self.fallback_password.clone()) {
+            (Some(user), Some(password)) => Credentials::Password { user, password },
+            _ => Credentials::None,
+        }
     }
 
     pub fn credentials(&self) -> Result<Credentials, Failure> {
@@ -437,7 +453,10 @@ fn duration(flag: &str, value: &Option<String>, default: Duration) -> Result<Dur
     Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or_default()))
 }
 
-/// Prompts for a password without echo.
+/// Prompts for a password without echo. Without a terminal, it is a line of standard input.
 pub fn prompt_password(prompt: &str) -> Result<String, Failure> {
-    rpassword::prompt_password(prompt).map_err(|error| Failure::args(format!("failed to ask password: {error}")))
+    rpassword::prompt_password(prompt).or_else(|error| match std::io::stdin().lines().next() {
+        Some(Ok(line)) => Ok(line.trim_start_matches('\u{feff}').to_owned()),
+        _ => Err(Failure::args(format!("failed to ask password: {error}"))),
+    })
 }
