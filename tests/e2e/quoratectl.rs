@@ -5,8 +5,9 @@
 //! - [`import`]: keys go from one running cluster to another; [`import_safety`]: that destroys nothing;
 //! - [`status`], [`template`], [`bench`], [`completion`], [`mirror`], [`snapshot`]: one command each;
 //! - [`confd`]: templates behave as in confd; [`messages`]: help, errors and member names;
-//! - [`lock_elect`]: locks and elections.
+//! - [`lock_elect`]: locks and elections; [`arguments`]: what scripts and people pass.
 
+mod arguments;
 mod bench;
 mod completion;
 mod confd;

@@ -27,15 +27,16 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use prost::Message;
 use quorate_client::{Call, Client};
 
 use self::output::{Format, Printer, Show};
+use crate::common::command_line::{command_at, help_as_flag, merge_endpoint_flags};
 use crate::common::error_style::usage_error;
-use crate::common::global_flags::{self, command_first};
-use crate::common::{CommandResult, Dialect, FAILED, Failure, GlobalFlags, runtime, terminal};
-use crate::{bool_flags, completion};
+use crate::common::global_flags;
+use crate::common::{BAD_CONNECTION, CommandResult, Dialect, FAILED, Failure, GlobalFlags, runtime, terminal};
+use crate::{completion, go_flags};
 
 #[derive(Debug, Parser)]
 #[command(
@@ -109,9 +110,26 @@ enum Command {
     /// Print the script that lets a shell complete commands and flags
     Completion(completion::Completion),
     /// Print the versions
-    Version,
+    Version(Surplus),
     /// Show the flags that all commands take
-    Options,
+    Options(Surplus),
+}
+
+// The arguments of a command that takes none. Most commands of etcdctl ignore them.
+#[derive(Debug, Args)]
+pub struct Surplus {
+    #[arg(hide = true)]
+    surplus: Vec<OsString>,
+}
+
+impl Surplus {
+    fn refuse(&self, text: &str) -> CommandResult {
+        if self.surplus.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::args(text))
+        }
+    }
 }
 
 /// The global flags, client and outputs of a command.
@@ -136,6 +154,9 @@ impl Session<'_> {
             return Ok(client);
         }
         let client = self.global.client().await?;
+        // etcdctl logs in while it connects, so a failure has that exit code in every command.
+        let login = client.log_in().await;
+        login.map_err(|status| Failure::new(BAD_CONNECTION, Failure::from(status).text))?;
         Ok(self.client.get_or_init(|| client))
     }
 
@@ -156,12 +177,12 @@ pub fn command(name: &str) -> clap::Command {
 /// The word of a command below this one: `save` in `snapshot save`.
 fn word_after(words: &[OsString], at: usize) -> Option<&str> {
     let rest = &words[at + 1..];
-    rest[global_flags::command_at(rest)?].to_str()
+    rest[command_at(rest)?].to_str()
 }
 
 /// Whether these words, without the program's name, select one of the commands that moved from etcdctl to etcdutl.
 pub fn is_offline(words: &[OsString]) -> bool {
-    let Some(at) = global_flags::command_at(words) else {
+    let Some(at) = command_at(words) else {
         return false;
     };
     words[at] == "snapshot" && matches!(word_after(words, at), Some("status" | "restore"))
@@ -170,7 +191,7 @@ pub fn is_offline(words: &[OsString]) -> bool {
 /// Whether these words, without the program's name, select a command of this module. `quoratectl` has some more of its
 /// own, and those below `snapshot` and `check` that need no server.
 pub fn has_command(words: &[OsString]) -> bool {
-    let Some(at) = global_flags::command_at(words) else {
+    let Some(at) = command_at(words) else {
         return false;
     };
     let next = word_after(words, at);
@@ -195,11 +216,9 @@ const HELP: ErrorKind = ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
 pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
     let name = Path::new(&words[0]).file_name().unwrap_or_default().to_string_lossy();
     let dialect = Dialect::of(&name);
-    let mut line = match bool_flags::resolve(
-        &command_first(&global_flags::merge_endpoint_flags(words)),
-        &command(&name),
-    ) {
-        Ok(line) => line,
+    let help = help_as_flag(&words[1..]).map(|rest| [&words[..1], &rest].concat());
+    let mut line = match go_flags::resolve(help.as_deref().unwrap_or(words), &command(&name)) {
+        Ok(line) => merge_endpoint_flags(&line),
         Err(text) => {
             let _ = writeln!(err, "{}", dialect.error(&text));
             return FAILED;
@@ -223,10 +242,13 @@ pub fn run(words: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> u8 {
         && dialect == Dialect::Etcdctl
         && let [program, group, ..] = &line[..]
         && let group = group.to_string_lossy()
-        && command(&name).find_subcommand(&*group).is_some()
+        && go_flags::subcommand(&command(&name), &group).is_some()
     {
         // The same for a command that a group does not have.
         parsed = parse(&[program.clone(), group.as_ref().into(), "--help".into()]);
+    }
+    if parsed.as_ref().is_err_and(is_unknown) && help.is_some() {
+        parsed = parse(&[words[0].clone(), "--help".into()]);
     }
     let done = match parsed {
         Ok(line) => line.run(&name, out, err),
@@ -261,12 +283,6 @@ fn explain_usage_error(error: &clap::Error, dialect: Dialect) -> String {
                 _ => format!("unknown flag: {flag}{}", dialect.suggestion(error)),
             }
         }
-        ErrorKind::ValueValidation => {
-            let flag = named(ContextKind::InvalidArg);
-            let value = named(ContextKind::InvalidValue);
-            let flag = flag.split(' ').next().unwrap_or_default();
-            format!("invalid argument {value:?} for {flag:?} flag: strconv.ParseInt: parsing {value:?}: invalid syntax")
-        }
         ErrorKind::InvalidSubcommand if dialect == Dialect::Etcdctl => format!(
             "unknown command {:?} for \"etcdctl\"\nRun 'etcdctl --help' for usage.",
             named(ContextKind::InvalidSubcommand)
@@ -278,12 +294,12 @@ fn explain_usage_error(error: &clap::Error, dialect: Dialect) -> String {
 impl CommandLine {
     fn run(mut self, name: &str, out: &mut dyn Write, err: &mut dyn Write) -> CommandResult {
         match &self.command {
-            Command::Version => return Ok(write!(out, "{}", versions())?),
+            Command::Version(_) => return Ok(write!(out, "{}", versions())?),
             Command::Completion(completion) => {
                 let script = completion.script(command(name), name);
                 return Ok(out.write_all(&script.map_err(|text| Failure::new(FAILED, text))?)?);
             }
-            Command::Options => return Ok(write!(out, "{}", global_flags::usage())?),
+            Command::Options(_) => return Ok(write!(out, "{}", global_flags::usage())?),
             _ => self.global.fill(Dialect::of(name))?,
         }
         if self.global.is_debugging()? {
@@ -325,7 +341,7 @@ impl Command {
             Self::Snapshot(snapshot) => snapshot.run(session).await,
             Self::MakeMirror(mirror) => mirror.run(session).await,
             Self::Check(check) => check.run(session).await,
-            Self::Completion(_) | Self::Version | Self::Options => Ok(()),
+            Self::Completion(_) | Self::Version(_) | Self::Options(_) => Ok(()),
         }
     }
 }
@@ -356,6 +372,7 @@ fn text(word: &OsStr) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::common::command_line::command_first;
     use clap::CommandFactory;
 
     fn words(line: &str) -> Vec<OsString> {
@@ -457,7 +474,7 @@ mod tests {
     #[test]
     fn the_last_of_equal_flags_counts_but_endpoints_add_up() {
         let line = words("etcdctl --endpoints=a:1 get k -w json --rev=3 --endpoints b:1,c:1 -w fields --rev=4");
-        let line = CommandLine::try_parse_from(global_flags::merge_endpoint_flags(&line)).unwrap();
+        let line = CommandLine::try_parse_from(merge_endpoint_flags(&line)).unwrap();
         assert_eq!(line.global.write_out.as_deref(), Some("fields"));
         assert_eq!(line.global.endpoints.as_deref(), Some("a:1,b:1,c:1"));
     }

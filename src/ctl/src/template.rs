@@ -130,6 +130,9 @@ impl Arguments {
             keys: self
                 .keys
                 .iter()
+                .map(|key| key.trim())
+                // A comma at the end must not select all keys.
+                .filter(|key| !key.is_empty() || self.keys.len() == 1)
                 .map(|key| Selection::of_flag(&self.prefix, key))
                 .collect(),
             mode: resource::parse_mode(self.mode.as_deref().unwrap_or_default())?,

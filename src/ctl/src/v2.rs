@@ -19,8 +19,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_pki::text::printable_lines;
 
 use self::client::{Body, Client, Error};
-use crate::bool_flags;
 use crate::common::{self, CommandResult, Dialect, Failure, runtime, terminal};
+use crate::go_flags;
 
 /// The exit codes of etcdctl.
 const BAD_ARGS: u8 = 1;
@@ -223,24 +223,24 @@ pub fn run(name: &str, words: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
         let _ = write!(out, "{}", versions());
         return 0;
     }
+    let help = common::command_line::help_as_flag(words).filter(|_| words[0] == "help");
+    let words = help.as_deref().unwrap_or(words);
     let words: Vec<_> = std::iter::once(name.into())
         .chain(two_dashes(words, &command))
         .collect();
-    let done = bool_flags::resolve(&words, &command)
-        .map_err(bad_args)
-        .and_then(|words| {
-            let parsed = command.clone().try_get_matches_from(words);
-            match parsed.and_then(|found| CommandLine::from_arg_matches(&found)) {
-                Ok(line) => line.run(&command, out, err),
-                Err(error) => usage_error(&error, &command, out),
-            }
-        });
+    let done = go_flags::resolve(&words, &command).map_err(bad_args).and_then(|words| {
+        let parsed = command.clone().try_get_matches_from(words);
+        match parsed.and_then(|found| CommandLine::from_arg_matches(&found)) {
+            Ok(line) => line.run(&command, out, err),
+            Err(error) => usage_error(&error, &command, out),
+        }
+    });
     match done {
         Ok(()) => 0,
         Err(Failure { code, text }) => {
             if !text.is_empty() {
                 // If the message can't be printed, the exit code still says that the command failed.
-                let _ = writeln!(err, "{}", printable_lines(&text));
+                let _ = writeln!(err, "{}", printable_lines(&quorate_types::redact::secrets(&text)));
             }
             code
         }

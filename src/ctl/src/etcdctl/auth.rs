@@ -11,18 +11,18 @@ use quorate_types::proto::authpb::{Permission, UserAddOptions};
 use quorate_types::proto::etcdserverpb::*;
 
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, kv, one, text};
+use super::{Session, Surplus, kv, one, text};
 use crate::common::json::{Object, text as quoted_text};
 use crate::common::{CommandResult, Failure, prompt_password};
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {
     /// From now on users have to log in
-    Enable,
+    Enable(Surplus),
     /// From now on users do not have to log in
-    Disable,
+    Disable(Surplus),
     /// Say whether users have to log in
-    Status,
+    Status(Surplus),
 }
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +51,7 @@ pub enum User {
         detail: bool,
     },
     /// List the users
-    List,
+    List(Surplus),
     /// Change a password
     Passwd {
         name: Vec<OsString>,
@@ -80,7 +80,7 @@ pub enum Role {
     /// Show what a role may do
     Get { name: Vec<OsString> },
     /// List the roles
-    List,
+    List(Surplus),
     /// Let a role read or write keys
     GrantPermission {
         #[arg(value_name = "ROLE TYPE KEY [RANGE_END]")]
@@ -117,7 +117,8 @@ fn two(words: &[OsString], missing: &str) -> Result<[String; 2], Failure> {
 impl Auth {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         match self {
-            Self::Enable => {
+            Self::Enable(surplus) => {
+                surplus.refuse("auth enable command does not accept any arguments")?;
                 let enabled = session.client().await?.send(AuthEnableRequest {}).await;
                 if enabled.as_ref().is_err_and(|status| status.is(Error::RootRoleNotExist)) {
                     let root = || "root".to_owned();
@@ -134,11 +135,13 @@ impl Auth {
                 }
                 Ok(writeln!(session.out, "Authentication Enabled")?)
             }
-            Self::Disable => {
+            Self::Disable(surplus) => {
+                surplus.refuse("auth disable command does not accept any arguments")?;
                 session.send(AuthDisableRequest {}).await?;
                 Ok(writeln!(session.out, "Authentication Disabled")?)
             }
-            Self::Status => {
+            Self::Status(surplus) => {
+                surplus.refuse("auth status command does not accept any arguments")?;
                 let response = session.send(AuthStatusRequest {}).await?;
                 let line = format!(
                     "Authentication Status: {}\nAuthRevision: {}",
@@ -154,8 +157,8 @@ impl Auth {
 fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if !interactive {
         let mut line = String::new();
-        std::io::stdin().read_line(&mut line)?;
-        return Ok(line.trim_end_matches(['\n', '\r']).to_owned());
+        crate::text_file::stdin()?.read_line(&mut line)?;
+        return Ok(line.trim().to_owned());
     }
     let password = prompt_password(&format!("Password of {name}: "))?;
     if password.is_empty() {
@@ -215,7 +218,8 @@ impl User {
                 }
                 Ok(())
             }
-            Self::List => {
+            Self::List(surplus) => {
+                surplus.refuse("user list command requires no arguments")?;
                 let response = session.send(AuthUserListRequest {}).await?;
                 session.printer.show(&response, session.out)
             }
@@ -278,7 +282,8 @@ impl Role {
                 let name = one(&name, "role get command requires role name as its argument")?;
                 show_role(&mut session, name).await
             }
-            Self::List => {
+            Self::List(surplus) => {
+                surplus.refuse("role list command requires no arguments")?;
                 let response = session.send(AuthRoleListRequest {}).await?;
                 session.printer.show(&response, session.out)
             }

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::Session;
+use super::{Session, Surplus};
 use crate::common::{BAD_FEATURE, BAD_INPUT, CommandResult, FAILED, Failure};
 use crate::progress;
 use crate::signals::StopSignal;
@@ -44,6 +44,8 @@ pub struct Perf {
     prefix: String,
     #[command(flatten)]
     after: CleanupFlags,
+    #[command(flatten)]
+    _surplus: Surplus,
 }
 
 #[derive(Debug, Args)]
@@ -56,6 +58,8 @@ pub struct Datascale {
     prefix: String,
     #[command(flatten)]
     after: CleanupFlags,
+    #[command(flatten)]
+    _surplus: Surplus,
 }
 
 /// The steps after the keys are deleted.

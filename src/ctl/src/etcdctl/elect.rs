@@ -38,7 +38,7 @@ impl Elect {
             }
             [name, proposal] => {
                 let mut stop = StopSignal::new()?;
-                let mut lease = SessionLease::new(session.global.client().await?, DEFAULT_TTL_SECS).await?;
+                let mut lease = SessionLease::new(session.client().await?.clone(), DEFAULT_TTL_SECS).await?;
                 let done = lead(session, &bytes(name), bytes(proposal), &mut lease, &mut stop).await;
                 lease.revoke().await;
                 done
@@ -73,7 +73,7 @@ async fn lead(
 
 /// Shows each leader, and each change of a leader's value.
 async fn observe(session: Session<'_>, name: &[u8]) -> CommandResult {
-    let client = session.global.client().await?;
+    let client = session.client().await?.clone();
     let queue = [name, b"/"].concat();
     let mut show = |header: Option<ResponseHeader>, kv: KeyValue| -> CommandResult {
         let response = RangeResponse {

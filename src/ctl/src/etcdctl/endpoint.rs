@@ -8,8 +8,8 @@ use quorate_types::Error;
 use quorate_types::go::GoDuration;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::Session;
 use super::output::{Format, Show, Text, quoted};
+use super::{Session, Surplus};
 use crate::common::json::{Object, array, text as quoted_text};
 use crate::common::{CommandResult, FAILED, Failure, alarm_name, size};
 
@@ -25,28 +25,23 @@ pub struct Endpoint {
 #[derive(Debug, Subcommand)]
 enum Query {
     /// Whether it serves, behind a quorum and without alarms
-    Health {
-        /// As in etcdctl, more words have no effect
-        #[arg(hide = true)]
-        words: Vec<String>,
-    },
+    Health(Surplus),
     /// Versions, sizes, leader and positions
-    Status {
-        #[arg(hide = true)]
-        words: Vec<String>,
-    },
+    Status(Surplus),
     /// The hash of all keys and their history
     Hashkv {
         /// The last revision that counts
         #[arg(long, default_value_t = 0)]
         rev: i64,
+        #[command(flatten)]
+        _surplus: Surplus,
     },
 }
 
 /// The given endpoints, or those of all members.
 pub async fn endpoints(session: &Session<'_>, cluster: bool) -> Result<Vec<String>, Failure> {
     if !cluster {
-        return session.global.endpoints().await;
+        return session.global.listed_endpoints().await;
     }
     let listed = session.send(MemberListRequest { linearizable: true }).await;
     let listed = listed.map_err(|why| {
@@ -61,9 +56,9 @@ impl Endpoint {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let endpoints = endpoints(&session, self.cluster).await?;
         match self.query {
-            Query::Health { words: _ } => health(session, endpoints).await,
-            Query::Status { words: _ } => status(session, endpoints).await,
-            Query::Hashkv { rev } => hashes(session, endpoints, rev).await,
+            Query::Health(_) => health(session, endpoints).await,
+            Query::Status(_) => status(session, endpoints).await,
+            Query::Hashkv { rev, .. } => hashes(session, endpoints, rev).await,
         }
     }
 }
@@ -168,6 +163,26 @@ impl Show for List<Health> {
     }
 }
 
+/// Sends a request to one of several endpoints. The inner error concerns only this one.
+pub async fn send_to<C: quorate_client::Call>(
+    session: &Session<'_>,
+    endpoint: &str,
+    request: C,
+) -> Result<Result<C::Response, String>, Failure> {
+    if let Err(why) = quorate_client::endpoint::parse(endpoint, false) {
+        return Ok(Err(why.to_string()));
+    }
+    match session
+        .global
+        .client_for(vec![endpoint.to_owned()])?
+        .send(request)
+        .await
+    {
+        Err(status) if status.is(Error::AuthFailed) => Err(status.into()),
+        result => Ok(result.map_err(|status| status.message().to_owned())),
+    }
+}
+
 /// Queries each endpoint separately. Those that don't respond are reported.
 async fn query_each<C: quorate_client::Call>(
     session: &mut Session<'_>,
@@ -178,13 +193,11 @@ async fn query_each<C: quorate_client::Call>(
     let mut responses = Vec::new();
     let mut failed = None;
     for endpoint in endpoints {
-        let client = session.global.client_for(vec![endpoint.clone()])?;
-        match client.send(request.clone()).await {
+        match send_to(session, &endpoint, request.clone()).await? {
             Ok(response) => responses.push((endpoint, response)),
-            Err(status) => {
-                let why = status.message();
+            Err(why) => {
                 writeln!(session.err, "Failed to get the {what} of endpoint {endpoint} ({why})")?;
-                failed = Some(why.to_owned());
+                failed = Some(why);
             }
         }
     }

@@ -176,6 +176,17 @@ impl Get {
             (SortOrder::Ascend, SortTarget::Key) => SortOrder::None,
             (order, _) => order,
         };
+        for (kind, min, max) in [
+            ("Create", self.min_create_rev, self.max_create_rev),
+            ("Mod", self.min_mod_rev, self.max_mod_rev),
+        ] {
+            if max > 0 && min > max {
+                return Err(Failure::new(
+                    BAD_FEATURE,
+                    format!("getMin{kind}Rev(={min}) > getMax{kind}Rev(={max})"),
+                ));
+            }
+        }
         Ok(RangeRequest {
             key: key.into(),
             range_end: range_end.into(),
@@ -186,16 +197,16 @@ impl Get {
             serializable,
             keys_only: self.keys_only,
             count_only: self.count_only,
-            min_create_revision: self.min_create_rev,
-            max_create_revision: self.max_create_rev,
-            min_mod_revision: self.min_mod_rev,
-            max_mod_revision: self.max_mod_rev,
+            min_create_revision: self.min_create_rev.max(0),
+            max_create_revision: self.max_create_rev.max(0),
+            min_mod_revision: self.min_mod_rev.max(0),
+            max_mod_revision: self.max_mod_rev.max(0),
         })
     }
 
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let request = self.request()?;
-        let client = session.global.client().await?;
+        let client = session.client().await?.clone();
         let response = if self.stream {
             range_stream(&client, request).await?
         } else {
@@ -318,7 +329,7 @@ impl Del {
 impl Compaction {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let revision = one(&self.revision, "compaction command needs 1 argument")?;
-        let revision = go::parse_int(&revision).map_err(|error| {
+        let revision = go::parse_decimal(&revision).map_err(|error| {
             let text = format!("strconv.ParseInt: parsing {revision:?}: {}", error.text());
             Failure::new(FAILED, text)
         })?;

@@ -9,7 +9,7 @@ use quorate_types::go;
 use quorate_types::proto::etcdserverpb::*;
 
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, one};
+use super::{Session, Surplus, one};
 use crate::common::json::{self, Object};
 use crate::common::{BAD_CONNECTION, CommandResult, Dialect, FAILED, Failure};
 
@@ -30,7 +30,7 @@ pub enum Lease {
         keys: bool,
     },
     /// List all leases
-    List,
+    List(Surplus),
     /// Renew a lease again and again
     KeepAlive {
         id: Vec<OsString>,
@@ -57,7 +57,7 @@ fn id_argument(words: &[OsString], missing: &str) -> Result<i64, Failure> {
 
 fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
     const SECOND_NANOS: i64 = 1_000_000_000;
-    go::parse_int(ttl).or_else(|error| match (dialect, go::parse_duration(ttl)) {
+    go::parse_decimal(ttl).or_else(|error| match (dialect, go::parse_duration(ttl)) {
         (Dialect::Etcdctl, _) => Err(format!("bad TTL (strconv.ParseInt: parsing {ttl:?}: {})", error.text())),
         (_, Ok(nanos)) if nanos > 0 && nanos % SECOND_NANOS == 0 => Ok(nanos / SECOND_NANOS),
         _ => Err(format!("bad TTL {ttl:?}: give whole seconds, such as 90 or 1h30m")),
@@ -91,7 +91,7 @@ impl Lease {
                     .printer
                     .show_list(&TimeToLive { response, keys }, None, session.out)
             }
-            Self::List => {
+            Self::List(_) => {
                 let response = session.client().await?.send(LeaseLeasesRequest {}).await;
                 session.printer.show(&response.map_err(connection)?, session.out)
             }

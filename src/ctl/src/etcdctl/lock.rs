@@ -30,7 +30,7 @@ impl Lock {
         };
         let ttl = if self.ttl > 0 { self.ttl } else { DEFAULT_TTL_SECS };
         let mut stop = StopSignal::new()?;
-        let mut lease = SessionLease::new(session.global.client().await?, ttl).await?;
+        let mut lease = SessionLease::new(session.client().await?.clone(), ttl).await?;
         let done = hold(session, &bytes(name), program, &mut lease, &mut stop).await;
         lease.revoke().await;
         done

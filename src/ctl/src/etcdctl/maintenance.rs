@@ -9,10 +9,10 @@ use quorate_types::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_types::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_types::proto::etcdserverpb::*;
 
-use super::endpoint::endpoints;
+use super::endpoint::{endpoints, send_to};
 use super::member::{id, resolve};
 use super::output::{Show, Text};
-use super::{Session, one, text};
+use super::{Session, Surplus, one, text};
 use crate::common::json::Object;
 use crate::common::{CommandResult, Dialect, FAILED, Failure, alarm_name};
 
@@ -29,6 +29,8 @@ pub struct Defrag {
     /// All members, one after another
     #[arg(long)]
     cluster: bool,
+    #[command(flatten)]
+    _surplus: Surplus,
 }
 
 #[derive(Debug, Args)]
@@ -45,7 +47,7 @@ pub enum Downgrade {
     /// Begin
     Enable { version: Vec<OsString> },
     /// End
-    Cancel,
+    Cancel(Surplus),
 }
 
 impl Alarm {
@@ -108,17 +110,15 @@ impl Defrag {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
         let mut failures = 0;
         for endpoint in endpoints(&session, self.cluster).await? {
-            let client = session.global.client_for(vec![endpoint.clone()])?;
             let began = Instant::now();
-            let done = client.send(DefragmentRequest {}).await;
+            let done = send_to(&session, &endpoint, DefragmentRequest {}).await?;
             let took = GoDuration(began.elapsed());
             match done {
                 Ok(_) => writeln!(
                     session.out,
                     "Finished defragmenting etcd member[{endpoint}]. took {took}"
                 )?,
-                Err(status) => {
-                    let why = status.message();
+                Err(why) => {
                     writeln!(
                         session.err,
                         "Failed to defragment etcd member[{endpoint}]. took {took}. ({why})"
@@ -164,11 +164,12 @@ impl Downgrade {
         let (name, action, words) = match self {
             Self::Validate { version } => ("validate", DowngradeAction::Validate, Some(version)),
             Self::Enable { version } => ("enable", DowngradeAction::Enable, Some(version)),
-            Self::Cancel => ("cancel", DowngradeAction::Cancel, None),
+            Self::Cancel(_) => ("cancel", DowngradeAction::Cancel, None),
         };
         let version = match words.as_deref() {
             None => String::new(),
             Some([]) => return Err(Failure::args("TARGET_VERSION not provided")),
+            Some([version]) if version.is_empty() => return Err(Failure::args("target version not provided")),
             Some([version]) => text(version),
             Some(_) => return Err(Failure::args("too many arguments")),
         };

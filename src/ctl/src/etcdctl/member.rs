@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use quorate_types::Url;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::{Url, list};
 
 use super::kv::is_serializable;
 use super::output::{Format, Show, Text, quoted};
-use super::{Session, one, text};
+use super::{Session, Surplus, one, text};
 use crate::common::json::{Object, array, text as quoted_text};
 use crate::common::{CommandResult, Dialect, FAILED, Failure};
 
@@ -22,6 +22,8 @@ pub enum Member {
         /// l: ask the quorum; s: read what one member has
         #[arg(long, default_value = "l")]
         consistency: String,
+        #[command(flatten)]
+        _surplus: Surplus,
     },
     /// Add a member before it starts
     Add {
@@ -105,21 +107,22 @@ async fn member_id(session: &Session<'_>, words: &[OsString]) -> Result<u64, Fai
     id(&word).map_err(|error| Failure::args(format!("bad member ID arg ({error}), expecting ID in Hex")))
 }
 
-fn urls(list: &str) -> Result<Vec<String>, Failure> {
-    if list.is_empty() {
+fn urls(text: &str) -> Result<Vec<String>, Failure> {
+    let urls: Vec<_> = list::items(text).map(str::to_owned).collect();
+    if urls.is_empty() {
         return Err(Failure::args("member peer urls not provided"));
     }
-    for url in list.split(',') {
+    for url in &urls {
         Url::parse(url).map_err(|error| Failure::new(FAILED, error))?;
     }
-    Ok(list.split(',').map(str::to_owned).collect())
+    Ok(urls)
 }
 
 impl Member {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
         let cluster = |header: Option<ResponseHeader>| header.unwrap_or_default().cluster_id;
         match self {
-            Self::List { consistency } => {
+            Self::List { consistency, .. } => {
                 let linearizable = !is_serializable(&consistency)?;
                 let response = session.send(MemberListRequest { linearizable }).await?;
                 if session.printer.format == Format::Protobuf {
@@ -171,8 +174,10 @@ async fn add(mut session: Session<'_>, words: &[OsString], peer_urls: &str, lear
             return Err(Failure::args(format!("too many arguments{meant}")));
         }
     };
+    let listed = urls(peer_urls)?;
+    let peer_urls = listed.join(",");
     let request = MemberAddRequest {
-        peer_ur_ls: urls(peer_urls)?,
+        peer_ur_ls: listed,
         is_learner: learner,
     };
     let response = session.send(request).await?;

@@ -82,7 +82,7 @@ impl MakeMirror {
             ..GlobalFlags::default()
         };
         let copy = Copier {
-            from: session.global.client().await?,
+            from: session.client().await?.clone(),
             to: dest_flags.client_for(vec![destination])?,
             prefix: self.prefix.clone().into_bytes(),
             new_prefix: new_prefix.to_owned().into_bytes(),

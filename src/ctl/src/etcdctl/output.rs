@@ -9,6 +9,7 @@ use quorate_types::proto::mvccpb::KeyValue;
 
 use crate::common::global_flags::is_on;
 use crate::common::json::Object;
+use crate::common::table::render_table;
 use crate::common::{BAD_FEATURE, CommandResult, Failure, GlobalFlags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,31 +239,6 @@ pub fn quoted(bytes: &[u8]) -> String {
     text + "\""
 }
 
-/// A table with lines around its cells.
-fn render_table(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.chain([heads[column].len()]).max().unwrap_or(0)
-    };
-    let widths: Vec<_> = (0..heads.len()).map(width).collect();
-    let rule = |left, middle, right| {
-        let parts: Vec<_> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(middle))
-    };
-    let row = |cells: Vec<String>| format!("│{}│\n", cells.join("│"));
-    let mut table = rule("┌", "┬", "┐");
-    let head = heads.iter().zip(&widths);
-    table += &row(head
-        .map(|(head, width)| format!(" {:^width$} ", head.to_uppercase()))
-        .collect());
-    table += &rule("├", "┼", "┤");
-    for cells in rows {
-        let cells = cells.iter().zip(&widths);
-        table += &row(cells.map(|(cell, width)| format!(" {cell:>width$} ")).collect());
-    }
-    table + &rule("└", "┴", "┘")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -271,14 +247,5 @@ mod tests {
     fn bytes_are_quoted_as_go_does() {
         let bytes = b"a\"\\\n\0\x7f\xff\xc3\xa9\xc2\xa0";
         assert_eq!(quoted(bytes), "\"a\\\"\\\\\\n\\x00\\x7f\\xffé\\u00a0\"");
-    }
-
-    #[test]
-    fn a_table_has_lines_around_its_cells() {
-        let table = render_table(&["id", "name"], &[vec!["12345".into(), "a".into()]]);
-        assert_eq!(
-            table,
-            "┌───────┬──────┐\n│  ID   │ NAME │\n├───────┼──────┤\n│ 12345 │    a │\n└───────┴──────┘\n"
-        );
     }
 }

@@ -10,10 +10,9 @@
 //! ```
 
 use std::ffi::OsString;
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use quorate_types::encoding::decode;
 use quorate_types::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_types::proto::etcdserverpb::response_op::Response;
 use quorate_types::proto::etcdserverpb::*;
@@ -21,9 +20,9 @@ use quorate_types::proto::etcdserverpb::*;
 use super::Session;
 use super::kv::{Del, Get, Put};
 use super::output::{Show, Text};
-use crate::bool_flags;
 use crate::common::json::Object;
 use crate::common::{BAD_INPUT, CommandResult, Failure};
+use crate::{go_flags, text_file};
 
 #[derive(Debug, Args)]
 pub struct Txn {
@@ -36,7 +35,12 @@ pub struct Txn {
 
 /// A request within the script.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(
+    no_binary_name = true,
+    disable_help_flag = true,
+    args_override_self = true,
+    infer_subcommands = true
+)]
 struct Line {
     #[command(subcommand)]
     request: Op,
@@ -54,7 +58,7 @@ impl Txn {
         if !self.words.is_empty() {
             return Err(Failure::args("txn command does not accept argument"));
         }
-        let client = session.global.client().await?;
+        let client = session.client().await?.clone();
         // Opening waits for the first bytes, so the first title must come before it.
         let mut input: Option<Box<dyn BufRead>> = None;
         let mut part = |title: &str| -> Result<Vec<String>, Failure> {
@@ -63,7 +67,7 @@ impl Txn {
                 session.out.flush()?;
             }
             match &mut input {
-                None => lines(input.insert(open_input()?)),
+                None => lines(input.insert(text_file::stdin().map_err(|error| bad_input(error.to_string()))?)),
                 Some(input) => lines(input),
             }
         };
@@ -86,17 +90,6 @@ impl Txn {
     }
 }
 
-/// The standard input. Some editors save scripts as UTF-16, which shows only when the first bytes are there.
-fn open_input() -> Result<Box<dyn BufRead>, Failure> {
-    let mut stdin = std::io::stdin().lock();
-    if !matches!(stdin.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        return Ok(Box::new(stdin));
-    }
-    let mut bytes = Vec::new();
-    stdin.read_to_end(&mut bytes)?;
-    Ok(Box::new(std::io::Cursor::new(decode(&bytes).map_err(bad_input)?)))
-}
-
 fn bad_input(text: impl Into<String>) -> Failure {
     Failure::new(BAD_INPUT, text)
 }
@@ -110,8 +103,7 @@ fn lines(input: &mut dyn BufRead) -> Result<Vec<String>, Failure> {
         if !line.ends_with('\n') {
             return Err(bad_input("EOF"));
         }
-        // Editors may put a byte-order mark before the first line.
-        match line.trim().trim_start_matches('\u{feff}') {
+        match line.trim() {
             "" => return Ok(lines),
             text => lines.push(text.to_owned()),
         }
@@ -124,7 +116,7 @@ fn condition(line: &str) -> Result<Compare, Failure> {
     let unknown = |what: &str, word: &str| bad_input(format!("malformed comparison: {line} (unknown {what} {word})"));
     let invalid = || bad_input(format!("invalid txn compare request: {line}"));
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
-    let (key, rest) = unquoted(rest).ok_or_else(malformed)?;
+    let (key, rest) = unquoted(rest.trim_start()).ok_or_else(malformed)?;
     let rest = rest.strip_prefix(')').ok_or_else(malformed)?;
     let (sign, rest) = rest
         .trim_start()
@@ -168,7 +160,7 @@ fn request(line: &str) -> Result<RequestOp, Failure> {
     }
     // The parser of switches expects a name before the command.
     let words = std::iter::once(OsString::new()).chain(words).collect::<Vec<_>>();
-    let words = bool_flags::resolve(&words, &Line::command()).map_err(bad_input)?;
+    let words = go_flags::resolve(&words, &Line::command()).map_err(bad_input)?;
     let parsed = Line::try_parse_from(&words[1..]).map_err(|_| bad_input(format!("invalid txn request: {line}")))?;
     Ok(match parsed.request {
         Op::Get(get) => get.request()?.into(),
@@ -197,8 +189,11 @@ pub fn split(line: &str) -> Option<Vec<OsString>> {
     Some(words)
 }
 
-/// Reads a string in double quotes as Go does. Also returns what follows it.
+/// Reads a string in double quotes or backticks as Go does. Also returns what follows it.
 fn unquoted(text: &str) -> Option<(Vec<u8>, &str)> {
+    if let Some(raw) = text.strip_prefix('`') {
+        return raw.split_once('`').map(|(raw, rest)| (raw.into(), rest));
+    }
     let mut rest = text.strip_prefix('"')?;
     let mut bytes = Vec::new();
     loop {

@@ -5,7 +5,8 @@ use std::io::BufRead;
 use std::process::{Command, Stdio};
 
 use clap::{Args, CommandFactory, Parser};
-use quorate_client::Status;
+use quorate_client::{Code, Status, StatusExt};
+use quorate_types::Error;
 use quorate_types::key_range::prefix_end;
 use quorate_types::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use quorate_types::proto::mvccpb::event::EventType;
@@ -13,9 +14,9 @@ use tokio::sync::{broadcast, mpsc};
 
 use super::output::{Show, Text, quoted};
 use super::{Session, bytes};
-use crate::bool_flags;
 use crate::common::json::{self, Object};
 use crate::common::{BAD_INPUT, CommandResult, Dialect, FAILED, Failure, INTERRUPTED};
+use crate::go_flags;
 
 #[derive(Debug, Args)]
 pub struct Watch {
@@ -43,7 +44,7 @@ pub struct Watch {
 
 /// A command of the interactive mode.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(no_binary_name = true, disable_help_flag = true, args_override_self = true)]
 struct Line {
     #[command(flatten)]
     watch: Watch,
@@ -76,7 +77,9 @@ impl Watch {
             (keys, true) => keys,
             (_, false) => given,
         };
-        let (key, end) = match &keys[..] {
+        // Of more than two arguments, etcdctl uses the first.
+        let keys = if keys.len() > 2 { &keys[..1] } else { &keys[..] };
+        let (key, end) = match keys {
             [key] if self.prefix && key.is_empty() => (vec![0], vec![0]),
             [key] if self.prefix => (key.clone(), prefix_end(key)),
             [key] => (key.clone(), Vec::new()),
@@ -105,13 +108,42 @@ impl Watch {
             return Err(Failure::args(text));
         }
         let request = self.request()?;
-        let mut watch = session.client().await?.watch(request).await?;
-        while let Some(response) = watch.next().await {
+        let mut watch = create(&mut session, request).await?;
+        while let Some(watch) = &mut watch
+            && let Some(response) = watch.next().await
+        {
             if !show(&mut session, response, &self.program)? {
                 break;
             }
         }
         Err(Failure::new(INTERRUPTED, "watch is canceled by the server"))
+    }
+}
+
+/// Returns `None` if the server refuses the watch, which etcdctl shows as a cancellation.
+async fn create(
+    session: &mut Session<'_>,
+    request: WatchCreateRequest,
+) -> Result<Option<quorate_client::Watch>, Failure> {
+    match session.client().await?.watch(request).await {
+        Ok(watch) => Ok(Some(watch)),
+        Err(status) if status.is_unreachable() || status.code() == Code::DeadlineExceeded => Err(status.into()),
+        Err(status) => show(session, Err(status), &[]).map(|_| None),
+    }
+}
+
+/// etcd puts the code before the reasons that concern the user.
+fn cancel_reason(status: &Status) -> String {
+    let with_code = [
+        Error::PermissionDenied,
+        Error::UserEmpty,
+        Error::InvalidAuthToken,
+        Error::AuthOldRevision,
+    ];
+    if with_code.into_iter().any(|error| status.is(error)) {
+        format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+    } else {
+        status.message().to_owned()
     }
 }
 
@@ -124,7 +156,7 @@ fn show(
     let response = match response {
         Ok(response) => response,
         Err(status) => {
-            writeln!(session.err, "watch was canceled ({})", status.message())?;
+            writeln!(session.err, "watch was canceled ({})", cancel_reason(&status))?;
             return Ok(false);
         }
     };
@@ -169,11 +201,15 @@ type Notification = (Result<WatchResponse, Status>, Vec<OsString>);
 
 /// Starts a watch for each command of the standard input, until that ends.
 async fn follow_commands(mut session: Session<'_>) -> CommandResult {
-    let client = session.global.client().await?;
+    session.client().await?;
     let (lines, mut commands) = mpsc::channel(1);
     // Reading blocks, and the process must not wait for this thread when it exits.
     std::thread::spawn(move || {
-        for line in std::io::stdin().lock().lines() {
+        let input = match crate::text_file::stdin() {
+            Ok(input) => input,
+            Err(error) => return drop(lines.blocking_send(Err(error))),
+        };
+        for line in input.lines() {
             if lines.blocking_send(line).is_err() {
                 break;
             }
@@ -194,8 +230,7 @@ async fn follow_commands(mut session: Session<'_>) -> CommandResult {
             Some(Err(error)) => return Err(read_error(&error.to_string())),
             None => return Err(read_error("EOF")),
         };
-        let line = line.trim_start_matches('\u{feff}').trim_end_matches('\r');
-        let words = super::txn::split(line).unwrap_or_default();
+        let words = super::txn::split(&line).unwrap_or_default();
         match words.first().and_then(|word| word.to_str()) {
             None => writeln!(session.err, "Invalid command: {line} (watch and progress supported)")?,
             Some("progress") => drop(progress_requests.send(())), // it fails if there is no watch
@@ -206,12 +241,14 @@ async fn follow_commands(mut session: Session<'_>) -> CommandResult {
                 )?;
             }
             Some("watch") => {
-                let words = bool_flags::resolve(&words, &Line::command()).map_err(Failure::args)?;
+                let words = go_flags::resolve(&words, &Line::command()).map_err(Failure::args)?;
                 let watch = Line::try_parse_from(&words[1..])
                     .map_err(|error| Failure::args(super::explain_usage_error(&error, Dialect::Etcdctl)))?;
                 match watch.watch.request() {
                     Ok(request) => {
-                        let watch = client.watch(request).await?;
+                        let Some(watch) = create(&mut session, request).await? else {
+                            continue;
+                        };
                         let program = words
                             .iter()
                             .position(|word| word == "--")

@@ -33,7 +33,7 @@ impl LogLevel {
                 let members = listed.members.into_iter();
                 Vec::from_iter(members.filter_map(|member| member.client_ur_ls.into_iter().next()))
             } else {
-                global.endpoints().await?
+                global.listed_endpoints().await?
             };
             let mut failures = Vec::new();
             for endpoint in endpoints {

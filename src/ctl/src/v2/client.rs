@@ -137,13 +137,17 @@ impl Client {
         ];
         let listed = listed.into_iter().find_map(|(flag, name)| variable(flag, name));
         let domain = variable(&global.discovery_srv, "ETCDCTL_DISCOVERY_SRV");
-        let endpoints: Vec<String> = match &domain {
+        let mut endpoints: Vec<String> = match &domain {
             Some(domain) => discovered(global, domain, err).await?,
-            None => {
-                let listed = listed.as_deref().unwrap_or(ENDPOINTS).split(',');
-                listed.map(str::to_owned).collect()
-            }
+            None => endpoint::split(listed.as_deref().unwrap_or(ENDPOINTS)),
         };
+        if endpoints.is_empty() {
+            return Err(bad_args("client: no endpoints available"));
+        }
+        // Not `endpoint::usable`, because a URL needs no port here.
+        if endpoints.iter().any(|text| parse_endpoint(text).is_ok()) {
+            endpoints.retain(|text| parse_endpoint(text).is_ok());
+        }
         let endpoints = endpoints.iter().map(|text| parse_endpoint(text));
         let endpoints: Vec<_> = endpoints.collect::<Result<_, _>>()?;
         let trusted_ca_file = variable(&global.ca_file, "ETCDCTL_CA_FILE").map(Into::into);
@@ -189,7 +193,7 @@ impl Client {
         let endpoints = endpoints.iter().map(|text| endpoint::parse(text, tls.is_some()));
         let endpoints = endpoints.collect::<Result<_, _>>();
         let failed = |text| Failure::new(BAD_CONNECTION, text);
-        let authorization = match settings.credentials()? {
+        let authorization = match settings.http_credentials().await? {
             Credentials::Password { user, password } => Some(login(&format!("{user}:{password}")).map_err(failed)?),
             Credentials::None | Credentials::Token(_) => None,
         };
@@ -342,7 +346,6 @@ fn http_client(tls: Option<Arc<ClientTls>>) -> HttpClient {
 fn parse_endpoint(text: &str) -> Result<Url, Failure> {
     endpoint::parse(text, false).or_else(|why| match Location::parse(text) {
         Ok(location) => Ok(location.server),
-        Err(error) if text.contains('@') => Err(bad_args(format!("endpoint with a login: {error}"))),
         Err(_) => Err(bad_args(format!("endpoint {text:?}: {why}"))),
     })
 }

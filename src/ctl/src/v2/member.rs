@@ -141,7 +141,7 @@ async fn remove(mut session: Session<'_>, id: String) -> CommandResult {
 
 async fn update(mut session: Session<'_>, id: String, urls: String) -> CommandResult {
     let client = session.client().await?;
-    let urls: Vec<_> = urls.split(',').collect();
+    let urls: Vec<_> = quorate_types::list::items(&urls).collect();
     let body = Body::Json(json!({ "peerURLs": urls }));
     let updated = client.send(Method::PUT, &format!("/v2/members/{id}"), body).await;
     updated.map_err(Failure::plain)?;
