@@ -157,7 +157,11 @@ impl Http1 {
 
     async fn respond(&self, busy: Busy, mut request: Request<Incoming>) -> Result<Response<TrackedBody>, Infallible> {
         if !self.gate.is_open() && !self.service.is_early(&request) {
-            Box::pin(self.gate.clone().pass()).await;
+            if self.service.opens_with_grpc(request.uri().path()) {
+                Box::pin(self.gate.clone().pass_grpc()).await;
+            } else {
+                Box::pin(self.gate.clone().pass()).await;
+            }
         }
         let upgraded = request.extensions_mut().remove::<OnUpgrade>();
         let expects_continue = request.headers().contains_key(EXPECT);

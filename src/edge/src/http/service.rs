@@ -64,6 +64,11 @@ pub trait Handler: Send + Sync {
     fn follows_cors(&self) -> bool {
         true
     }
+
+    /// Whether it gets requests as soon as gRPC does, and so also on a member that starts without a quorum.
+    fn opens_with_grpc(&self) -> bool {
+        false
+    }
 }
 
 impl HttpService {
@@ -98,6 +103,10 @@ impl HttpService {
 
     pub(crate) fn is_early<B>(&self, request: &http::Request<B>) -> bool {
         self.early == Some(request.uri().path())
+    }
+
+    pub(crate) fn opens_with_grpc(&self, path: &str) -> bool {
+        self.handler(path).is_some_and(|handler| handler.opens_with_grpc())
     }
 
     /// Whether a handler serves this path. Its responses may last long, and are not buffered whole.

@@ -1,4 +1,4 @@
-//! Lets an administrator log in to a member that has lost its quorum, to get its status and a snapshot.
+//! Lets an administrator log in to a member that has lost its quorum, to get its status, the overview and a snapshot.
 //!
 //! The member can't tell whether the password has changed meanwhile. So the token is not a regular one: only this
 //! process accepts it, only while it has no leader, and only for the methods of [`allows`].
@@ -13,7 +13,12 @@ use quorate_edge::rpc::Method;
 pub fn allows(method: Method) -> bool {
     matches!(
         method,
-        Method::AuthAuthenticate | Method::MaintenanceStatus | Method::MaintenanceSnapshot | Method::ClusterMemberList
+        Method::AuthAuthenticate
+            | Method::MaintenanceStatus
+            | Method::MaintenanceSnapshot
+            | Method::ClusterMemberList
+            | Method::InspectOverview
+            | Method::InspectActivity
     )
 }
 
