@@ -14,6 +14,8 @@ use super::node::{Children, Content, Name, Node};
 
 /// A longer value is written in slices of this size.
 pub(super) const SLICE_BYTES: usize = 8 << 10;
+/// The top directory of the discovery service. The names below it are secrets.
+const RESERVED: &[u8] = b"_etcd";
 
 #[derive(Debug)]
 pub struct Listing {
@@ -41,6 +43,7 @@ pub(super) struct Cursor {
     /// See [`Listing::page`].
     after: Name,
     children_left: usize,
+    shows_hidden: bool,
 }
 
 #[derive(Debug)]
@@ -66,6 +69,7 @@ impl Listing {
             clock,
             after: Name::new(),
             children_left: usize::MAX,
+            shows_hidden: false,
         };
         Self {
             cursor: Arc::new(Mutex::new(Some(cursor))),
@@ -77,6 +81,14 @@ impl Listing {
         if let Some(cursor) = self.cursor.lock().as_mut().filter(|cursor| !cursor.recursive) {
             cursor.after = Name::from_slice(after);
             cursor.children_left = count;
+        }
+    }
+
+    /// Adds the hidden names to a recursive listing, whose reader has the permission for all that lies below its top.
+    /// `/_etcd` and the hidden names in it stay out.
+    pub fn show_hidden(&mut self) {
+        if let Some(cursor) = self.cursor.lock().as_mut().filter(|cursor| cursor.recursive) {
+            cursor.shows_hidden = cursor.path.split(|byte| *byte == b'/').nth(1) != Some(RESERVED);
         }
     }
 
@@ -134,7 +146,7 @@ impl Cursor {
         let mut next = Next::End;
         for (name, child) in directory.children.after(from) {
             // Below the node that was requested, these names are hidden.
-            if name.starts_with(b"_") {
+            if name.starts_with(b"_") && (!self.shows_hidden || above == 0 && name[..] == *RESERVED) {
                 continue;
             }
             if self.children_left == 0 {
