@@ -68,9 +68,20 @@ export function kindOf(value: Bytes): string | undefined {
   }
 }
 
+/** `JSON.parse` that keeps all digits of an int64. Each number passes the parser as its place in a list. */
+function parseExactly(json: string): unknown {
+  const numbers: (number | bigint)[] = [];
+  const indexed = json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token.startsWith('"')) return token;
+    numbers.push(/^-?\d+$/.test(token) ? BigInt(token) : Number(token));
+    return String(numbers.length - 1);
+  });
+  return JSON.parse(indexed, (_, value) => (typeof value === "number" ? numbers[value] : value));
+}
+
 /** `undefined` while the schema is missing. */
 export function decodeObject(value: Bytes, schema: Schema | undefined): Fields | undefined {
-  if (!value.startsWith(MAGIC)) return JSON.parse(toText(value) ?? "");
+  if (!value.startsWith(MAGIC)) return parseExactly(toText(value) ?? "") as Fields;
   if (!schema) return undefined;
   const envelope = value.slice(MAGIC.length);
   const [apiVersion, kind] = [1, 2].map((number) => text(field(field(envelope, 1), number)));
@@ -110,7 +121,7 @@ function decode(wire: Wire, type: string, schema: Schema): unknown {
     case "bool":
       return wire !== 0n;
     case "int":
-      return Number.isSafeInteger(Number(wire)) ? Number(wire) : String(wire);
+      return wire || 0n;
     case "Time":
     case "MicroTime":
       return new Date(Number(field(wire, 1)) * 1000 + Number(field(wire, 2)) / 1e6).toISOString().replace(".000Z", "Z");
@@ -122,7 +133,7 @@ function decode(wire: Wire, type: string, schema: Schema): unknown {
       return field(wire, 1) === 1n ? text(field(wire, 3)) : Number(field(wire, 2));
     case "RawExtension":
     case "FieldsV1":
-      return JSON.parse(text(field(wire, 1)) || "null");
+      return parseExactly(text(field(wire, 1)) || "null");
     default:
       return message(wire, schema.messages[type] ?? {}, schema);
   }

@@ -1,10 +1,20 @@
 // The formats in which a value can be shown.
 
-import { dump, loadAll } from "js-yaml";
+import { dump, DUMP_SCHEMA, intCoreTag, intYaml11Tag, loadAll } from "js-yaml";
 import { type Bytes, fromHex, fromText, toHex, toText } from "./bytes.ts";
 import { decodeObject, isEncrypted, isKubernetes, kindOf, mask, type Schema } from "./kubernetes.ts";
+import { lineEndOf } from "./line-ends.ts";
 
 export type Format = "Kubernetes" | "JSON" | "YAML" | "Text" | "Hex";
+
+/** js-yaml can't write a `bigint` by itself. */
+const YAML_SCHEMA = DUMP_SCHEMA.withTags({
+  ...intYaml11Tag,
+  // Quotes a text that either version of YAML would read as a number.
+  checkPattern: (source) => intYaml11Tag.checkPattern(source) || intCoreTag.checkPattern(source),
+  identify: (value) => typeof value === "bigint" || intYaml11Tag.identify(value),
+  represent: String,
+});
 
 /** Whether the value is a Secret of Kubernetes, or lies where those do. */
 export const isSecret = (key: Bytes, value: Bytes): boolean =>
@@ -36,7 +46,8 @@ export function render(
       const object = decodeObject(value, schema);
       if (!object) return "# Loading…\n";
       // Only the secret fields of a Secret are known.
-      if (!hides || kindOf(value) === "Secret") return dump(hides ? mask(object) : object, { lineWidth: -1 });
+      if (!hides || kindOf(value) === "Secret")
+        return dump(hides ? mask(object) : object, { lineWidth: -1, schema: YAML_SCHEMA });
     } catch {
       return "# This object is corrupt.\n";
     }
@@ -61,12 +72,14 @@ export function syntaxError(text: string, format: Format): string | undefined {
 export function prettyJson(text: string): string {
   if (syntaxError(text, "JSON")) return text;
   let depth = 0;
-  const line = (): string => `\n${"  ".repeat(Math.min(depth, 40))}`;
-  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
+  const lineEnd = lineEndOf(text);
+  const line = (): string => `${lineEnd}${"  ".repeat(Math.min(depth, 40))}`;
+  const indented = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
     if (token === "{" || token === "[") depth++;
     if (token === "}" || token === "]") depth--;
     if (token === "{" || token === "[" || token === ",") return token + line();
     if (token === "}" || token === "]") return line() + token;
     return token === ":" ? ": " : token.startsWith('"') ? token : token.replace(/\s/g, "");
   });
+  return text.endsWith("\n") ? indented + lineEnd : indented;
 }

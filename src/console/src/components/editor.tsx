@@ -6,10 +6,11 @@ import { yaml } from "@codemirror/lang-yaml";
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror/language";
 import { unifiedMergeView } from "@codemirror/merge";
 import { searchKeymap } from "@codemirror/search";
-import { EditorState } from "@codemirror/state";
+import { Compartment, EditorState } from "@codemirror/state";
 import { EditorView, highlightSpecialChars, keymap, lineNumbers } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { restoreLineEnds, withLineFeeds } from "../line-ends.ts";
 import type { Format } from "../values.ts";
 
 const theme = EditorView.theme({
@@ -20,6 +21,8 @@ const theme = EditorView.theme({
   ".cm-gutters, .cm-panels": { background: "var(--sunken)", color: "var(--muted)", border: "none" },
   "&.cm-merge-b .cm-changedLine": { background: "var(--good-soft)" },
   ".cm-deletedChunk": { background: "var(--bad-soft)" },
+  // The colors of the syntax are too faint on these marks.
+  ".cm-deletedText, .cm-changedText, .cm-changedText *": { color: "var(--text) !important" },
   "& .cm-collapsedLines": { background: "var(--sunken) !important", color: "var(--muted) !important" },
 });
 
@@ -30,6 +33,12 @@ const colors = HighlightStyle.define([
   { tag: tags.comment, color: "var(--muted)" },
 ]);
 
+const undoHistory = new Compartment();
+
+export function focusEditor(): void {
+  document.querySelector(".editor")?.shadowRoot?.querySelector<HTMLElement>(".cm-content")?.focus();
+}
+
 interface Props {
   text: string;
   format: Format;
@@ -38,42 +47,68 @@ interface Props {
   original?: string;
   /** Without it, the text is read-only. */
   onChange?: (text: string) => void;
+  /** The text is the user's own work, so a change of it can be undone. */
+  isDraft?: boolean;
+  takesFocus?: boolean;
 }
 
-export function Editor({ text, format, label, original, onChange }: Props) {
+export function Editor({ text, format, label, original, onChange, isDraft, takesFocus }: Props) {
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(undefined);
   const latest = useRef({ text, onChange });
   latest.current = { text, onChange };
+  /** The text that the editor was given last, and what the user has made of it. Both have their own line ends. */
+  const held = useRef({ given: text, edited: text });
+  const hasFocus = useRef(takesFocus);
   const isReadOnly = !onChange;
   useLayoutEffect(() => {
     if (!host.current) return;
     // In a shadow root CodeMirror adds its styles without a style element, which the content security policy forbids.
     const root = host.current.shadowRoot ?? host.current.attachShadow({ mode: "open" });
     const extensions = [
-      // Otherwise a carriage return would not survive an edit.
+      // Otherwise a lone carriage return would not survive an edit.
       EditorState.lineSeparator.of("\n"),
       EditorState.readOnly.of(isReadOnly),
-      EditorView.contentAttributes.of({ "aria-label": label }),
+      EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
       EditorView.lineWrapping,
+      EditorView.clipboardInputFilter.of((pasted) =>
+        held.current.given.includes("\n") ? withLineFeeds(pasted) : pasted,
+      ),
       EditorView.updateListener.of((update) => {
-        const now = update.docChanged ? update.state.sliceDoc() : latest.current.text;
-        if (now !== latest.current.text) latest.current.onChange?.(now);
+        if (!update.docChanged) return;
+        held.current.edited = restoreLineEnds(held.current.given, update.state.sliceDoc());
+        if (held.current.edited !== latest.current.text) latest.current.onChange?.(held.current.edited);
       }),
-      [theme, lineNumbers(), highlightSpecialChars(), history(), bracketMatching(), syntaxHighlighting(colors)],
+      undoHistory.of(history()),
+      [theme, lineNumbers(), highlightSpecialChars(), bracketMatching(), syntaxHighlighting(colors)],
       keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap]),
       format === "JSON" ? json() : format === "YAML" || format === "Kubernetes" ? yaml() : [],
       original === undefined
         ? []
-        : unifiedMergeView({ original, mergeControls: false, collapseUnchanged: { margin: 4 } }),
+        : unifiedMergeView({
+            original: withLineFeeds(original),
+            mergeControls: false,
+            collapseUnchanged: { margin: 4 },
+          }),
     ];
-    const editor = (view.current = new EditorView({ doc: latest.current.text, extensions, parent: root, root }));
-    return () => editor.destroy();
+    held.current = { given: text, edited: text };
+    const editor = new EditorView({ doc: withLineFeeds(text), extensions, parent: root, root });
+    view.current = editor;
+    if (hasFocus.current) editor.focus();
+    return () => {
+      hasFocus.current = editor.hasFocus;
+      editor.destroy();
+    };
   }, [format, label, original, isReadOnly]);
   useLayoutEffect(() => {
-    const state = view.current?.state;
-    if (state && state.sliceDoc() !== text)
-      view.current?.dispatch({ changes: { from: 0, to: state.doc.length, insert: text } });
+    const editor = view.current;
+    if (!editor || held.current.edited === text) return;
+    held.current = { given: text, edited: text };
+    editor.dispatch({ changes: { from: 0, to: editor.state.doc.length, insert: withLineFeeds(text) } });
+    if (isDraft) return;
+    // An undo would take back another client's write, and the save after it would find no conflict.
+    editor.dispatch({ effects: undoHistory.reconfigure([]) });
+    editor.dispatch({ effects: undoHistory.reconfigure(history()) });
   }, [text]);
   return <div class="editor" ref={host} />;
 }

@@ -1,6 +1,6 @@
 // Shows and edits one value, and never overwrites a concurrent change unseen.
 
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import type { Bytes } from "../bytes.ts";
 import { useCluster } from "../cluster.ts";
 import { useSchema } from "../kubernetes.ts";
@@ -13,6 +13,8 @@ export interface Stored {
   value: Bytes;
   /** The revision or index of its last change. "0": the key does not exist. */
   version: string;
+  /** It has a lease or a TTL. */
+  expires: boolean;
 }
 
 interface Props {
@@ -20,11 +22,12 @@ interface Props {
   stored: Stored;
   /** Writes only if the key still has `version`, and returns whether it had. */
   save: (value: Bytes, version: string) => Promise<boolean>;
+  canWrite: boolean;
   isTextOnly?: boolean;
 }
 
-export function ValueEditor({ name, stored, save, isTextOnly }: Props) {
-  const { canWrite, refresh } = useCluster();
+export function ValueEditor({ name, stored, save, canWrite, isTextOnly }: Props) {
+  const { refresh } = useCluster();
   const schema = useSchema(stored.value);
   const [draft, setDraft] = useState<{ text: string; format: Format; base: string; isSaved?: boolean }>();
   const [chosen, choose] = useState<Format>();
@@ -35,6 +38,9 @@ export function ValueEditor({ name, stored, save, isTextOnly }: Props) {
   if (draft?.isSaved && draft.base !== stored.version) setDraft(undefined);
   const isDirty = draft !== undefined && !draft.isSaved;
   useLeaveGuard(isDirty);
+  const exists = stored.version !== "0";
+  const hadExpiry = useRef(false);
+  if (exists) hadExpiry.current = stored.expires;
 
   const hasSecret = useMemo(() => isSecret(name, stored.value), [name, stored.value]);
   const isMasked = hasSecret && !isRevealed && !draft;
@@ -70,7 +76,7 @@ export function ValueEditor({ name, stored, save, isTextOnly }: Props) {
     refresh();
   };
   // A key without a value can be created, too.
-  const canSave = isEditable && !isSaving && !hasConflict && (isDirty || (stored.version === "0" && !draft));
+  const canSave = isEditable && !isSaving && !hasConflict && (isDirty || (!exists && !draft));
   const base = draft?.base ?? stored.version;
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.key !== "s" || !(event.ctrlKey || event.metaKey)) return;
@@ -121,13 +127,18 @@ export function ValueEditor({ name, stored, save, isTextOnly }: Props) {
       {hasConflict && (
         <Notice kind="warn">
           <span>
-            Another client has {stored.version === "0" ? "deleted" : "changed"} this key while you were editing. Below
-            you see how your text differs from the stored one.
+            Another client has {exists ? "changed" : "deleted"} this key while you were editing. Below you see how your
+            text differs from the stored one.
           </span>
           <button onClick={() => write(stored.version, false)}>Overwrite</button>
         </Notice>
       )}
+      {isEditable && !exists && hadExpiry.current && (
+        <Notice kind="warn">This key had a lease or TTL. If you write it again, it never expires.</Notice>
+      )}
       <Editor
+        isDraft={isDirty}
+        takesFocus={!exists}
         label="Value"
         text={text}
         format={format}
