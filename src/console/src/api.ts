@@ -4,6 +4,9 @@ import { type Bytes, escapeBytes, fromText, toBase64 } from "./bytes.ts";
 import type { Responses, V2Node } from "./messages.ts";
 
 const TIMEOUT_MS = 20_000;
+/** How long one call waits for the user's rate limit, and about how often it asks. */
+const THROTTLED_MS_MAX = 30_000;
+const THROTTLED_PAUSE_MS = 300;
 
 export class ApiError extends Error {
   /** The HTTP status, or 0 without a response. */
@@ -11,10 +14,19 @@ export class ApiError extends Error {
   /** The error code of the v2 API. */
   v2Code?: number;
 
+  /** A JSON Web Token is outdated by each change of users or roles. */
+  get hasOutdatedToken(): boolean {
+    return this.message.includes("revision of auth store is old");
+  }
+
   get needsLogin(): boolean {
-    return this.status === 401 || /user name is empty|revision of auth store is old/.test(this.message);
+    return this.status === 401 || this.hasOutdatedToken || this.message.includes("user name is empty");
   }
 }
+
+/** Replaces an outdated token. The password stays in memory and is never stored. */
+let v3Login: { name: string; password: string } | undefined;
+let renewal: Promise<void> | undefined;
 
 export const session = {
   /** As the member has reported it. */
@@ -24,8 +36,16 @@ export const session = {
   async logIn(name: string, password: string): Promise<void> {
     sessionStorage.removeItem("token");
     sessionStorage.setItem("token", (await call("auth/authenticate", { name, password })).token);
+    v3Login = { name, password };
   },
 };
+
+/** If it gets no new token, it drops the old one, so that the next poll brings the login form. */
+async function renewToken(): Promise<void> {
+  const renewed = v3Login && (await call("auth/authenticate", v3Login).catch(() => undefined));
+  if (renewed) sessionStorage.setItem("token", renewed.token);
+  else sessionStorage.removeItem("token");
+}
 
 /** The v2 API takes the password with each request, so it stays in memory and is never stored. */
 let v2Login: string | undefined;
@@ -41,7 +61,29 @@ export function adoptProxyKey(): void {
   history.replaceState(null, "", "#/overview");
 }
 
-async function send(
+/** Repeats a request that was refused for its rate or its outdated token. Such a request has changed nothing. */
+async function send(...request: Parameters<typeof sendOnce>): Promise<unknown> {
+  const deadline = performance.now() + THROTTLED_MS_MAX;
+  let mayRenew = session.hasToken() && request[0] !== "v3/auth/authenticate";
+  for (;;) {
+    try {
+      return await sendOnce(...request);
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      if (error.hasOutdatedToken && mayRenew) {
+        mayRenew = false;
+        renewal ??= renewToken().finally(() => (renewal = undefined));
+        await renewal;
+        if (!session.hasToken()) throw error;
+      } else if (error.status >= 429 && /too many requests/i.test(error.message) && performance.now() < deadline) {
+        // Random, so that the page's own polls do not always come first.
+        await new Promise((resolve) => setTimeout(resolve, THROTTLED_PAUSE_MS * (0.5 + Math.random())));
+      } else throw error;
+    }
+  }
+}
+
+async function sendOnce(
   path: string,
   method: string,
   body: string | undefined,

@@ -68,10 +68,15 @@ export function prefixRange(prefix: Bytes): { key: string; range_end: string } {
   return { key: toBase64(prefix || "\0"), range_end: toBase64(end) };
 }
 
-/** The folders around a key, the outermost first. A folder ends with the first slash that follows another byte. */
-export function foldersOf(key: Bytes): Bytes[] {
-  let folder = "";
-  return Array.from(key.matchAll(/\/*[^/]+\//gy), ([name]) => (folder += name));
+/** The folders around a key, the outermost first. A folder ends with the first separator that follows a name. */
+export function foldersOf(key: Bytes, separator: Bytes = "/"): Bytes[] {
+  const folders: Bytes[] = [];
+  let length = 0;
+  for (const name of key.split(separator).slice(0, -1)) {
+    length += name.length + separator.length;
+    if (name) folders.push(key.slice(0, length));
+  }
+  return folders;
 }
 
 /** Describes the range of a permission or a watcher. */

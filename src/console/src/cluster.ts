@@ -116,7 +116,8 @@ export function useLoad<T>(id: string, version: unknown, load: () => Promise<T>)
   const isDue = state.id !== id || state.version !== version || (state.error !== undefined && state.tick !== tick);
   useEffect(() => {
     if (!isDue || running.current?.id === id) return;
-    const run = (running.current = { id });
+    const run = { id };
+    running.current = run;
     const finish = (result: Loaded<T>): void => {
       if (running.current !== run) return;
       running.current = undefined;

@@ -1,8 +1,9 @@
 // Numbers, sizes and times for people.
 
-import type { Int } from "./messages.ts";
+import type { Int, Usage } from "./messages.ts";
 
 export const num = (value: Int | undefined): number => Number(value ?? 0);
+export const totalBytes = (usage: Usage): number => num(usage.bytes) + num(usage.history_bytes);
 export const count = (value: Int | undefined): string => num(value).toLocaleString("en");
 export const plural = (value: Int | undefined, noun: string): string =>
   `${count(value)} ${noun}${num(value) === 1 ? "" : "s"}`;
@@ -12,6 +13,12 @@ export const latency = (micros: number): string => `${(micros / 1000).toFixed(mi
 
 /** As etcdctl prints the IDs of members and leases. */
 export const hexId = (id: Int | undefined): string => BigInt(id ?? 0).toString(16);
+
+/** The reverse of `hexId`. `undefined` if the text is no ID of a lease. */
+export function parseLeaseId(text: string): Int | undefined {
+  const [, sign, digits] = /^(-?)(?:0x)?0*([1-9a-f][0-9a-f]{0,15})$/i.exec(text.trim()) ?? [];
+  return digits && String(BigInt.asIntN(64, BigInt(`0x${digits}`) * (sign ? -1n : 1n)));
+}
 
 export function size(bytes: Int | undefined): string {
   let value = num(bytes);

@@ -48,6 +48,20 @@ export interface MemberStatus {
   v2_bytes?: Int;
   watchers?: Int;
   traffic?: Traffic;
+  audit_error?: string;
+}
+
+/** A maximum that is absent does not apply. */
+export interface PrefixQuota {
+  prefix?: string;
+  bytes?: Int;
+  quota_bytes?: Int;
+  history_bytes?: Int;
+  history_quota_bytes?: Int;
+  keys?: Int;
+  keys_max?: Int;
+  memory_bytes?: Int;
+  memory_quota_bytes?: Int;
 }
 
 export interface Overview {
@@ -58,7 +72,7 @@ export interface Overview {
   auth_enabled?: boolean;
   user?: string;
   is_root?: boolean;
-  quotas?: { prefix?: string; bytes?: Int; quota_bytes?: Int }[];
+  quotas?: PrefixQuota[];
 }
 
 export interface Activity {
@@ -105,6 +119,8 @@ export interface ListEntry {
   mod_revision?: Int;
   value_bytes?: Int;
   lease?: Int;
+  keys?: Int;
+  more_keys?: boolean;
 }
 
 export interface KeyVersion {
@@ -141,9 +157,15 @@ export interface Responses {
   };
   "inspect/list": { entries?: ListEntry[]; next?: string };
   "inspect/overview": Overview;
-  "inspect/usage": { total: Usage; entries?: Usage[]; more?: boolean };
+  "inspect/usage": { total: Usage; entries?: Usage[]; more?: boolean; v2_total?: Usage; v2_entries?: Usage[] };
   "kv/range": { header: Header; kvs?: KeyValue[]; more?: boolean; count?: Int };
-  "kv/txn": { header: Header; succeeded?: boolean; responses?: { response_txn?: { succeeded?: boolean } }[] };
+  "kv/txn": {
+    header: Header;
+    succeeded?: boolean;
+    responses?: { response_txn?: { succeeded?: boolean }; response_range?: { kvs?: KeyValue[] } }[];
+  };
+  "lease/grant": { ID: Int };
+  "lease/timetolive": { TTL?: Int };
 }
 
 export interface V2Node {
@@ -151,6 +173,7 @@ export interface V2Node {
   value?: string;
   dir?: boolean;
   ttl?: number;
+  expiration?: string;
   nodes?: V2Node[];
   createdIndex?: number;
   modifiedIndex?: number;
