@@ -6,8 +6,10 @@ import { adoptProxyKey, ApiError, session } from "./api.ts";
 import { fromBase64, showKey } from "./bytes.ts";
 import { ClusterContext, usePolling } from "./cluster.ts";
 import { Dialogs, FormDialog, openDialog } from "./components/dialog.tsx";
+import { focusEditor } from "./components/editor.tsx";
 import { LoginForm } from "./components/login.tsx";
-import { Notice, Table } from "./components/parts.tsx";
+import { Notice } from "./components/parts.tsx";
+import { Table } from "./components/table.tsx";
 import { go, link, type Query, useRoute } from "./router.ts";
 import { Access } from "./views/access.tsx";
 import { ActivityView } from "./views/activity.tsx";
@@ -45,6 +47,7 @@ function showShortcuts(): void {
     ["1 to 7", "Open a view"],
     ["/", "Search the keys"],
     ["Arrows", "Move in the tree, and open or close a folder"],
+    ["e", "Move to the editor"],
     ["Ctrl+S", "Save the value"],
     ["Esc", "Close a dialog"],
     ["?", "Show this list"],
@@ -66,7 +69,10 @@ function onShortcut(event: KeyboardEvent): void {
   const view = VIEWS[Number(event.key) - 1];
   if (view) go(view.name);
   else if (event.key === "?") showShortcuts();
-  else if (event.key === "/") {
+  else if (event.key === "e") {
+    event.preventDefault();
+    focusEditor();
+  } else if (event.key === "/") {
     event.preventDefault();
     if (!document.getElementById("search")) go("keys");
     setTimeout(() => document.getElementById("search")?.focus(), 50);
@@ -151,7 +157,10 @@ function App() {
           >
             <div class="page" hidden={needsLogin}>
               {!overview.leader && (
-                <Notice kind="bad">This member has no leader. Reads and writes wait until a quorum elects one.</Notice>
+                <Notice kind="bad">
+                  This member has no leader. What it shows may be out of date, and changes wait until a quorum elects
+                  one.
+                </Notice>
               )}
               {current ? <current.Page query={query} /> : <Notice kind="warn">This link leads to no view.</Notice>}
             </div>

@@ -20,16 +20,20 @@ export function Dialogs() {
 export interface Values {
   text: (name: string) => string;
   data: FormData;
+  /** Aborted when the form is gone, so that a long action can stop. */
+  closed: AbortSignal;
 }
 
 /** Runs an action on submit, and keeps its error and whether it is still running. */
 export function useSubmit(action: (values: Values) => Promise<unknown>) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
+  const [closing] = useState(() => new AbortController());
+  useLayoutEffect(() => () => closing.abort(), []);
   const onSubmit = (event: Event): void => {
     event.preventDefault();
     const data = new FormData(event.target as HTMLFormElement);
     setState({ isBusy: true });
-    action({ text: (name) => String(data.get(name) ?? ""), data }).then(
+    action({ text: (name) => String(data.get(name) ?? ""), data, closed: closing.signal }).then(
       () => setState({}),
       (error: Error) => setState({ error: error.message }),
     );
@@ -55,7 +59,12 @@ export function FormDialog({ title, submit, isDangerous, staysOpen, action, chil
     await action?.(values).finally(refresh);
     if (!staysOpen) element.current?.close();
   });
-  useLayoutEffect(() => element.current?.showModal(), []);
+  useLayoutEffect(() => {
+    element.current?.showModal();
+    // A name that is filled in is continued at its end.
+    const name = element.current?.querySelector<HTMLInputElement>("input.key");
+    name?.setSelectionRange(name.value.length, name.value.length);
+  }, []);
   return (
     <dialog ref={element} aria-label={title} onClose={() => show(undefined)}>
       <form onSubmit={onSubmit}>

@@ -63,38 +63,6 @@ export function Card({
   );
 }
 
-/** A title that begins with `#` marks a column of numbers. */
-export function Table({ head, rows, empty }: { head: string[]; rows: ComponentChildren[][]; empty?: string }) {
-  if (rows.length === 0) return <p class="empty">{empty ?? "None."}</p>;
-  const kind = (column: number): string | undefined => (head[column]?.startsWith("#") ? "number" : undefined);
-  return (
-    <div class="scroll">
-      <table>
-        <thead>
-          <tr>
-            {head.map((title, column) => (
-              <th key={column} class={kind(column)}>
-                {title.replace(/^#/, "")}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {rows.map((cells, row) => (
-            <tr key={row}>
-              {cells.map((cell, column) => (
-                <td key={column} class={kind(column)}>
-                  {cell}
-                </td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
-  );
-}
-
 export function Meter({ share, warns, children }: { share: number; warns?: boolean; children: ComponentChildren }) {
   return (
     <span class="meter">

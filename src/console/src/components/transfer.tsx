@@ -1,16 +1,23 @@
 // The dialogs that export keys to a file and import them.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { type Bytes, shortKey } from "../bytes.ts";
 import { useCluster } from "../cluster.ts";
 import { count, plural } from "../format.ts";
 import { FormDialog, type Values } from "./dialog.tsx";
 import { Field, Notice } from "./parts.tsx";
 
-export function ExportDialog({ what, write }: { what: string; write: () => Promise<string[]> }) {
-  const download = async (): Promise<void> => {
+interface ExportProps {
+  what: string;
+  /** What else the user must know about the file. */
+  note: string;
+  write: (closed: AbortSignal) => Promise<string[]>;
+}
+
+export function ExportDialog({ what, note, write }: ExportProps) {
+  const download = async ({ closed }: Values): Promise<void> => {
     const anchor = document.createElement("a");
-    anchor.href = URL.createObjectURL(new Blob(await write(), { type: "application/json" }));
+    anchor.href = URL.createObjectURL(new Blob(await write(closed), { type: "application/json" }));
     anchor.download = `quorate-${new Date().toISOString().slice(0, 10)}.json`;
     anchor.click();
     setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);
@@ -18,9 +25,10 @@ export function ExportDialog({ what, write }: { what: string; write: () => Promi
   return (
     <FormDialog title="Export" submit="Download" action={download}>
       <p>
-        The file has the keys and values of <span class="key">{what}</span>, without history and expiry. Secrets are not
-        masked in it.
+        The file has the keys and values of <span class="key">{what}</span>, without history. Secrets are not masked in
+        it.
       </p>
+      <p>{note}</p>
     </FormDialog>
   );
 }
@@ -28,17 +36,20 @@ export function ExportDialog({ what, write }: { what: string; write: () => Promi
 /** A file that has been checked. */
 export interface Import {
   keys: Bytes[];
-  /** Yields for each key whether it was written. */
-  write: (overwrites: boolean) => AsyncGenerator<boolean>;
+  /** What the user must know before the import, each perhaps with a checkbox. */
+  warnings: { text: string; option?: { name: string; label: string; isRequired?: boolean } }[];
+  /** Yields for each key whether it was written. `options` has "overwrite" and those of the warnings, if checked. */
+  write: (options: FormData) => AsyncGenerator<boolean>;
 }
 
 export function ImportDialog({ read }: { read: (file: unknown) => Import }) {
   const { refresh } = useCluster();
   const [file, setFile] = useState<Import | Error>();
   const [progress, setProgress] = useState<{ text: string; kind: "good" | "warn" | "bad" }>();
-  const isClosed = useRef(false);
-  useEffect(() => () => void (isClosed.current = true), []);
   const choose = async (event: Event): Promise<void> => {
+    // What the user has confirmed for one file does not hold for the next.
+    setFile(undefined);
+    setProgress(undefined);
     try {
       setFile(read(JSON.parse((await (event.target as HTMLInputElement).files?.[0]?.text()) ?? "")));
     } catch (error) {
@@ -47,11 +58,12 @@ export function ImportDialog({ read }: { read: (file: unknown) => Import }) {
   };
   const run = async (values: Values): Promise<void> => {
     if (!file || file instanceof Error) return;
-    let [written, skipped] = [0, 0];
+    let written = 0;
+    let skipped = 0;
     const counts = (): string => `${plural(written, "key")} written, ${count(skipped)} skipped`;
     try {
-      for await (const isWritten of file.write(values.data.has("overwrite"))) {
-        if (isClosed.current) return;
+      for await (const isWritten of file.write(values.data)) {
+        if (values.closed.aborted) return;
         if (isWritten) written++;
         else skipped++;
         setProgress({ text: `Importing: ${counts()}.`, kind: "warn" });
@@ -65,7 +77,7 @@ export function ImportDialog({ read }: { read: (file: unknown) => Import }) {
     }
     refresh();
   };
-  const keys = file && !(file instanceof Error) ? file.keys : [];
+  const { keys, warnings } = file && !(file instanceof Error) ? file : { keys: [], warnings: [] };
   const canRun = keys.length > 0 && progress?.kind !== "good";
   return (
     <FormDialog
@@ -87,6 +99,19 @@ export function ImportDialog({ read }: { read: (file: unknown) => Import }) {
       <label>
         <input type="checkbox" name="overwrite" /> Overwrite keys that exist
       </label>
+      <p class="muted">A key that is overwritten keeps its lease or TTL.</p>
+      {warnings.map(({ text, option }) => (
+        <Notice key={text} kind="warn">
+          <div class="stack">
+            {text}
+            {option && (
+              <label>
+                <input type="checkbox" name={option.name} required={option.isRequired} /> {option.label}
+              </label>
+            )}
+          </div>
+        </Notice>
+      ))}
       {progress && <Notice kind={progress.kind}>{progress.text}</Notice>}
     </FormDialog>
   );
