@@ -1,25 +1,40 @@
 // The v3 keys: the tree, and beside it the selected key or prefix.
 
-import { call, change } from "../api.ts";
-import { type Bytes, foldersOf, fromBase64, parseKey, shortKey, showKey, toBase64 } from "../bytes.ts";
-import { useCluster, useLoad } from "../cluster.ts";
+import { useState } from "preact/hooks";
+import { call } from "../api.ts";
+import { type Bytes, foldersOf, fromBase64, fromText, parseKey, showKey, toBase64 } from "../bytes.ts";
+import { useCluster } from "../cluster.ts";
 import { Action } from "../components/dialog.tsx";
-import { Field, Heading, Show } from "../components/parts.tsx";
+import { GoToKey } from "../components/key-actions.tsx";
+import { Field, Heading } from "../components/parts.tsx";
 import { type Item, type Source, Tree } from "../components/tree.tsx";
-import { ValueEditor } from "../components/value.tsx";
-import { count, hexId, plural, size } from "../format.ts";
-import type { KeyValue, ListEntry } from "../messages.ts";
+import { count, size } from "../format.ts";
+import type { ListEntry } from "../messages.ts";
+import { useWritable } from "../permissions.ts";
 import { go, link, type Query } from "../router.ts";
-import { History } from "./keys/history.tsx";
+import { KeyPane } from "./keys/key.tsx";
 import { PrefixPane } from "./keys/prefix.tsx";
-import { writeIfUnchanged } from "./keys/write.ts";
 
 export function Keys({ query }: { query: Query }) {
-  const { revision } = useCluster();
+  const { revision, overview } = useCluster();
+  const writable = useWritable();
   const { key, prefix = "", search = "" } = query;
+  const [typedSeparator, setSeparator] = useState(localStorage.getItem("separator") ?? "/");
+  const chooseSeparator = (typed: string): void => {
+    localStorage.setItem("separator", typed);
+    setSeparator(typed);
+  };
+  const separator = typedSeparator || "/";
+  const selected = key ?? prefix;
+  const folders = foldersOf(selected, fromText(separator));
+  const openFolder = key ? (folders.at(-1) ?? "") : prefix;
+  const list = (request: object) => call("inspect/list", { separator, serializable: !overview.leader, ...request });
   const item = (entry: ListEntry): Item => {
     const name = fromBase64(entry.key);
-    if (entry.is_folder) return { key: name, isFolder: true, href: link("keys", { prefix: name }) };
+    if (entry.is_folder) {
+      const note = `${count(entry.keys)}${entry.more_keys ? "+" : ""}`;
+      return { key: name, isFolder: true, href: link("keys", { prefix: name }), note };
+    }
     return {
       key: name,
       isFolder: false,
@@ -29,109 +44,65 @@ export function Keys({ query }: { query: Query }) {
     };
   };
   const source: Source = {
-    id: search,
+    id: JSON.stringify([search, separator]),
     version: revision,
-    selected: key ?? prefix,
+    selected,
+    pageOfSelection: search ? undefined : (parent) => folders.find((one) => one.length > parent.length) ?? selected,
     async list(folder, from) {
-      const page = await call("inspect/list", {
-        prefix: toBase64(folder),
-        from: toBase64(from),
-        contains: toBase64(search),
-      });
+      const page = await list({ prefix: toBase64(folder), from: toBase64(from), contains: toBase64(search) });
       return { items: (page.entries ?? []).map(item), next: fromBase64(page.next) };
     },
+  };
+  const find = async (start: Bytes): Promise<string | undefined> => {
+    const [first] = (await list({ prefix: toBase64(start), limit: 1 })).entries ?? [];
+    if (!first) return undefined;
+    if (start.endsWith(fromText(separator))) return link("keys", { prefix: start });
+    return link("keys", { [first.is_folder ? "prefix" : "key"]: fromBase64(first.key) });
   };
   return (
     <>
       <Heading title="Keys">
-        <Action
-          label="New key"
-          title="New key"
-          submit="Continue"
-          action={async ({ text }) => go("keys", { key: parseKey(text("key")) })}
-        >
-          <Field label="Key">
-            <input
-              name="key"
-              class="key"
-              required
-              defaultValue={showKey(key ? (foldersOf(key).at(-1) ?? "") : prefix)}
-            />
-          </Field>
-          <p class="muted">Write other bytes as \x00, and a backslash as \\.</p>
-        </Action>
+        <GoToKey folder={openFolder} find={find} />
+        {writable.hasAny && (
+          <Action
+            label="New key"
+            title="New key"
+            submit="Continue"
+            action={async ({ text }) => go("keys", { key: parseKey(text("key")) })}
+          >
+            <Field label="Key">
+              <input name="key" class="key" required defaultValue={showKey(openFolder)} />
+            </Field>
+            <p class="muted">Write other bytes as \x00, and a backslash as \\.</p>
+          </Action>
+        )}
       </Heading>
-      <div class="split">
+      <div class={key ? "split has-key" : "split"}>
         <Tree
           root=""
           source={source}
           search={showKey(search)}
           onSearch={(text) => go("keys", { ...query, search: parseKey(text) })}
-        />
+        >
+          <label class="separator">
+            Separator
+            <input
+              class="key"
+              placeholder="/"
+              maxLength={4}
+              value={typedSeparator}
+              onInput={(event) => chooseSeparator(event.currentTarget.value)}
+            />
+          </label>
+        </Tree>
         <section class="card detail" aria-label="Selection">
-          {key ? <KeyPane key={key} name={key} query={query} /> : <PrefixPane key={prefix} prefix={prefix} />}
+          {key ? (
+            <KeyPane key={key} name={key} query={query} canWrite={writable.hasKey(key)} />
+          ) : (
+            <PrefixPane key={prefix} prefix={prefix} writable={writable} />
+          )}
         </section>
       </div>
     </>
-  );
-}
-
-function facts(pair: KeyValue | null): string {
-  if (!pair) return "This key does not exist.";
-  const lease = pair.lease ? ` · lease ${hexId(pair.lease)}` : "";
-  const revisions = `created at ${count(pair.create_revision)} · changed at ${count(pair.mod_revision)}`;
-  return `${size(fromBase64(pair.value).length)} · ${plural(pair.version, "write")} · ${revisions}${lease}`;
-}
-
-function KeyPane({ name, query }: { name: Bytes; query: Query }) {
-  const { revision } = useCluster();
-  const key = toBase64(name);
-  const read = async (request: object): Promise<KeyValue | null> =>
-    (await call("kv/range", { key, ...request })).kvs?.[0] ?? null;
-  // The value is read again only if it has changed, because it may be large.
-  const head = useLoad(key, revision, async () => (await read({ keys_only: true }))?.mod_revision ?? 0);
-  const loaded = useLoad(key, head.data, () => read({}));
-  const isHistory = query.tab === "history";
-  return (
-    <Show of={{ data: loaded.data, error: head.error ?? loaded.error }}>
-      {(pair) => (
-        <>
-          <header>
-            <div>
-              <h2 class="key">{shortKey(name)}</h2>
-              <p class="muted">{facts(pair)}</p>
-            </div>
-            {pair && (
-              <Action
-                label="Delete"
-                title="Delete key"
-                submit="Delete"
-                isDangerous
-                action={() => change("kv/deleterange", { key })}
-              >
-                <p class="key">{shortKey(name)}</p>
-              </Action>
-            )}
-          </header>
-          <nav class="tabs" aria-label="Key">
-            <a href={link("keys", { ...query, tab: "", revision: "" })} aria-current={!isHistory || undefined}>
-              Value
-            </a>
-            <a href={link("keys", { ...query, tab: "history" })} aria-current={isHistory || undefined}>
-              History
-            </a>
-          </nav>
-          {isHistory ? (
-            <History name={name} pair={pair} query={query} />
-          ) : (
-            <ValueEditor
-              name={name}
-              stored={{ value: fromBase64(pair?.value), version: String(pair?.mod_revision ?? 0) }}
-              save={(value, version) => writeIfUnchanged(name, value, version, pair?.lease)}
-            />
-          )}
-        </>
-      )}
-    </Show>
   );
 }

@@ -1,21 +1,28 @@
-// A prefix: its size, and its deletion, export and import.
+// A prefix: its size, and its renaming, deletion, export and import.
 
 import { useState } from "preact/hooks";
 import { call } from "../../api.ts";
 import { type Bytes, fromBase64, prefixRange, shortKey, toBase64 } from "../../bytes.ts";
 import { useCluster, useLoad } from "../../cluster.ts";
 import { FormDialog, openDialog } from "../../components/dialog.tsx";
-import { KeyLink, Meter, Show, Table } from "../../components/parts.tsx";
+import { Rename } from "../../components/key-actions.tsx";
+import { KeyLink, Meter, Show } from "../../components/parts.tsx";
+import { countCell, ranked, sizeCell, Table } from "../../components/table.tsx";
 import { ExportDialog, ImportDialog } from "../../components/transfer.tsx";
-import { count, num, plural, size } from "../../format.ts";
-import { link } from "../../router.ts";
+import { num, plural, size, totalBytes } from "../../format.ts";
+import type { Writable } from "../../permissions.ts";
+import { go, link } from "../../router.ts";
+import { renamePrefix } from "./rename.ts";
 import { exportPrefix, readExport } from "./transfer.ts";
 
-export function PrefixPane({ prefix }: { prefix: Bytes }) {
-  const { changes, canWrite, tick } = useCluster();
+export function PrefixPane({ prefix, writable }: { prefix: Bytes; writable: Writable }) {
+  const { changes, overview, tick } = useCluster();
   // A count reads the whole prefix, so only one in five polls repeats it.
   const version = `${changes} ${Math.floor(tick / 5)}`;
   const usage = useLoad(prefix, version, () => call("inspect/usage", { prefix: toBase64(prefix), limit: 12 }));
+  const scope = overview.is_root ? "" : "It has only the keys that you may read. ";
+  const rename = (to: Bytes, closed: AbortSignal): Promise<void> =>
+    renamePrefix(prefix, to, closed).then(() => go("keys", { prefix: to }));
   return (
     <>
       <header>
@@ -31,31 +38,43 @@ export function PrefixPane({ prefix }: { prefix: Bytes }) {
           <button
             onClick={() =>
               openDialog(
-                <ExportDialog what={prefix ? shortKey(prefix) : "all keys"} write={() => exportPrefix(prefix)} />,
+                <ExportDialog
+                  what={prefix ? shortKey(prefix) : "all keys"}
+                  note={`${scope}Keys with a lease are marked, and an import skips them by default.`}
+                  write={(closed) => exportPrefix(overview, prefix, closed)}
+                />,
               )
             }
           >
             Export
           </button>
-          {canWrite && <button onClick={() => openDialog(<ImportDialog read={readExport} />)}>Import</button>}
-          {canWrite && prefix && (
-            <button onClick={() => openDialog(<DeletePrefix prefix={prefix} />)}>Delete prefix</button>
+          {writable.hasAny && <button onClick={() => openDialog(<ImportDialog read={readExport} />)}>Import</button>}
+          {prefix && writable.hasPrefix(prefix) && (
+            <>
+              <Rename title="Rename prefix" name={prefix} rename={rename}>
+                The keys keep their values and leases, but not their history. A large prefix moves in several
+                transactions, so clients can see it half moved. Cancel stops between two of them.
+              </Rename>
+              <button onClick={() => openDialog(<DeletePrefix prefix={prefix} />)}>Delete prefix</button>
+            </>
           )}
         </div>
       </header>
       <Show of={usage}>
         {({ entries = [], total }) => (
           <Table
-            head={["Largest", "#Keys", "#Live"]}
+            head={["Largest", "#Keys", "#Live", "#With history"]}
             empty="No keys."
             rows={entries
               .filter((entry) => entry.keys)
               .map((entry) => [
                 <KeyLink key="name" name={fromBase64(entry.name)} isFolder={entry.is_folder} />,
-                count(entry.keys),
-                <Meter key="size" share={num(entry.bytes) / num(total.bytes)}>
-                  {size(entry.bytes)}
-                </Meter>,
+                countCell(entry.keys),
+                sizeCell(entry.bytes),
+                ranked(
+                  totalBytes(entry),
+                  <Meter share={totalBytes(entry) / totalBytes(total)}>{size(totalBytes(entry))}</Meter>,
+                ),
               ])}
           />
         )}
@@ -69,13 +88,11 @@ function DeletePrefix({ prefix }: { prefix: Bytes }) {
   const [attempt, setAttempt] = useState(0);
   const counted = useLoad(String(attempt), 0, () => call("kv/range", { ...range, count_only: true }));
   const remove = async (): Promise<void> => {
-    // Only keys that were counted are deleted.
-    const compare = [
-      { ...range, target: "CREATE", result: "LESS", create_revision: num(counted.data?.header.revision) + 1 },
-    ];
+    // Only the versions that were counted are deleted.
+    const compare = [{ ...range, target: "MOD", result: "LESS", mod_revision: num(counted.data?.header.revision) + 1 }];
     if ((await call("kv/txn", { compare, success: [{ request_delete_range: range }] })).succeeded) return;
     setAttempt(attempt + 1);
-    throw new Error("Keys were added meanwhile, so nothing was deleted. The count above is new.");
+    throw new Error("Keys were added or changed meanwhile, so nothing was deleted. The count above is new.");
   };
   return (
     <FormDialog
