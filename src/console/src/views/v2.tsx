@@ -2,38 +2,43 @@
 
 import { useState } from "preact/hooks";
 import { ApiError, callV2, logInToV2 } from "../api.ts";
-import { type Bytes, fromText, parseKey, shortKey, showKey, toText } from "../bytes.ts";
+import { type Bytes, fromText, parseKey, showKey, toText } from "../bytes.ts";
 import { useCluster, useLoad } from "../cluster.ts";
-import { Action, FormDialog, openDialog } from "../components/dialog.tsx";
+import { Action } from "../components/dialog.tsx";
+import { GoToKey } from "../components/key-actions.tsx";
 import { LoginForm } from "../components/login.tsx";
-import { Field, Heading, Show } from "../components/parts.tsx";
-import { ExportDialog, type Import, ImportDialog } from "../components/transfer.tsx";
+import { Field, Heading } from "../components/parts.tsx";
 import { type Item, type Source, Tree } from "../components/tree.tsx";
-import { ValueEditor } from "../components/value.tsx";
-import { count, duration, plural, size } from "../format.ts";
+import { size } from "../format.ts";
 import type { V2Node } from "../messages.ts";
 import { go, link, type Query } from "../router.ts";
+import { DirectoryPane } from "./v2/directory.tsx";
+import { KeyPane } from "./v2/key.tsx";
+import { flatten, read, readAll } from "./v2/nodes.ts";
 
 const PAGE_KEYS = 100;
-const NOT_FOUND = 100;
-/** The key has changed, is missing, or exists. */
-const CONFLICTS = [NOT_FOUND, 101, 105];
 
-const hasCode = (error: unknown, codes: number[]): boolean =>
-  error instanceof ApiError && codes.includes(error.v2Code ?? 0);
-const flatten = (node: V2Node): V2Node[] => (node.nodes ?? []).flatMap((child) => [child, ...flatten(child)]);
-const readAll = (directory: Bytes): Promise<V2Node> => callV2("GET", directory, { recursive: "true", quorum: "true" });
+const directoryOf = (key: Bytes): Bytes => key.slice(0, key.lastIndexOf("/") + 1);
 
-/** Returns false if the condition among `fields` does not hold. */
-const put = (key: Bytes, fields: Record<string, string>): Promise<boolean> =>
-  callV2("PUT", key, fields).then(
-    () => true,
-    (error: Error) => (hasCode(error, CONFLICTS) ? false : Promise.reject(error)),
-  );
+/** A page begins after a name. This one sorts just before the child of `directory` that leads to `key`. */
+function justBefore(directory: Bytes, key: Bytes): Bytes {
+  const [name = ""] = key.slice(directory.length).split("/");
+  const last = name.charCodeAt(name.length - 1);
+  return name.slice(0, -1) + (last ? `${String.fromCharCode(last - 1)}\xff` : "");
+}
+
+/** The link of the first node that begins with `start`. */
+async function find(start: Bytes): Promise<string | undefined> {
+  const directory = directoryOf(start);
+  const node = (await read(start, false)) ?? (await read(directory, false, justBefore(directory, start)))?.nodes?.[0];
+  const name = fromText(node?.key ?? "") + (node?.dir ? "/" : "");
+  return name.startsWith(start) ? link("v2", node?.dir ? { prefix: name } : { key: name }) : undefined;
+}
 
 export function V2Keys({ query }: { query: Query }) {
-  const { tick, refresh } = useCluster();
+  const { tick, overview, refresh } = useCluster();
   const { key, prefix = "/", search = "" } = query;
+  const openDirectory = key ? directoryOf(key) : prefix;
   const [logins, setLogins] = useState(0);
   const access = useLoad(String(logins), 0, () =>
     callV2("GET", key ?? prefix, {}, "\xff").catch((error: Error) => error),
@@ -54,11 +59,12 @@ export function V2Keys({ query }: { query: Query }) {
     // A search reads all keys, so it does not follow changes.
     version: search || tick,
     selected: key ?? prefix,
+    pageOfSelection: search ? undefined : (directory) => justBefore(directory, key ?? prefix),
     async list(folder, from) {
       const wanted = (toText(search) ?? "").toLowerCase();
       const matches = (node: V2Node): boolean => !node.dir && (node.key ?? "").toLowerCase().includes(wanted);
       const nodes = search
-        ? flatten(await readAll(folder))
+        ? flatten(await readAll(folder, Boolean(overview.leader)))
             .filter(matches)
             .slice(Number(from))
         : ((await callV2("GET", folder, {}, from)).nodes ?? []);
@@ -83,6 +89,7 @@ export function V2Keys({ query }: { query: Query }) {
   return (
     <>
       <Heading title="v2 keys">
+        <GoToKey folder={openDirectory} find={find} />
         <Action
           label="New key"
           title="New v2 key"
@@ -90,12 +97,12 @@ export function V2Keys({ query }: { query: Query }) {
           action={async ({ text }) => go("v2", { key: parseKey(text("key")) })}
         >
           <Field label="Key">
-            <input name="key" class="key" required defaultValue={showKey(key ? key.replace(/[^/]*$/, "") : prefix)} />
+            <input name="key" class="key" required defaultValue={showKey(openDirectory)} />
           </Field>
         </Action>
       </Heading>
       {access.data && (
-        <div class="split">
+        <div class={key ? "split has-key" : "split"}>
           <Tree
             root="/"
             source={source}
@@ -109,123 +116,4 @@ export function V2Keys({ query }: { query: Query }) {
       )}
     </>
   );
-}
-
-function KeyPane({ name }: { name: Bytes }) {
-  const { tick } = useCluster();
-  const read = (): Promise<V2Node | null> =>
-    callV2("GET", name, { quorum: "true" }, "\xff").catch((error: Error) =>
-      hasCode(error, [NOT_FOUND]) ? null : Promise.reject(error),
-    );
-  return (
-    <Show of={useLoad(name, tick, read)}>
-      {(node) => {
-        if (node?.dir) return <DirectoryPane name={name} />;
-        const expiry = node?.ttl ? ` · expires in ${duration(node.ttl)}` : "";
-        const save = (value: Bytes, version: string): Promise<boolean> =>
-          put(name, {
-            value: toText(value) ?? "",
-            ...(version === "0" ? { prevExist: "false" } : { prevIndex: version }),
-            // Without a TTL, a write would make the key permanent.
-            ...(node?.ttl ? { ttl: String(node.ttl) } : {}),
-          });
-        return (
-          <>
-            <header>
-              <div>
-                <h2 class="key">{shortKey(name)}</h2>
-                <p class="muted">
-                  {node
-                    ? `created at ${count(node.createdIndex)} · changed at ${count(node.modifiedIndex)}${expiry}`
-                    : "This key does not exist."}
-                </p>
-              </div>
-              {node && (
-                <Action
-                  label="Delete"
-                  title="Delete key"
-                  submit="Delete"
-                  isDangerous
-                  action={() => callV2("DELETE", name)}
-                >
-                  <p class="key">{shortKey(name)}</p>
-                </Action>
-              )}
-            </header>
-            <ValueEditor
-              name={name}
-              stored={{ value: fromText(node?.value ?? ""), version: String(node?.modifiedIndex ?? 0) }}
-              save={save}
-              isTextOnly
-            />
-          </>
-        );
-      }}
-    </Show>
-  );
-}
-
-function DirectoryPane({ name }: { name: Bytes }) {
-  const { canWrite } = useCluster();
-  const write = async (): Promise<string[]> => [JSON.stringify({ node: await readAll(name) }, null, 1)];
-  return (
-    <>
-      <header>
-        <h2 class="key">{shortKey(name)}</h2>
-        <div class="actions">
-          <button onClick={() => openDialog(<ExportDialog what={shortKey(name)} write={write} />)}>Export</button>
-          {canWrite && <button onClick={() => openDialog(<ImportDialog read={readExport} />)}>Import</button>}
-          {canWrite && name !== "/" && (
-            <button onClick={() => openDialog(<DeleteDirectory name={name} />)}>Delete directory</button>
-          )}
-        </div>
-      </header>
-      <p class="empty">Choose a key in the tree. Names that begin with an underscore are hidden, as in the v2 API.</p>
-    </>
-  );
-}
-
-function DeleteDirectory({ name }: { name: Bytes }) {
-  const counted = useLoad(name, 0, async () => flatten(await readAll(name)).filter((node) => !node.dir).length);
-  const remove = async (): Promise<void> => {
-    await callV2("DELETE", name, { recursive: "true" });
-    go("v2");
-  };
-  return (
-    <FormDialog
-      title="Delete directory"
-      submit={counted.data === undefined ? undefined : `Delete ${plural(counted.data, "key")}`}
-      isDangerous
-      action={remove}
-    >
-      <Show of={counted}>
-        {(keys) => (
-          <p>
-            The directory <span class="key">{shortKey(name)}</span> has <b>{plural(keys, "key")}</b>. Its hidden keys
-            are deleted, too.
-          </p>
-        )}
-      </Show>
-    </FormDialog>
-  );
-}
-
-/** Takes the response to a recursive GET. */
-function readExport(file: unknown): Import {
-  const top = (file as { node?: V2Node } | null)?.node;
-  if (!top) throw new Error('The file has no "node". Use an export of this view.');
-  const nodes = [top, ...flatten(top)].filter((node) => node.key && !node.nodes?.length);
-  const bad = nodes.find((node) => !String(node.key).startsWith("/") || typeof (node.value ?? "") !== "string");
-  if (bad) throw new Error(`The entry ${bad.key} needs a key that begins with a slash, and a text as its value.`);
-  return {
-    keys: nodes.map((node) => fromText(node.key ?? "")),
-    async *write(overwrites) {
-      for (const { key = "", dir, value = "" } of nodes) {
-        yield await put(fromText(key), {
-          ...(dir ? { dir: "true" } : { value }),
-          ...(overwrites && !dir ? {} : { prevExist: "false" }),
-        });
-      }
-    },
-  };
 }
