@@ -5,7 +5,8 @@ import { call, change } from "../api.ts";
 import { fromBase64, parseKey, prefixRange, showRange, toBase64, toText } from "../bytes.ts";
 import { useCluster, useLoad } from "../cluster.ts";
 import { Action, type Values } from "../components/dialog.tsx";
-import { Card, Field, Heading, Notice, Pager, Show, Table } from "../components/parts.tsx";
+import { Card, Field, Heading, Notice, Pager, Show } from "../components/parts.tsx";
+import { Table } from "../components/table.tsx";
 import type { Permission } from "../messages.ts";
 
 const PAGE_NAMES = 25;
@@ -136,7 +137,7 @@ function Users({ users, roles, isRoot, version }: Props) {
   );
   return (
     <Card title="Users" actions={actions}>
-      <Show of={loaded}>{(page) => <Table head={["User", "Roles", "#"]} rows={page.map(row)} />}</Show>
+      <Show of={loaded}>{(page) => <Table wraps head={["User", "Roles", "#"]} rows={page.map(row)} />}</Show>
       {pager}
     </Card>
   );
@@ -148,9 +149,12 @@ function Roles({ roles, isRoot, version }: Props) {
   );
   const grant = (name: string, { text, data }: Values) => {
     const key = parseKey(text("key"));
+    if (!key && !data.has("prefix")) throw new Error("A permission for a single key needs its name.");
+    // etcd writes the start of all keys as a zero byte.
+    const range = data.has("prefix") ? prefixRange(key === "\0" ? "" : key) : { key: toBase64(key) };
     return change("auth/role/grant", {
       name,
-      perm: { permType: text("access"), ...(data.has("prefix") ? prefixRange(key) : { key: toBase64(key) }) },
+      perm: { permType: text("access"), ...range },
     });
   };
   const permission = (role: string, { permType = "READ", key, range_end }: Permission) => {
@@ -190,10 +194,11 @@ function Roles({ roles, isRoot, version }: Props) {
           submit="Grant"
           action={(values) => grant(name, values)}
         >
-          {input("Key", "key")}
+          {input("Key", "key", "text", false)}
           <label>
             <input type="checkbox" name="prefix" defaultChecked /> All keys with this prefix
           </label>
+          <p class="muted">An empty prefix grants all keys.</p>
           <Field label="Access">
             <select name="access">
               {Object.entries(ACCESS).map(([value, label]) => (
@@ -220,7 +225,7 @@ function Roles({ roles, isRoot, version }: Props) {
   );
   return (
     <Card title="Roles" actions={actions}>
-      <Show of={loaded}>{(page) => <Table head={["Role", "Permissions", "#"]} rows={page.map(row)} />}</Show>
+      <Show of={loaded}>{(page) => <Table wraps head={["Role", "Permissions", "#"]} rows={page.map(row)} />}</Show>
       {pager}
     </Card>
   );

@@ -4,13 +4,16 @@ import type { ComponentChildren } from "preact";
 import { call } from "../api.ts";
 import { fromBase64, shortKey, showRange } from "../bytes.ts";
 import { useCluster, useLoad } from "../cluster.ts";
-import { Card, Heading, KeyLink, Meter, Notice, Show, Table } from "../components/parts.tsx";
-import { count, duration, latency, num, plural, rate, size } from "../format.ts";
+import { Card, Heading, KeyLink, Meter, Notice, Show } from "../components/parts.tsx";
+import { countCell, ranked, sizeCell, Table } from "../components/table.tsx";
+import { count, duration, latency, num, plural, rate } from "../format.ts";
 import type { Activity, Traffic } from "../messages.ts";
 import { link } from "../router.ts";
 
 const plain = (name: string | undefined, none: string): ComponentChildren =>
   name ? <span class="key">{shortKey(fromBase64(name))}</span> : <span class="muted">{none}</span>;
+
+const latencyCell = (micros: number) => ranked(micros, latency(micros));
 
 function keyName({ name, is_v2 }: Traffic, isFolder: boolean): ComponentChildren {
   const key = fromBase64(name);
@@ -36,14 +39,17 @@ function Tables({ activity, isRoot }: { activity: Activity; isRoot?: boolean }) 
         empty="No requests."
         rows={rows.map((row) => [
           name(row),
-          <Meter key="rate" share={num(row.requests) / Math.max(...rows.map((other) => num(other.requests)))}>
-            {rate(num(row.requests) / secs)}
-          </Meter>,
-          rate(num(row.writes) / secs),
-          size(num(row.received_bytes) / secs),
-          size(num(row.sent_bytes) / secs),
-          latency(num(row.latency_us) / (num(row.requests) || 1)),
-          count(row.errors),
+          ranked(
+            row.requests,
+            <Meter share={num(row.requests) / Math.max(...rows.map((other) => num(other.requests)))}>
+              {rate(num(row.requests) / secs)}
+            </Meter>,
+          ),
+          ranked(row.writes, rate(num(row.writes) / secs)),
+          sizeCell(num(row.received_bytes) / secs),
+          sizeCell(num(row.sent_bytes) / secs),
+          latencyCell(num(row.latency_us) / (num(row.requests) || 1)),
+          countCell(row.errors),
         ])}
       />
     </Card>
@@ -68,8 +74,8 @@ function Tables({ activity, isRoot }: { activity: Activity; isRoot?: boolean }) 
             plain(slow.user, "anonymous"),
             slow.address,
             slow.member,
-            duration(Math.max(0, Date.now() - num(slow.time_ms)) / 1000),
-            latency(num(slow.latency_us)),
+            ranked(-num(slow.time_ms), duration(Math.max(0, Date.now() - num(slow.time_ms)) / 1000)),
+            latencyCell(num(slow.latency_us)),
           ])}
         />
       </Card>
@@ -83,10 +89,11 @@ function Tables({ activity, isRoot }: { activity: Activity; isRoot?: boolean }) 
             plain(watcher.user, "anonymous"),
             watcher.address,
             watcher.member,
-            <span key="lag" class={watcher.lag_revisions ? "warn" : undefined}>
-              {count(watcher.lag_revisions)}
-            </span>,
-            size(watcher.queued_bytes),
+            ranked(
+              watcher.lag_revisions,
+              <span class={watcher.lag_revisions ? "warn" : undefined}>{count(watcher.lag_revisions)}</span>,
+            ),
+            sizeCell(watcher.queued_bytes),
           ])}
         />
       </Card>

@@ -1,12 +1,14 @@
 // Members, alarms, quotas, certificates, the last backup, and live charts.
 
 import type { ComponentChildren } from "preact";
-import { fromBase64 } from "../bytes.ts";
 import { useCluster } from "../cluster.ts";
 import { Chart } from "../components/chart.tsx";
-import { Card, Heading, KeyLink, Meter, Notice, Table } from "../components/parts.tsx";
+import { Card, Heading, Meter, Notice } from "../components/parts.tsx";
+import { type Cell, countCell, ranked, Table } from "../components/table.tsx";
 import { count, duration, hexId, latency, num, plural, rate, size } from "../format.ts";
 import type { MemberStatus } from "../messages.ts";
+import { Compact, Disarm } from "./overview/maintenance.tsx";
+import { Quotas } from "./overview/quotas.tsx";
 
 const EXPIRY_WARNING_SECS = 21 * 86400;
 
@@ -58,7 +60,7 @@ export function OverviewView() {
       .filter((member) => member.certificate_expiry)
       .toSorted((a, b) => num(a.certificate_expiry) - num(b.certificate_expiry))[0],
   );
-  const row = (member: MemberStatus): ComponentChildren[] => {
+  const row = (member: MemberStatus): Cell[] => {
     const role = member.id === leader ? "Leader" : member.is_learner ? "Learner" : "Follower";
     const name = [
       <div key="name">
@@ -83,13 +85,14 @@ export function OverviewView() {
         {role}
       </span>,
       member.version,
-      count(most("applied_index") - num(member.applied_index)),
-      <Meter key="size" share={num(member.db_bytes_in_use) / (num(member.quota_bytes) || Infinity)} warns>
-        {size(member.db_bytes_in_use)}
-      </Meter>,
-      <span key="expiry" class={expiry(member).tone}>
-        {expiry(member).text}
-      </span>,
+      countCell(most("applied_index") - num(member.applied_index)),
+      ranked(
+        member.db_bytes_in_use,
+        <Meter share={num(member.db_bytes_in_use) / (num(member.quota_bytes) || Infinity)} warns>
+          {size(member.db_bytes_in_use)}
+        </Meter>,
+      ),
+      ranked(member.certificate_expiry, <span class={expiry(member).tone}>{expiry(member).text}</span>),
     ];
   };
   return (
@@ -97,15 +100,25 @@ export function OverviewView() {
       <Heading
         title="Overview"
         note={`Cluster ${hexId(overview.header.cluster_id)} · revision ${count(overview.header.revision)} · term ${count(overview.header.raft_term)}`}
-      />
+      >
+        <Compact />
+      </Heading>
       {alarms.map(({ memberID, alarm }) => (
         <Notice key={`${memberID}${alarm}`} kind="bad">
           Alarm {alarm} of {nameOf(memberID)}:{" "}
           {alarm === "NOSPACE"
             ? "the cluster accepts no more data. Compact or raise the quota, and then disarm the alarm."
             : "its data differ from those of the others."}
+          {alarm === "NOSPACE" && <Disarm />}
         </Notice>
       ))}
+      {members
+        .filter((member) => member.audit_error)
+        .map((member) => (
+          <Notice key={member.id} kind="bad">
+            The audit log of {member.name} is losing lines: {member.audit_error}
+          </Notice>
+        ))}
       <div class="tiles">
         <Tile label="Cluster" value={health[0] ?? ""} tone={health[1]}>
           {up.length} of {plural(members.length, "member")} up
@@ -143,10 +156,12 @@ export function OverviewView() {
       </div>
       <Card title="Members">
         <Table
+          wraps
           head={["Member", "Role", "Version", "#Entries behind", "#Data", "#Certificate"]}
           rows={members.map(row)}
         />
       </Card>
+      {quotas.length > 0 && <Quotas quotas={quotas} />}
       <div class="charts">
         {overview.is_root && (
           <>
@@ -181,20 +196,6 @@ export function OverviewView() {
         )}
         <Chart title="Data size" samples={samples} series={[["In use", "bytes"]]} format={size} floor={1000} />
       </div>
-      {quotas.length > 0 && (
-        <Card title="Quotas of prefixes">
-          <Table
-            head={["Prefix", "#In use", "#Quota"]}
-            rows={quotas.map((one) => [
-              <KeyLink key="prefix" name={fromBase64(one.prefix)} isFolder />,
-              <Meter key="use" share={num(one.bytes) / num(one.quota_bytes)} warns>
-                {size(one.bytes)}
-              </Meter>,
-              size(one.quota_bytes),
-            ])}
-          />
-        </Card>
-      )}
     </>
   );
 }
