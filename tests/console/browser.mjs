@@ -1,16 +1,21 @@
 // Starts Chromium, and fails a test on any error or policy violation in a page.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { after } from "node:test";
 
 /** @typedef {import("playwright-core").Page} Page */
 
+const require = createRequire(new URL("../../src/console/", import.meta.url));
+const AXE = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 /** @type {import("playwright-core")} */
-const { chromium } = createRequire(new URL("../../src/console/", import.meta.url))("playwright-core");
+const { chromium } = require("playwright-core");
 
 const TIMEOUT_MS = 45_000;
 
 export const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu"] });
+after(() => browser.close());
 
 /**
  * Runs `act` in a page of a new profile.
@@ -52,16 +57,58 @@ export const follow = (page, name) => page.getByRole("link", { name }).first().c
 export const see = (page, text, region) =>
   (region ? page.getByRole("region", { name: region, exact: true }) : page).getByText(text).first().waitFor();
 
+/** @type {(page: Page, text: string) => Promise<void>} */
+export async function type(page, text) {
+  await page.getByRole("textbox", { name: "Value" }).press("Control+a");
+  await page.keyboard.press("Backspace");
+  await page.keyboard.insertText(text);
+}
+
+/** Presses Save, and waits until the editor has the new version. @type {(page: Page, writes: number) => Promise<void>} */
+export async function save(page, writes) {
+  await press(page, "Save");
+  await see(page, `· ${writes} write`);
+}
+
+/** Submits the open dialog, and waits for its success. @type {(page: Page, name: string) => Promise<void>} */
+export async function finish(page, name) {
+  await submit(page, name);
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+/** @type {(page: Page, route: string) => Promise<unknown>} */
+export const visit = (page, route) => page.evaluate((hash) => (location.hash = hash), `#/${route}`);
+
+/** Exports the open prefix, and returns the file's text. @type {(page: Page) => Promise<string>} */
+export async function exported(page) {
+  await press(page, "Export");
+  const [download] = await Promise.all([page.waitForEvent("download"), finish(page, "Download")]);
+  return readFileSync(await download.path(), "utf8");
+}
+
+/** Fails on whatever axe-core finds. @type {(page: Page) => Promise<void>} */
+async function checkAccessibility(page) {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
+  const found = await page.evaluate(async () => {
+    const { violations } = await window.axe.run({ resultTypes: ["violations"], preload: false });
+    return violations.map(({ id, nodes: [first] }) => `${id}: ${first.html.slice(0, 200)} ${first.failureSummary}`);
+  });
+  assert.deepEqual(found, []);
+}
+
 /**
  * Saves the page in both themes and at the width of a phone, if QUORATE_SCREENSHOTS names a directory. In any case it
- * checks that the page fits a phone.
+ * checks that the page is accessible in both themes, and fits a phone.
  * @param {Page} page
  * @param {string} name
  */
 export async function look(page, name) {
-  const [directory, desktop] = [process.env.QUORATE_SCREENSHOTS, page.viewportSize()];
-  for (const colorScheme of directory ? ["dark", "light"] : []) {
+  const directory = process.env.QUORATE_SCREENSHOTS;
+  const desktop = page.viewportSize();
+  for (const colorScheme of ["dark", "light"]) {
     await page.emulateMedia({ colorScheme });
+    await checkAccessibility(page);
+    if (!directory) continue;
     await page.waitForTimeout(1200);
     await page.screenshot({ path: `${directory}/${name}-${colorScheme}.png` });
   }

@@ -1,70 +1,17 @@
 // Does each task of the console in Chromium. `tests/e2e/console.rs` starts the three members and this script.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { after, test } from "node:test";
-import { browser, follow, inPage, look, press, see, submit } from "./browser.mjs";
+import { test } from "node:test";
+import { browser, follow, inPage, look, press, save, see, submit, type } from "./browser.mjs";
+import { background, base64, children, ctl, endpoints, gateway, get, home, pids, put, v2 } from "./cluster.mjs";
 
-const endpoints = process.env.ENDPOINTS.split(",");
-const pids = process.env.PIDS.split(",").map(Number);
-const home = `${endpoints[0]}/console/`;
 const MARKUP = `<img src=x onerror="document.title='owned'"></script>&"'`;
-const children = [];
-
-after(() => browser.close());
-process.on("exit", () => children.forEach((child) => child.kill("SIGKILL")));
-
-/** @type {(...words: string[]) => string} */
-const ctl = (...words) =>
-  execFileSync(process.env.QUORATECTL, [`--endpoints=${endpoints}`, ...words], { encoding: "utf8" });
-/** @type {(key: string) => string} */
-const get = (key) => ctl("get", key, "--print-value-only").slice(0, -1);
-/** One character for each byte. @type {(bytes: string) => string} */
-const base64 = (bytes) => Buffer.from(bytes, "latin1").toString("base64");
-
-/** Returns the first line that the command prints. @type {(...words: string[]) => Promise<string>} */
-async function background(...words) {
-  const child = spawn(process.env.QUORATECTL, [`--endpoints=${endpoints}`, ...words], {
-    stdio: ["ignore", "pipe", "inherit"],
-  });
-  children.push(child);
-  const [line] = await once(child.stdout, "data");
-  child.unref();
-  child.stdout.unref();
-  return String(line).trim();
-}
-
-/** @type {(path: string, request: object) => Promise<any>} */
-async function gateway(path, request) {
-  const response = await fetch(`${endpoints[1]}/v3/${path}`, { method: "POST", body: JSON.stringify(request) });
-  assert.equal(response.status, 200);
-  return response.json();
-}
-
-/** @type {(pairs: [string, string][]) => Promise<unknown>} */
-const put = (pairs) =>
-  gateway("kv/txn", {
-    success: pairs.map(([key, value]) => ({ request_put: { key: base64(key), value: base64(value) } })),
-  });
 
 /** A field of a protobuf message. @type {(number: number, bytes: string) => string} */
 const field = (number, bytes) => String.fromCharCode(number * 8 + 2, bytes.length) + bytes;
-
-/** @type {(page: import("playwright-core").Page, text: string) => Promise<void>} */
-async function type(page, text) {
-  await page.getByRole("textbox", { name: "Value" }).press("Control+a");
-  await page.keyboard.press("Backspace");
-  await page.keyboard.insertText(text);
-}
-
-/** Presses Save, and waits until the editor has the new version. @type {(page: import("playwright-core").Page, writes: number) => Promise<void>} */
-async function save(page, writes) {
-  await press(page, "Save");
-  await see(page, `· ${writes} write`);
-}
 
 test("the overview shows members, quotas and charts", async () => {
   await put(Array.from({ length: 120 }, (_, at) => [`/jobs/queue/${String(at).padStart(3, "0")}`, "x".repeat(900)]));
@@ -228,8 +175,6 @@ test("a Secret of Kubernetes is decoded and masked, also in its history", async 
 });
 
 test("v2 keys are paged, edited with their TTL, and deleted", async () => {
-  const v2 = (key, body) =>
-    fetch(`${endpoints[1]}/v2/keys${key}?quorum=true`, body ? { method: "PUT", body: new URLSearchParams(body) } : {});
   await Promise.all(
     Array.from({ length: 102 }, (_, at) =>
       v2(`/services/web-${String(at).padStart(3, "0")}`, { value: "10.0.0.1", ttl: "900" }),
@@ -256,7 +201,7 @@ test("v2 keys are paged, edited with their TTL, and deleted", async () => {
     await page.getByLabel("File").setInputFiles(await download.path());
     await submit(page, "Import 102 keys");
     await see(page, "Done: 102 keys written");
-    assert.equal((await (await v2("/services/web-101")).json()).node.value, "10.0.0.2 & more");
+    assert.equal((await v2("/services/web-101")).value, "10.0.0.2 & more");
   });
 });
 

@@ -198,7 +198,80 @@ fn the_proxy_uses_the_callers_certificate_or_password() {
 }
 
 #[test]
+fn a_member_that_starts_without_a_quorum_serves_the_overview() {
+    let mut cluster = Cluster::of(&binary()).members(3).flag("--bcrypt-cost=4").start();
+    let endpoints = format!("--endpoints={}", cluster[0].config.client_url());
+    quoratectl::ok(&[&endpoints, "user", "add", "root:secret"]);
+    quoratectl::ok(&[&endpoints, "auth", "enable"]);
+    cluster[0].terminate();
+    cluster[1].kill();
+    cluster[2].kill();
+    cluster[0].relaunch();
+    let address = cluster[0].address();
+    let page = cluster.wait_for("the console", |_| {
+        http::get(address, "/console/").map_err(|error| error.to_string())
+    });
+    assert_eq!(page.status, 200);
+
+    let proxy = Proxy::start(&[&endpoints, "--user=root:secret"]);
+    let overview = "/console/api/v3/inspect/overview";
+    assert_eq!(proxy.post(overview).status, 200);
+    assert_eq!(proxy.post(RANGE).status, 503);
+    assert_eq!(post(address, overview, &[OWN_PAGE]).status, 400);
+    quoratectl::ok(&[&endpoints, "top", "--once", "--user=root:secret"]);
+}
+
+#[test]
+fn only_the_consoles_recursive_listing_has_hidden_v2_keys() {
+    let test = start_with(|config| config.flag("--enable-v2"));
+    let request = |method, path: &str| http::request(test.node.address(), method, path, &[OWN_PAGE], b"").unwrap();
+    for key in ["app/_state", "_etcd/_token"] {
+        assert_eq!(request("PUT", &format!("/v2/keys/{key}")).status, 201);
+    }
+    for (path, name, is_listed) in [
+        ("/console/api/v2/keys/?recursive=true", "_state", true),
+        ("/console/api/v2/keys/app", "_state", false),
+        ("/v2/keys/?recursive=true", "_state", false),
+        ("/console/api/v2/keys/?recursive=true", "_etcd", false),
+        ("/console/api/v2/keys/_etcd?recursive=true", "_token", false),
+    ] {
+        let listing = request("GET", path);
+        assert_eq!(
+            (listing.status, listing.text().contains(name)),
+            (200, is_listed),
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn chromium_does_each_task() {
+    run_in_chromium("tasks", &["--prefix-quotas=/shop/=1MiB"]);
+}
+
+#[test]
+fn chromium_changes_only_what_the_user_changed() {
+    run_in_chromium("changes", &[]);
+}
+
+#[test]
+fn chromium_finds_its_way_in_a_large_store() {
+    run_in_chromium("navigation", &[]);
+}
+
+#[test]
+fn chromium_administers_a_cluster_in_trouble() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "0123456789abcdef".repeat(3)).unwrap();
+    let tokens = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
+    run_in_chromium(
+        "administration",
+        &[&tokens, "--prefix-quotas=/small/=1KiB", "--user-rate-limits=shop=1"],
+    );
+}
+
+/// Runs a script of `tests/console` against three new members with these flags.
+fn run_in_chromium(script: &str, flags: &[&str]) {
     requires!(program("node"), program("npm"));
     let Some(chromium) = tools::require(tools::program("chromium")) else {
         return;
@@ -214,11 +287,11 @@ fn chromium_does_each_task() {
         .members(3)
         .flag("--bcrypt-cost=4")
         .flag("--enable-v2");
-    let mut cluster = members.flag("--prefix-quotas=/shop/=1MiB").start();
+    let mut cluster = flags.iter().fold(members, |members, flag| members.flag(flag)).start();
     cluster.wait_leader();
     let pids = [0, 1, 2].map(|member| cluster[member].pid().as_raw_nonzero().to_string());
     let output = Command::new("node")
-        .arg(format!("{repository}/tests/console/tasks.mjs"))
+        .arg(format!("{repository}/tests/console/{script}.mjs"))
         .env("CHROMIUM", chromium)
         .env(
             "QUORATECTL",
