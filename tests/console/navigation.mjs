@@ -69,7 +69,7 @@ test("the treemap draws many small keys as one cell", () =>
 
 test("the usage has the v2 keys", () =>
   inPage(`${home}#/usage`, async (page) => {
-    await see(page, "220 keys", "v2 keys");
+    await see(page, "221 keys, counting directories", "v2 keys");
     await page.getByRole("region", { name: "v2 keys" }).getByRole("link", { name: "/carts/" }).click();
     await see(page, "Delete directory");
   }));

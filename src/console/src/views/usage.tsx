@@ -37,7 +37,7 @@ function V2Usage({ total, entries }: { total: Usage; entries: Usage[] }) {
       title="v2 keys"
       actions={
         <span class="muted">
-          {plural(total.keys, "key")} · {size(total.bytes)}
+          {plural(total.keys, "key")}, counting directories · {size(total.bytes)}
         </span>
       }
     >
