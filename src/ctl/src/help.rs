@@ -21,7 +21,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "bench",
         ],
     ),
-    ("Looking inside", &["console", "du", "top", "log-level"]),
+    (
+        "Looking inside",
+        &["console", "du", "top", "limit", "audit", "log-level"],
+    ),
     ("Users", &["auth", "user", "role"]),
     ("Configuration files", &["template"]),
     (

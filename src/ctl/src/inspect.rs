@@ -1,7 +1,10 @@
-//! The commands for the service `inspectpb.Inspect`, and the formats that they share.
+//! The commands for the service `inspectpb.Inspect` and for the audit log, and the formats that they share.
 
+mod audit;
 mod du;
+mod limit;
 mod log_level;
+pub mod quotas;
 mod top;
 
 use std::fmt::Write as _;
@@ -12,7 +15,9 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_client::{Client, Code, Status};
 use serde_json::Value;
 
+pub use self::audit::Audit;
 pub use self::du::Du;
+pub use self::limit::Limit;
 pub use self::log_level::LogLevel;
 pub use self::top::Top;
 use crate::common::{Dialect, GlobalFlags, UsageError, runtime};

@@ -9,9 +9,11 @@ use futures_util::future::try_join_all;
 use quorate_client::{Client, ClientTls, endpoint, server_certificate};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
+use quorate_types::proto::inspectpb::OverviewRequest;
 use serde_json::json;
 
 use crate::common::{Dialect, GlobalFlags, Output, alarm_name, runtime, size, terminal};
+use crate::inspect::quotas;
 use crate::v2::client as v2;
 
 /// How long a member may take. The others are shown all the same.
@@ -56,6 +58,8 @@ struct MemberReport {
     quorate_version: Option<String>,
     /// Days until its certificate expires.
     days: Option<i64>,
+    /// Why its audit log is losing lines.
+    audit_error: Option<String>,
 }
 
 impl Arguments {
@@ -71,18 +75,29 @@ impl Arguments {
         // All at once, because each one that can't be reached takes some seconds.
         let mut all = try_join_all(listed.members.into_iter().map(|member| self.query_member(member))).await?;
         all.sort_by_cached_key(|report| sort_key(&report.member.name));
+        // etcd has no overview.
+        let overview = client.within(MEMBER_TIMEOUT).send(OverviewRequest {}).await;
+        let overview = overview.unwrap_or_default();
+        for report in &mut all {
+            let status = overview.members.iter().find(|status| status.id == report.member.id);
+            let error = status.map(|status| status.audit_error.clone());
+            report.audit_error = error.filter(|error| !error.is_empty());
+        }
         let read = RangeRequest::single(vec![0]);
         let quorum = client.within(MEMBER_TIMEOUT).send(read).await;
         let alarms = client.within(MEMBER_TIMEOUT).send(AlarmRequest::default()).await;
         let alarms = alarms.map(|response| response.alarms).unwrap_or_default();
         let cluster = listed.header.unwrap_or_default().cluster_id;
         if self.global.write_out.as_deref() == Some("json") {
-            output.line(as_json(cluster, quorum.is_ok(), &all, &alarms));
+            let mut report = as_json(cluster, quorum.is_ok(), &all, &alarms);
+            report["quotas"] = quotas::as_json(&overview.quotas);
+            output.line(report);
         } else {
             print(cluster, quorum.is_ok(), &all, &alarms, output);
+            output.text += &quotas::as_table(&overview.quotas);
         }
         let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|report| report.status.is_ok());
-        if !is_healthy {
+        if !is_healthy || all.iter().any(|report| report.audit_error.is_some()) {
             bail!("the cluster needs attention");
         }
         // A member that is cut off, or of another lineage, tells its status all the same.
@@ -106,6 +121,7 @@ impl Arguments {
                 status: Err("it has not started yet".to_owned()),
                 quorate_version: None,
                 days: None,
+                audit_error: None,
             });
         }
         let client: Client = self.global.client_for(vec![url.clone()])?;
@@ -116,6 +132,7 @@ impl Arguments {
                 Err(_) => None,
             },
             days: self.certificate_days(&url).await,
+            audit_error: None,
             member,
             url,
             status: status.map_err(|status| status.message().to_owned()),
@@ -178,6 +195,7 @@ fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[Alarm
             "dbSize": status.ok().map(|status| status.db_size),
             "dbSizeInUse": status.ok().map(|status| status.db_size_in_use),
             "certificateDays": report.days,
+            "auditError": report.audit_error,
         })
     });
     let alarms = alarms
@@ -230,7 +248,9 @@ fn print(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMe
         }
     }
     for report in all {
-        if let Err(why) = &report.status {
+        let loss = report.audit_error.as_ref();
+        let loss = loss.map(|error| format!("its audit log is losing lines: {error}"));
+        for why in report.status.as_ref().err().into_iter().chain(&loss) {
             let text = printable_lines(&format!("{}: {why}", shown_name(&report.member)));
             output.line(format_args!("\n{}", terminal::wrap("", &text, line_width)));
         }
@@ -274,6 +294,7 @@ fn row(report: &MemberReport, newest: u64) -> [Cell; 9] {
         status,
         quorate_version,
         days,
+        audit_error: _,
     } = report;
     let certificate = match days {
         None => plain("-"),

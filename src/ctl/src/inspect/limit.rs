@@ -39,6 +39,7 @@ enum Command {
     /// Limit the requests, leases and watchers of a user
     ///
     /// Figures that are not given stay as they are. 0 means no limit.
+    #[command(override_usage = "quoratectl limit user [OPTIONS] <NAME>")]
     User {
         /// The user, or * for each user without a figure of its own
         name: OsString,

@@ -17,6 +17,8 @@ pub enum Requirement {
     Permissions(Vec<RangePermission>),
     /// A user whose permissions are current. The handler leaves out the keys that the user may not read.
     ReadableKeys,
+    /// As `ReadableKeys`, or as `Administration`, so that managing users does not lock root out of the overview.
+    ReadableKeysOrAdministration,
     /// A user with this access to all keys of these leases.
     LeaseKeys(Access, Vec<LeaseId>),
     /// A valid token or certificate. It need not name a user, so that monitoring needs no account.
@@ -66,6 +68,7 @@ pub fn only_reads(method: Method) -> bool {
             | Method::InspectList
             | Method::InspectHistory
             | Method::InspectLeases
+            | Method::InspectLimits
     )
 }
 
@@ -123,6 +126,8 @@ decided_by_method! {
     inspect::UsageRequest,
     inspect::ListRequest,
     inspect::LeasesRequest,
+    inspect::LimitsRequest,
+    inspect::SetLimitsRequest,
     inspect::LogLevelRequest,
     inspect::ReportBackupRequest,
 }
@@ -174,10 +179,11 @@ impl Requirement {
 
             Method::LeaseGrant => Requirement::Permissions(Vec::new()),
             Method::ClusterMemberList | Method::MaintenanceStatus => Requirement::Credentials,
-            Method::InspectOverview
-            | Method::InspectActivity
+            Method::InspectOverview => Requirement::ReadableKeysOrAdministration,
+            Method::InspectActivity
             | Method::InspectUsage
             | Method::InspectList
+            | Method::InspectLimits
             | Method::InspectLeases => Requirement::ReadableKeys,
 
             Method::KvCompact
@@ -194,6 +200,7 @@ impl Requirement {
             | Method::ReplicationStatus
             | Method::ReplicationFollow
             | Method::ReplicationReplicate
+            | Method::InspectSetLimits
             | Method::InspectLogLevel
             | Method::InspectReportBackup
             | Method::AuthEnable

@@ -28,7 +28,7 @@ use quorate_types::proto::inspectpb::OverviewRequest;
 use quorate_types::{Code, Status};
 
 use super::gateway::{self, Gateway, refusal};
-use super::v2::{Page, V2};
+use super::v2::{FromConsole, Page, V2};
 use crate::access::{self, v2::V3User};
 
 pub const PREFIX: &str = "/console";
@@ -37,6 +37,9 @@ const API: &str = "/console/api";
 const PAGE_HEADER: &str = "x-quorate-after";
 /// One more than the console shows, so that it knows whether another page follows.
 const PAGE_CHILDREN: usize = 101;
+
+const FOREIGN_PAGE: &str = "only the console's own page may call this API";
+const IS_READ_ONLY: &str = "the console is read-only";
 
 pub struct Console {
     pub gateway: Gateway,
@@ -50,13 +53,13 @@ impl Console {
         let Some(inner) = target.strip_prefix(API).and_then(|inner| Uri::try_from(inner).ok()) else {
             return files::serve(&request);
         };
+        *request.uri_mut() = inner;
         let headers = request.headers();
         let is_foreign = headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin");
         let Some(mode) = headers.get(HEADER).filter(|_| !is_foreign) else {
-            return denied("only the console's own page may call this API");
+            return self.deny(request, peer, FOREIGN_PAGE).await;
         };
         let is_read_only = self.is_read_only || mode == READ_ONLY;
-        *request.uri_mut() = inner;
         let mut response = if request.uri().path().starts_with("/v2/keys/") {
             self.call_v2(request, peer, is_read_only).await
         } else {
@@ -77,7 +80,7 @@ impl Console {
         match method {
             None => refusal(&Status::new(Code::NotFound, "Not Found")),
             Some(method) if is_read_only && !access::only_reads(method) && method != Method::AuthAuthenticate => {
-                denied("the console is read-only")
+                self.deny(request, peer, IS_READ_ONLY).await
             }
             Some(_) => self.gateway.call(request, peer.clone(), context).await,
         }
@@ -91,8 +94,9 @@ impl Console {
             ));
         };
         if is_read_only && request.method() != HttpMethod::GET {
-            return denied("the console is read-only");
+            return self.deny(request, peer, IS_READ_ONLY).await;
         }
+        request.extensions_mut().insert(FromConsole);
         if let Some(after) = request.headers().get(PAGE_HEADER) {
             let page = Page {
                 after: percent_encoding::percent_decode(after.as_bytes()).collect(),
@@ -104,6 +108,26 @@ impl Console {
             request.extensions_mut().insert(user);
         }
         v2.handle(request, peer).await
+    }
+
+    /// Refuses a request, and records that in the audit log.
+    async fn deny(&self, request: Request<RequestBody>, peer: &Arc<PeerInfo>, reason: &'static str) -> Response {
+        let response = refusal(&Status::new(Code::PermissionDenied, reason));
+        let is_audited = self
+            .gateway
+            .member()
+            .is_some_and(|member| member.activity.audit().is_some());
+        match &self.v2 {
+            Some(v2) if is_audited && request.uri().path().starts_with("/v2/keys/") => {
+                let (mut head, _) = request.into_parts();
+                if let Some(user) = self.v3_user(&head.headers, peer).await {
+                    head.extensions.insert(user);
+                }
+                v2.record_denial(&head, peer, &response, reason);
+            }
+            _ => self.gateway.record_denial(request, peer, context, reason).await,
+        }
+        response
     }
 
     /// The v3 user of a request that has no v2 login.
@@ -139,6 +163,10 @@ impl Handler for Console {
         false
     }
 
+    fn opens_with_grpc(&self) -> bool {
+        true
+    }
+
     fn follows_cors(&self) -> bool {
         false
     }
@@ -150,10 +178,6 @@ fn context(headers: &http::HeaderMap, peer: Arc<PeerInfo>) -> Result<CallContext
     let proxy_headers = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
     let is_proxied = proxy_headers.iter().any(|name| headers.contains_key(*name));
     Ok(if is_proxied { call } else { call.into_console() })
-}
-
-fn denied(text: &'static str) -> Response {
-    refusal(&Status::new(Code::PermissionDenied, text))
 }
 
 fn not_found() -> Response {

@@ -56,6 +56,10 @@ use crate::metrics::v2_keys::KeyCounts;
 /// All paths of the API begin with this.
 pub const PREFIX: &str = "/v2";
 
+/// Marks a request of the console.
+#[derive(Clone)]
+pub struct FromConsole;
+
 /// Limits the listing of a directory, for the console.
 #[derive(Clone)]
 pub struct Page {
@@ -108,6 +112,13 @@ impl V2 {
             return refused(Error::MemberQuarantined.text());
         }
         Ok((member, path))
+    }
+
+    /// Records a request that is not served.
+    pub fn record_denial(&self, head: &Parts, peer: &Arc<PeerInfo>, response: &Response, reason: &'static str) {
+        if let Ok((member, path)) = self.route(head) {
+            Tracked::begin(&member.activity, &V2Caller::of(head, peer), head, &path).deny(response, reason);
+        }
     }
 
     /// Handles the paths outside `/v2/keys`.

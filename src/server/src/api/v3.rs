@@ -25,6 +25,8 @@ use super::ops::node_state::State;
 use crate::access;
 use crate::activity::v3::Tracked;
 use crate::member::{Member, refuse_if_stale};
+use crate::tenants::Tenant;
+use crate::tenants::watchers::Permit;
 use bytes::Bytes;
 use prost::Message;
 use quorate_edge::rpc::{self, CallContext, Caller, Incoming, Kind, Method, Outgoing, Reply};
@@ -92,16 +94,27 @@ impl rpc::Api for Services {
         Ok(access::authenticate(member, call.caller(), method).await?)
     }
 
+    fn refused_unread(&self, method: Method, call: &CallContext, status: &Status) {
+        if let Some(audit) = self.state.started_member().and_then(|member| member.activity.audit()) {
+            audit.refused_unread(call.caller(), method, status);
+        }
+    }
+
     async fn unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
         if self.state.member().is_none() {
             Box::pin(self.wait_until_serving(method, call)).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
         let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
-        let result = match tracked.admit() {
-            Ok(()) => handle_until_final(member, method, call.caller(), message).await,
+        let caller = call.caller();
+        let tenant = member.tenant(caller.name(), caller.address());
+        let result = match admit_tenant(tenant.as_ref(), member, method, caller, &message).await {
+            Ok(_permit) => handle_until_final(member, method, caller, message).await,
             Err(refusal) => Err(refusal),
         };
+        if let (Some(tenant), Ok(reply)) = (&tenant, &result) {
+            tenant.charge_response(member, reply.len());
+        }
         tracked.end(result.as_ref().map(Some));
         result
     }
@@ -119,7 +132,8 @@ impl rpc::Api for Services {
         let member = self.admit(method, &call, None)?;
         let mut message = Bytes::new();
         if method.kind() == Kind::ServerStream {
-            let Some(only) = incoming.message().await? else {
+            let received = incoming.message().await;
+            let Some(only) = received.inspect_err(|status| self.refused_unread(method, &call, status))? else {
                 return Ok(());
             };
             message = only;
@@ -129,9 +143,10 @@ impl rpc::Api for Services {
             tracked.announce();
         }
         let caller = call.caller();
-        let admitted = tracked.admit();
+        let tenant = member.tenant(caller.name(), caller.address());
+        let permit = admit_tenant(tenant.as_ref(), member, method, caller, &message).await;
         let result = match method {
-            _ if admitted.is_err() => admitted,
+            _ if permit.is_err() => permit.map(drop),
             Method::Watch => watch::serve(member, caller, incoming, outgoing).await,
             Method::LeaseKeepAlive => lease::keep_alive(member, caller, incoming, outgoing).await,
             Method::KvRangeStream => range::stream(member, caller, message, outgoing).await,
@@ -147,6 +162,21 @@ impl rpc::Api for Services {
         tracked.end(result.as_ref().map(|()| None));
         result
     }
+}
+
+/// Applies the caller's limits. The permit must be held for as long as the call is open.
+async fn admit_tenant(
+    tenant: Option<&Tenant>,
+    member: &Member,
+    method: Method,
+    caller: Caller<'_>,
+    message: &Bytes,
+) -> Result<Option<Permit>, Status> {
+    let Some(tenant) = tenant else { return Ok(None) };
+    if !tenant.is_within_rate(member, method, message) {
+        Box::pin(tenant.delay_or_refuse(member, method, caller, message.clone())).await?;
+    }
+    tenant.open_call(member, method)
 }
 
 /// Runs a unary call again if users or roles have changed meanwhile.
@@ -238,6 +268,8 @@ async fn handle_other(
         Method::InspectList => inspect::list(member, caller, message).await,
         Method::InspectHistory => inspect::history(member, caller, message).await,
         Method::InspectLeases => inspect::leases(member, caller, message).await,
+        Method::InspectLimits => inspect::limits(member, caller, message).await,
+        Method::InspectSetLimits => inspect::set_limits(member, caller, message).await,
         Method::InspectLogLevel => inspect::log_level(member, caller, message),
         Method::InspectReportBackup => inspect::report_backup(member, caller, message),
         Method::HealthCheck => health::check(member, caller, message),

@@ -97,7 +97,7 @@ impl Source for MemberMetrics {
         metrics::watch::write(page, member.map(|member| &member.hub));
         if let Some(member) = member {
             member.memory_quota.write_metrics(&member.store, page);
-            member.prefix_quotas.write_metrics(page);
+            crate::tenants::report::write_metrics(member, page);
         }
     }
 }

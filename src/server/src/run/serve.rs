@@ -33,6 +33,7 @@ pub(super) async fn serve(
     tasks.spawn(auto_compaction::run(member.clone(), config.auto_compaction));
     tasks.spawn(auto_compaction::report(member.clone()));
     tasks.spawn(access::background::run(member.clone()));
+    tasks.spawn(crate::tenants::flags::replicate(member.clone()));
     tasks.spawn(defragment::below_quota(member.clone()));
     if config.auto_disarm_nospace {
         tasks.spawn(quota::auto_disarm(member.clone()));

@@ -22,11 +22,12 @@ use tracing::warn;
 use super::Merged;
 use crate::member::Member;
 
-const SHARE_OF_FREE: u64 = 2;
+pub(super) const SHARE_OF_FREE: u64 = 2;
 
 /// A pending byte both adds to the usage and shrinks the share, may take two bytes of the file, and may have its like at
 /// each of five members. A write that fails only this cautious estimate waits for the pending ones.
 const PENDING_WEIGHT: u64 = (1 + SHARE_OF_FREE) * 2 * 5;
+const SLOTS: usize = 256;
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long a write waits for a compaction that may make room, or for the replication of the flags after a start.
@@ -34,7 +35,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 pub(super) struct Prefixes {
     /// By the quota's ID. Quotas that share a slot only wait for each other.
-    pending: [Slot; 32],
+    pending: Box<[Slot]>,
     state_bytes: u64,
     v2_bytes: u64,
     pub refusals: AtomicU64,
@@ -44,6 +45,8 @@ pub(super) struct Prefixes {
 struct Slot {
     file_bytes: AtomicU64,
     memory_bytes: AtomicU64,
+    /// Held by the oldest write that waits. Otherwise a client that writes in a loop would overtake it for ever.
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// An amount of the two resources of which a tenant gets a share.
@@ -58,22 +61,27 @@ pub struct Pending<'a>(&'a Slot, Space);
 
 enum Obstacle {
     Full(Quota, Resource),
-    PendingWrites,
+    /// With the quota's ID.
+    PendingWrites(u32),
 }
 
 impl Prefixes {
     pub fn new(plan: &Plan) -> Self {
         Self {
-            pending: Default::default(),
+            pending: (0..SLOTS).map(|_| Slot::default()).collect(),
             state_bytes: plan.state as u64,
             v2_bytes: plan.v2_keys as u64,
             refusals: AtomicU64::new(0),
         }
     }
 
+    fn slot(&self, id: u32) -> &Slot {
+        &self.pending[id as usize % SLOTS]
+    }
+
     /// Also returns what was pending before.
     fn add_pending(&self, quota: &Quota, space: Space) -> (Pending<'_>, Space) {
-        let slot = &self.pending[quota.id as usize % self.pending.len()];
+        let slot = self.slot(quota.id);
         let before = Space {
             file: slot.file_bytes.fetch_add(space.file, Ordering::AcqRel),
             memory: slot.memory_bytes.fetch_add(space.memory, Ordering::AcqRel),
@@ -123,33 +131,51 @@ impl Member {
         if self.awaits_flags(&merged, command) || self.has_too_many_leases(&merged.limits, principal, command) {
             return None;
         }
-        self.reserve_share(&merged, command).ok()
+        self.reserve_share(&merged, command, false).ok()
     }
 
     pub async fn wait_for_share(&self, principal: &Principal, command: &Command) -> Result<Vec<Pending<'_>>, Status> {
         let began = Instant::now();
-        // The client may just have made room through another member.
-        self.linearize().await?;
-        if self.store.compacted() > 0 {
-            let _ = timeout(GRACE, self.wait_for_compaction(self.store.compacted())).await;
-        }
+        let mut has_caught_up = false;
+        let mut turn = None;
         while let Some(merged) = self.merged_limits() {
             if self.has_too_many_leases(&merged.limits, principal, command) {
                 return Err(Error::TooManyLeases.into());
             }
-            if !self.awaits_flags(&merged, command) || began.elapsed() > GRACE {
-                match self.reserve_share(&merged, command) {
-                    Ok(pending) => return Ok(pending),
-                    Err(Obstacle::Full(quota, resource)) => return Err(self.refuse(command, Some((&quota, resource)))),
-                    Err(Obstacle::PendingWrites) if began.elapsed() > self.limits.request_timeout => {
-                        return Err(self.tenants.rates.refuse());
-                    }
-                    Err(Obstacle::PendingWrites) => {}
-                }
+            if self.awaits_flags(&merged, command) && began.elapsed() < GRACE {
+                sleep(PENDING_POLL_INTERVAL).await;
+                continue;
             }
-            sleep(PENDING_POLL_INTERVAL).await;
+            match self.reserve_share(&merged, command, turn.is_some()) {
+                Ok(pending) => return Ok(pending),
+                Err(Obstacle::Full(quota, resource)) if has_caught_up => {
+                    return Err(self.refuse(command, Some((&quota, resource))));
+                }
+                Err(Obstacle::Full(..)) => {
+                    turn = None;
+                    self.wait_for_room().await?;
+                    has_caught_up = true;
+                }
+                Err(Obstacle::PendingWrites(_)) if began.elapsed() > self.limits.request_timeout => {
+                    return Err(self.tenants.rates.refuse());
+                }
+                Err(Obstacle::PendingWrites(id)) if turn.is_none() => {
+                    turn = Some(self.tenants.prefixes.slot(id).turn.lock().await)
+                }
+                Err(Obstacle::PendingWrites(_)) => sleep(PENDING_POLL_INTERVAL).await,
+            }
         }
         Ok(Vec::new())
+    }
+
+    /// The client may just have made room through another member, or with a compaction that is still running.
+    async fn wait_for_room(&self) -> Result<(), Status> {
+        self.linearize().await?;
+        // Only then, because each such wait makes the backend commit.
+        if self.store.is_compacting() {
+            let _ = timeout(GRACE, self.wait_for_compaction(self.store.compacted())).await;
+        }
+        Ok(())
     }
 
     /// The error for a command that apply has refused.
@@ -198,7 +224,7 @@ impl Member {
         limits.of_user(name).is_some() && self.store.leases_of(name) * LEASE_BYTES as u64 > share.memory
     }
 
-    fn reserve_share(&self, merged: &Merged, command: &Command) -> Result<Vec<Pending<'_>>, Obstacle> {
+    fn reserve_share(&self, merged: &Merged, command: &Command, has_turn: bool) -> Result<Vec<Pending<'_>>, Obstacle> {
         let mut reserved = Vec::new();
         for (quota, at_most) in self.demands(&merged.limits, command) {
             let demand = Space::of(command, at_most);
@@ -222,6 +248,9 @@ impl Member {
                     check_quota(quota, used, delta, pending)?;
                 }
                 check_share(quota, used, Space::of(command, delta), pending, widened(share, delta))?;
+                if !has_turn && !delta.halves() && self.tenants.prefixes.slot(quota.id).turn.try_lock().is_err() {
+                    return Err(Obstacle::PendingWrites(quota.id));
+                }
             }
         }
         Ok(reserved)
@@ -310,7 +339,7 @@ fn check_share(quota: &Quota, used: Tally, demand: Space, pending: Space, share:
     }
     demand
         .exceeds(used, pending, share)
-        .map_or(Ok(()), |_| Err(Obstacle::PendingWrites))
+        .map_or(Ok(()), |_| Err(Obstacle::PendingWrites(quota.id)))
 }
 
 fn check_quota(quota: &Quota, mut used: Tally, delta: Delta, pending: Space) -> Result<(), Obstacle> {
@@ -320,7 +349,7 @@ fn check_quota(quota: &Quota, mut used: Tally, delta: Delta, pending: Space) -> 
     used.bytes += pending.file + pending.memory;
     quota
         .exceeded_by(used, delta)
-        .map_or(Ok(()), |_| Err(Obstacle::PendingWrites))
+        .map_or(Ok(()), |_| Err(Obstacle::PendingWrites(quota.id)))
 }
 
 fn each_put(txn: &TxnRequest, each: &mut impl FnMut(&PutRequest)) {

@@ -11,6 +11,7 @@ use quorate_types::limits::OTHER_USERS;
 use quorate_types::proto::inspectpb::{Limit, LimitsResponse, PrefixQuota, UserQuota};
 
 use super::Identity;
+use super::prefixes::SHARE_OF_FREE;
 use crate::member::Member;
 
 /// `viewer` is `None` for a caller that may see everything.
@@ -33,9 +34,12 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             keys: used.keys,
             keys_max: quota.keys,
             history_bytes: used.history_bytes,
-            history_quota_bytes: member.limits.quota_bytes.map_or(0, |_| share.file.max(1)),
+            history_quota_bytes: member
+                .limits
+                .quota_bytes
+                .map_or(0, |_| reachable(used.history_bytes, share.file)),
             memory_bytes: used.memory_bytes,
-            memory_quota_bytes: share.memory.max(1),
+            memory_quota_bytes: reachable(used.memory_bytes, share.memory),
         }
     };
     let visible = merged
@@ -44,6 +48,11 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
         .values()
         .filter(|quota| may_see(viewer, &quota.prefix));
     visible.map(report).collect()
+}
+
+/// A share shrinks as its prefix grows. This is where the two meet.
+fn reachable(used: u64, share: u64) -> u64 {
+    (share.saturating_add(SHARE_OF_FREE * used) / (1 + SHARE_OF_FREE)).max(1)
 }
 
 fn may_see(viewer: Option<&Permissions>, prefix: &[u8]) -> bool {

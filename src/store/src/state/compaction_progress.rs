@@ -174,6 +174,10 @@ impl Compaction {
         self.wake();
     }
 
+    pub fn has_finished(&self, revision: i64) -> bool {
+        revision <= self.state.lock().finished
+    }
+
     pub fn stop(&self) {
         self.state.lock().stop = true;
         self.changed.notify_all();

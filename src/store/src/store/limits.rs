@@ -20,6 +20,11 @@ impl Store {
         self.root.current.load().limits.load()
     }
 
+    /// Whether [`Store::tally`] may still count versions that are compacted.
+    pub fn is_compacting(&self) -> bool {
+        !self.shared().compaction.has_finished(self.compacted())
+    }
+
     pub fn leases_of(&self, user: &[u8]) -> u64 {
         self.shared().tables.read().leases.count_of(user)
     }

@@ -27,10 +27,13 @@ use super::form::Form;
 use super::request::KeyRequest;
 use super::response::{self, number};
 use super::waiters::{Ticket, WatchRequest};
-use super::{Page, V2, with_cluster_id};
+use super::{FromConsole, Page, V2, with_cluster_id};
 use crate::access::v2::{AuthVersions, Granted, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Access};
+use crate::activity::v2::{with_details, without_token};
 use crate::member::{Member, refuse_if_stale};
+use crate::tenants::Tenant;
+use crate::tenants::watchers::Permit;
 
 /// Bytes in the response to a write besides paths and values.
 const RESPONSE_OVERHEAD_BYTES: usize = 256;
@@ -97,7 +100,6 @@ impl V2 {
         refuse_if_stale()?;
         let mut granted = granted.ok_or(Refused::Credentials)?;
         let requirement = requirement(request.recursive);
-        member.activity.admit_v2(caller)?;
         if request.recursive || granted.versions != AuthVersions::of(&member.store) {
             granted = caller.check(member, requirement).await?;
         }
@@ -130,7 +132,9 @@ impl V2 {
         };
         let mut granted = caller.check(member, requirement).await?;
         admitted.authenticate(Ok(()));
-        member.activity.admit_v2(caller)?;
+        if let Some(tenant) = tenant(member, caller) {
+            Box::pin(tenant.admit_v2(member, None)).await?;
+        }
         if request.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
         }
@@ -142,9 +146,9 @@ impl V2 {
                 Box::pin(registry.check_read(member, caller, &request.path)).await?;
             }
             let response = if request.wait && !(request.quorum && *method == Method::GET) {
-                self.wait(member, &request)
+                self.wait(member, caller, &request)
             } else {
-                self.read(member, head, &request).await
+                self.read(member, caller, head, &request).await
             };
             // The data may be newer than the caller's permissions.
             if granted.versions == AuthVersions::of(&member.store) {
@@ -163,6 +167,9 @@ impl V2 {
         mut granted: Granted,
         write: &mut Write,
     ) -> Result<Response, KeyError> {
+        if let Some(tenant) = tenant(member, caller) {
+            Box::pin(tenant.admit_v2(member, Some(&write.command))).await?;
+        }
         if member.store.level() < V2_KNOWN && !Box::pin(member.reach_level(V2_KNOWN)).await? {
             return Err(Error::NotCapable.into());
         }
@@ -204,11 +211,22 @@ impl V2 {
             json::event(&mut body, &event, &|end| self.time(member, true)(end));
         }
         body.push('\n');
-        let response = response::json(if is_new { 201 } else { 200 }, body);
+        let mut response = response::json(if is_new { 201 } else { 200 }, body);
+        if event.action == Action::Create {
+            response = with_details(&member.activity, response, |line| {
+                line.text("created_key", without_token(&event.node.path));
+            });
+        }
         Ok(with_headers(response, member, event.index))
     }
 
-    async fn read(&self, member: &Member, head: &Parts, request: &KeyRequest) -> Result<Response, KeyError> {
+    async fn read(
+        &self,
+        member: &Arc<Member>,
+        caller: &V2Caller,
+        head: &Parts,
+        request: &KeyRequest,
+    ) -> Result<Response, KeyError> {
         if request.quorum && head.method == Method::GET {
             member.linearize().await?;
         }
@@ -222,7 +240,12 @@ impl V2 {
             listing: found?,
             time: self.time(member, ends),
             ended: false,
+            payer: tenant(member, caller).map(|tenant| (tenant, member.clone())),
         };
+        // An export must have all that the deletion of its directory removes.
+        if head.extensions.get::<FromConsole>().is_some() {
+            rest.listing.show_hidden();
+        }
         if let Some(page) = head.extensions.get::<Page>() {
             rest.listing.page(&page.after, page.children);
         }
@@ -240,7 +263,9 @@ impl V2 {
         Ok(with_headers(response::json(200, body), member, index))
     }
 
-    fn wait(&self, member: &Member, request: &KeyRequest) -> Result<Response, KeyError> {
+    fn wait(&self, member: &Member, caller: &V2Caller, request: &KeyRequest) -> Result<Response, KeyError> {
+        let permit = tenant(member, caller).map(|tenant| tenant.open_v2_wait(member, request.path.len()));
+        let permit = permit.transpose()?;
         let watch = WatchRequest {
             path: request.path.clone(),
             recursive: request.recursive,
@@ -272,6 +297,7 @@ impl V2 {
         let response = WatchBody {
             missed,
             ticket,
+            _permit: permit,
             stream: watch.stream,
             time: self.time(member, true),
         };
@@ -291,6 +317,10 @@ impl V2 {
         };
         time.text()
     }
+}
+
+fn tenant(member: &Member, caller: &V2Caller) -> Option<Tenant> {
+    member.tenant(caller.name(), caller.socket_address())
 }
 
 fn event_error(mut error: quorate_store::tables::v2::event::Error, index: u64) -> KeyError {
@@ -350,6 +380,8 @@ struct RemainingBody<T> {
     listing: Listing,
     time: T,
     ended: bool,
+    /// The caller, if it has a limit.
+    payer: Option<(Tenant, Arc<Member>)>,
 }
 
 impl<T: Fn(i64) -> String> RemainingBody<T> {
@@ -363,6 +395,9 @@ impl<T: Fn(i64) -> String> RemainingBody<T> {
 
     fn fill(&mut self, part: &mut String) -> Result<(), Cancelled> {
         self.ended = self.listing.write(part, PART_BYTES, &self.time)?;
+        if let Some((tenant, member)) = &self.payer {
+            tenant.charge_response(member, part.len());
+        }
         if self.ended {
             part.push_str("}\n");
         }
@@ -376,6 +411,7 @@ struct WatchBody<T> {
     missed: VecDeque<Arc<SharedEvent>>,
     /// `None` if the response is already complete.
     ticket: Option<Ticket>,
+    _permit: Option<Permit>,
     stream: bool,
     time: T,
 }

@@ -3,6 +3,7 @@
 use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::decode_command;
 use crate::access;
+use crate::activity::scope;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -172,12 +173,12 @@ pub async fn read_only_txn(
     let held = reserve(member, result.ranges.iter().map(RangeResult::memory).sum()).await?;
     drop(slot);
     let mut parts = ChunkedResponse::new(member, held);
-    parts.push(encode_header(&member.header(result.revision)));
+    // In one part, because the audit log reads the branch from the first part.
+    let mut head = encode_header(&member.header(result.revision));
     if result.succeeded {
-        let mut succeeded = BytesMut::with_capacity(2);
-        prost::encoding::bool::encode(2, &true, &mut succeeded);
-        parts.push(succeeded);
+        prost::encoding::bool::encode(2, &true, &mut head);
     }
+    parts.push(head);
     for range in result.ranges {
         push_response_op(&mut parts, range);
     }
@@ -266,6 +267,9 @@ pub async fn stream(
         }
         principal = access::admit(member, caller, Method::KvRangeStream, &request).await?;
     };
+    if let Some(tenant) = member.tenant(caller.name(), caller.address()) {
+        tenant.charge_response(member, result.encoded_len());
+    }
     let header = member.header(result.revision);
     let request_bytes = member.limits.request_bytes;
     let bytes_max = STREAM_BYTES_MAX.min(request_bytes.saturating_mul(2));
@@ -294,9 +298,8 @@ pub async fn stream(
         let len: usize = message.iter().map(Bytes::len).sum();
         pace.keep(outgoing.send(message)).await??;
         pace.sent(len);
-        member
-            .activity
-            .sent(caller, Method::KvRangeStream, Some(&request.key), len);
+        let scope = scope::of_range(&request.key, &request.range_end);
+        member.activity.sent(caller, Method::KvRangeStream, Some(scope), len);
         drop(held);
         if last {
             return Ok(());

@@ -10,9 +10,11 @@
 
 use super::require_leader;
 use crate::access;
+use crate::activity::scope;
 use crate::activity::traffic::prefix_of;
 use crate::member::Member;
 use crate::metrics::operation_counts::{StreamApi, WatchResponseKind};
+use crate::tenants::watchers::StreamPermits;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
@@ -23,8 +25,8 @@ use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use quorate_types::{Code, Error, Status};
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// Responses that are ready at the same time are sent together, up to about this size.
@@ -48,17 +50,18 @@ pub async fn serve(
         address: caller.address(),
     });
     let stream = Mutex::new(stream);
-    let prefix = OnceLock::new();
+    let prefix = Prefix::default();
+    let permits = Mutex::default();
     // Requests and responses are handled independently, so a client that does not read can still cancel.
     tokio::select! {
-        ended = requests(member, caller, &stream, &predates_auth, &prefix, incoming) => ended,
-        ended = responses(member, caller, &stream, &predates_auth, &prefix, outgoing) => ended,
+        ended = requests(member, caller, &stream, &predates_auth, &prefix, &permits, incoming) => ended,
+        ended = responses(member, caller, &stream, &predates_auth, &prefix, &permits, outgoing) => ended,
         lost = require_leader::lost(member), if caller.requires_leader() => Err(lost),
     }
 }
 
-/// The prefix for which the statistics count a stream's events: that of its first watcher.
-type Prefix = OnceLock<Box<[u8]>>;
+/// The prefix for which the statistics count a stream's events: the one that all its watchers share.
+type Prefix = Mutex<Option<Box<[u8]>>>;
 
 async fn requests(
     member: &Member,
@@ -66,6 +69,7 @@ async fn requests(
     stream: &Mutex<WatchStream>,
     predates_auth: &AtomicBool,
     prefix: &Prefix,
+    permits: &Mutex<StreamPermits>,
     mut incoming: Incoming,
 ) -> Result<(), Status> {
     loop {
@@ -84,20 +88,35 @@ async fn requests(
                     predates_auth.store(true, Ordering::Relaxed);
                     *principal = access::future_principal(member, caller);
                 }
+                let tenant = member
+                    .tenant(caller.name(), caller.address())
+                    .filter(|_| authorized.is_ok());
+                let permit =
+                    tenant.map(|tenant| tenant.open_watcher(member, create.key.len() + create.range_end.len()));
+                if let Some(Err(refusal)) = &permit {
+                    authorized = Err(refusal.clone());
+                }
+                permits.lock().request(permit.and_then(Result::ok));
                 member
                     .activity
                     .streamed(caller, Some(&create), authorized.as_ref().err());
                 let mut stream = stream.lock();
                 match authorized {
                     Ok(principal) => {
-                        prefix.get_or_init(|| prefix_of(&create.key).into());
+                        let own = prefix_of(scope::of_range(&create.key, &create.range_end));
+                        let mut shared = prefix.lock();
+                        *shared = Some(scope::common(own, shared.as_deref().unwrap_or(own)).into());
                         stream.set_principal(principal);
                         stream.create(create);
                     }
                     Err(refused) => stream.refuse(refused),
                 }
             }
-            Some(RequestUnion::CancelRequest(cancel)) => stream.lock().cancel(cancel.watch_id),
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                // At once, because a client at its limit may create the next watcher before it has the response.
+                permits.lock().cancel(cancel.watch_id);
+                stream.lock().cancel(cancel.watch_id);
+            }
             Some(RequestUnion::ProgressRequest(_)) => stream.lock().progress(),
             None => {}
         }
@@ -110,6 +129,7 @@ async fn responses(
     stream: &Mutex<WatchStream>,
     predates_auth: &AtomicBool,
     prefix: &Prefix,
+    permits: &Mutex<StreamPermits>,
     mut outgoing: Outgoing,
 ) -> Result<(), Status> {
     let mut segments = Segments::new();
@@ -126,10 +146,10 @@ async fn responses(
         if needs_login(&first) {
             return Err(login_required());
         }
-        let ready = write_ready(first, stream, &header, &mut segments, needs_login);
+        let ready = write_ready(first, stream, &mut permits.lock(), &header, &mut segments, needs_login);
         member
             .activity
-            .sent(caller, Method::Watch, prefix.get().map(AsRef::as_ref), segments.len());
+            .sent(caller, Method::Watch, prefix.lock().as_deref(), segments.len());
         let begun = Instant::now();
         let sent = outgoing.send_framed(segments.take(), ready.count).await;
         sent.inspect_err(|error| member.counts.send_failed(StreamApi::Watch, error))?;
@@ -183,11 +203,13 @@ impl Ready {
 fn write_ready(
     first: Response,
     stream: &Mutex<WatchStream>,
+    permits: &mut StreamPermits,
     header: &Header,
     out: &mut Segments,
     needs_login: impl Fn(&Response) -> bool,
 ) -> Ready {
     let mut ready = Ready::default();
+    permits.observe(&first);
     ready.add(first, header, out);
     let mut stream = stream.lock();
     while out.len() < BATCH_BYTES
@@ -197,6 +219,7 @@ fn write_ready(
             ready.needs_login = true;
             break;
         }
+        permits.observe(&next);
         ready.add(next, header, out);
     }
     ready
@@ -276,7 +299,14 @@ mod tests {
                 let Some(first) = stream.lock().try_next() else {
                     return batches;
                 };
-                let ready = write_ready(first, &stream, &Header::default(), &mut out, |_| false);
+                let ready = write_ready(
+                    first,
+                    &stream,
+                    &mut StreamPermits::default(),
+                    &Header::default(),
+                    &mut out,
+                    |_| false,
+                );
                 let bytes = out.take().concat();
                 let messages = messages(&bytes);
                 assert_eq!(messages.len(), ready.count);

@@ -1,4 +1,4 @@
-//! Usage, folders and the history of a key. They are linearizable, and read only the index.
+//! Usage, folders and the history of a key. They are linearizable by default, and read only the index.
 
 use std::sync::Arc;
 
@@ -10,10 +10,12 @@ use quorate_types::{Code, KeyRange, Status};
 use super::super::range::run_blocking;
 use super::super::{decode, decode_command, reply};
 use super::limit;
+use crate::access;
 use crate::member::Member;
 
 /// A search costs the length of this text for each byte of each key.
 const SEARCH_BYTES_MAX: usize = 256;
+const SEPARATOR_BYTES_MAX: usize = 16;
 
 pub async fn usage(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let (request, principal): (pb::UsageRequest, _) = decode_command(member, caller, Method::InspectUsage, message)?;
@@ -25,11 +27,27 @@ pub async fn usage(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
     let depth = limit(request.depth, 1);
     let limit = limit(request.limit, 100);
     let header = Some(member.header_now());
+    let viewer = super::restrictions(member, &principal)?;
+    let mut quotas = crate::tenants::report::quotas(member, viewer.as_deref());
+    quotas.retain(|quota| quota.prefix.starts_with(&request.prefix) || request.prefix.starts_with(&quota.prefix));
+    // The v2 API may require logins where v3 does not.
+    let shows_v2 = viewer.is_none() && (member.store.auth_revision().is_some() || member.store.v2_users_version() == 0);
     let (usage, _slot) = run_blocking(member, move |store| {
-        Ok(store.usage(&request.prefix, &ranges, depth, limit))
+        let mut usage = store.usage(&request.prefix, &ranges, depth, limit);
+        if shows_v2 {
+            let v2 = store.v2_usage(&request.prefix, depth, limit);
+            usage.v2_total = v2.total.filter(|total| total.keys > 0);
+            usage.v2_entries = v2.entries;
+            usage.more |= v2.more;
+        }
+        Ok(usage)
     })
     .await?;
-    reply(&pb::UsageResponse { header, ..usage })
+    reply(&pb::UsageResponse {
+        header,
+        quotas,
+        ..usage
+    })
 }
 
 pub async fn list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
@@ -38,7 +56,16 @@ pub async fn list(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> R
         let text = format!("the text to search for may have at most {SEARCH_BYTES_MAX} bytes");
         return Err(Status::new(Code::InvalidArgument, text));
     }
-    member.linearize().await?;
+    if request.separator.len() > SEPARATOR_BYTES_MAX {
+        let text = format!("the separator may have at most {SEPARATOR_BYTES_MAX} bytes");
+        return Err(Status::new(Code::InvalidArgument, text));
+    }
+    if !request.serializable {
+        member.linearize().await?;
+    } else if access::may_lag(member) {
+        // A permission may have been revoked.
+        access::catch_up(member).await;
+    }
     let ranges = member
         .store
         .reader(&principal)

@@ -71,6 +71,7 @@ fn own_status(member: &Member) -> pb::MemberStatus {
         v2_bytes: member.store.footprint().v2_keys as u64,
         watchers: member.hub.stats().watchers,
         traffic: Some(member.activity.traffic.since_start()),
+        audit_error: member.activity.audit_error().unwrap_or_default(),
         ..Default::default()
     }
 }
@@ -108,7 +109,8 @@ async fn all_parts(
 
 pub async fn overview(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let (pb::OverviewRequest {}, principal) = decode_command(member, caller, Method::InspectOverview, message)?;
-    let is_root = restrictions(member, &principal)?.is_none();
+    let viewer = restrictions(member, &principal)?;
+    let is_root = viewer.is_none();
     let parts = ask_members(member, all_parts(member.clone(), InspectRequest::default())).await?;
     let visible = |(status, _)| {
         if is_root {
@@ -132,11 +134,7 @@ pub async fn overview(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
         auth_enabled: member.store.auth_revision().is_some(),
         user: Bytes::copy_from_slice(caller.name()),
         is_root,
-        quotas: if is_root {
-            member.prefix_quotas.report(&member.store)
-        } else {
-            Vec::new()
-        },
+        quotas: crate::tenants::report::quotas(member, viewer.as_deref()),
     })
 }
 
