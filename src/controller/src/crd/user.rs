@@ -35,6 +35,48 @@ pub struct UserSpec {
     pub cluster: String,
     #[schemars(length(min = 1, max = 50))]
     pub permissions: Vec<Permission>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Limits>,
+}
+
+/// Keeps the application from stopping the others. A figure of 0 means no limit.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Limits {
+    /// At each member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 1_000_000_000))]
+    pub requests_per_second: Option<u32>,
+    /// In the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 1_000_000_000))]
+    pub leases: Option<u32>,
+    /// At each member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 1_000_000_000))]
+    pub watchers: Option<u32>,
+    /// They apply to all writers of a prefix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 50), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["prefix"]))]
+    pub quotas: Vec<Quota>,
+}
+
+#[derive(KubeSchema, Clone, Debug, Deserialize, Serialize)]
+#[x_kube(validation = Rule::new("has(self.size) || has(self.keys)").message("a quota needs size or keys"))]
+pub struct Quota {
+    /// All keys that begin with this text.
+    #[schemars(length(min = 1, max = 1000))]
+    pub prefix: String,
+    /// Of the live keys and values, such as 100Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(max = 16),
+        regex(pattern = r"^([0-9]{1,6}(\.[0-9]+)?([KMGT]i|[kMGT])|0|[1-9][0-9]*)$")
+    )]
+    pub size: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 1_000_000_000))]
+    pub keys: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]

@@ -6,6 +6,7 @@ use quorate_types::key_range::prefix_end;
 use quorate_types::proto::authpb::{Permission, permission};
 use quorate_types::proto::etcdserverpb as pb;
 
+use super::limits;
 use crate::crd::user::{self, Access};
 
 /// It has no `Debug`, so that no log can contain the password.
@@ -13,6 +14,7 @@ pub struct Account {
     pub name: String,
     pub password: String,
     pub permissions: Vec<user::Permission>,
+    pub limits: user::Limits,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +84,8 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
         };
         client.send(change).await?;
     }
+    // Before the role, so that a new user never acts without its limits.
+    limits::ensure(client, &account.name, &account.limits).await?;
     if !user.is_some_and(|user| user.roles.contains(&role())) {
         let grant = pb::AuthUserGrantRoleRequest {
             user: name(),
@@ -144,11 +148,9 @@ pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {
     let role = role_of(name);
     let found = client.send(pb::AuthRoleGetRequest { role: role.clone() }).await;
     if unless(Error::RoleNotFound, found)?.is_some() {
-        let name = name.to_owned();
-        unless(
-            Error::UserNotFound,
-            client.send(pb::AuthUserDeleteRequest { name }).await,
-        )?;
+        let delete = pb::AuthUserDeleteRequest { name: name.to_owned() };
+        unless(Error::UserNotFound, client.send(delete).await)?;
+        limits::ensure(client, name, &user::Limits::default()).await?;
         client.send(pb::AuthRoleDeleteRequest { role }).await?;
     }
     Ok(())

@@ -73,6 +73,7 @@ async fn correct(namespace: &Namespace, user: &QuorateUser, member: &dyn Member)
             name: user.name_any(),
             password,
             permissions: user.spec.permissions.clone(),
+            limits: user.spec.limits.clone().unwrap_or_default(),
         };
         member.ensure_user(&account).await?;
     }

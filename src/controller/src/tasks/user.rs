@@ -136,6 +136,7 @@ impl User {
             name: self.name.clone(),
             password,
             permissions: user.spec.permissions.clone(),
+            limits: user.spec.limits.clone().unwrap_or_default(),
         };
         // A new Secret comes last, because its certificate would have all rights in a cluster without authentication.
         let is_new = !read.contains_key(&name);

@@ -53,8 +53,17 @@ pub fn deleted_users(settings: &Settings) -> String {
     );
     controller::deploy(settings, &["watchNamespaces={revoked}"]);
     for name in ["left", "stays"] {
-        release.declare("QuorateUser", name, json!({ "permissions": [{ "prefix": "/shop/" }] }));
+        let limits = json!({ "leases": 7, "quotas": [{ "prefix": "/shop/", "size": "1.5M" }] });
+        release.declare(
+            "QuorateUser",
+            name,
+            json!({ "permissions": [{ "prefix": "/shop/" }], "limits": limits }),
+        );
         release.wait_reason(&format!("quorateuser/{name}"), "Created");
+    }
+    let limits = release.ctl(0, &["limit", "list"]);
+    for expected in ["0 B of 1.5 MB", "0 of 7", "QuorateUser left, QuorateUser stays"] {
+        assert!(limits.contains(expected), "{limits}");
     }
     with_store(&release, &["backup"]).unwrap();
     release.declare(
@@ -67,6 +76,7 @@ pub fn deleted_users(settings: &Settings) -> String {
     with_store(&release, &["restore", "--yes"]).unwrap();
     has_only_declared_users(&release).unwrap();
     assert!(!release.ctl(0, &["role", "get", "quorate.io/stays"]).contains("/shop/"));
+    assert_eq!(release.ctl(0, &["limit", "list"]), "There are no limits.\n");
     kubectl(&["delete", "namespace", "revoked", "--timeout=150s"]);
     // The release deletes it again.
     kubectl(&["create", "namespace", "revoked"]);
