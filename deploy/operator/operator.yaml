@@ -3743,6 +3743,65 @@ spec:
                 maxLength: 45
                 pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
                 type: string
+              limits:
+                description: Keeps the application from stopping the others. A figure
+                  of 0 means no limit.
+                nullable: true
+                properties:
+                  leases:
+                    description: In the cluster.
+                    format: int32
+                    maximum: 1000000000
+                    minimum: 0
+                    nullable: true
+                    type: integer
+                  quotas:
+                    description: They apply to all writers of a prefix.
+                    items:
+                      properties:
+                        keys:
+                          format: int32
+                          maximum: 1000000000
+                          minimum: 0
+                          nullable: true
+                          type: integer
+                        prefix:
+                          description: All keys that begin with this text.
+                          maxLength: 1000
+                          minLength: 1
+                          type: string
+                        size:
+                          description: Of the live keys and values, such as 100Mi.
+                          maxLength: 16
+                          nullable: true
+                          pattern: ^([0-9]{1,6}(\.[0-9]+)?([KMGT]i|[kMGT])|0|[1-9][0-9]*)$
+                          type: string
+                      required:
+                      - prefix
+                      type: object
+                      x-kubernetes-validations:
+                      - message: a quota needs size or keys
+                        rule: has(self.size) || has(self.keys)
+                    maxItems: 50
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - prefix
+                    x-kubernetes-list-type: map
+                  requestsPerSecond:
+                    description: At each member.
+                    format: int32
+                    maximum: 1000000000
+                    minimum: 0
+                    nullable: true
+                    type: integer
+                  watchers:
+                    description: At each member.
+                    format: int32
+                    maximum: 1000000000
+                    minimum: 0
+                    nullable: true
+                    type: integer
+                type: object
               permissions:
                 items:
                   properties:
