@@ -6,7 +6,7 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
-use quorate_client::{Client, Status};
+use quorate_client::{Client, Status, StatusExt as _};
 use quorate_stream::pages;
 use quorate_types::proto::etcdserverpb::compare::CompareResult;
 use quorate_types::proto::etcdserverpb::*;
@@ -45,6 +45,8 @@ pub struct Difference {
     mod_revision: i64,
     /// The key has a lease now.
     is_leased: bool,
+    /// The length of its value now.
+    length: usize,
 }
 
 /// The keys at the moment. Their values are in a temporary file.
@@ -115,6 +117,7 @@ impl Past {
                 action,
                 mod_revision: now.map_or(0, |kv| kv.mod_revision),
                 is_leased: now.is_some_and(|kv| kv.lease != 0),
+                length: now.map_or(0, |kv| kv.value.len()),
             });
         };
         let mut next = Some(pages::first(self.range.0.clone(), self.range.1.clone(), revision));
@@ -170,6 +173,8 @@ impl Past {
             .iter_mut()
             .filter(|one| !matches!(one.action, Action::Skip(_)))
             .collect();
+        // What makes room comes first, so that no step exceeds a quota into which the result fits.
+        wanted.sort_by_cached_key(|one| self.keys.get(&one.key).map(|stored| stored.length >= one.length));
         let mut rest = &mut wanted[..];
         let mut ops_max = TXN_OPS_MAX;
         let mut written = 0;
@@ -177,7 +182,10 @@ impl Past {
             let txn = self.txn(&rest[..ops_max.min(rest.len())])?;
             let count = txn.success.len();
             let response = client.send(txn).await.map_err(|status| {
-                let advice = format!("{written} keys were put back. Run this command again for the rest");
+                let mut advice = format!("{written} keys were put back. Run this command again for the rest");
+                if status.is(quorate_types::Error::NoSpace) {
+                    advice += ", once there is room: `quoratectl status` shows what is full";
+                }
                 Error::unavailable(status.message()).followed_by(advice)
             })?;
             if response.succeeded {

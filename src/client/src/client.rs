@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
+use crate::StatusExt as _;
 use crate::auth::{Authenticator, Credentials, InvalidToken, TOKEN, Token};
 use crate::calls::{Call, StreamCall};
 use crate::endpoint::{self, InvalidEndpoint};
@@ -81,6 +82,7 @@ pub enum ConfigError {
 pub struct Client {
     shared: Arc<Shared>,
     request_timeout: Duration,
+    waits_for_rate: bool,
 }
 
 #[derive(Debug)]
@@ -147,16 +149,25 @@ impl Client {
         Ok(Self {
             shared: Arc::new(shared),
             request_timeout: config.request_timeout,
+            waits_for_rate: false,
         })
     }
 
     /// The same client with another timeout for each request.
     #[must_use]
     pub fn within(&self, request_timeout: Duration) -> Self {
-        let shared = self.shared.clone();
         Self {
-            shared,
             request_timeout,
+            ..self.clone()
+        }
+    }
+
+    /// The same client for a long task, which a rate limit should slow down and not end halfway.
+    #[must_use]
+    pub fn waiting_for_rate(self) -> Self {
+        Self {
+            waits_for_rate: true,
+            ..self
         }
     }
 
@@ -231,6 +242,14 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(status) => status,
             };
+            // The member has refused it before it ran. The request timeout ends this loop.
+            if self.waits_for_rate
+                && status.code() == tonic::Code::ResourceExhausted
+                && status.is(quorate_types::Error::TooManyRequests)
+            {
+                tokio::time::sleep(RETRY_BACKOFF).await;
+                continue;
+            }
             let should_retry = match FailureKind::of(&status) {
                 FailureKind::NotSent | FailureKind::NotProcessed => {
                     pool.evict(&pooled);

@@ -64,7 +64,7 @@ impl SourceFlags {
 
 fn patient(client: Client, settings: &GlobalFlags) -> Result<Client, Failure> {
     let timeout = settings.given_command_timeout()?.unwrap_or(REQUEST_TIMEOUT);
-    Ok(client.within(timeout + settings.dial_timeout()?))
+    Ok(client.within(timeout + settings.dial_timeout()?).waiting_for_rate())
 }
 
 /// A client of all endpoints. `whose` describes the cluster in errors.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use futures_util::future::try_join_all;
-use quorate_client::{Client, ClientTls, endpoint, server_certificate};
+use quorate_client::{Client, ClientTls, Code, endpoint, server_certificate};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::inspectpb::OverviewRequest;
@@ -84,7 +84,14 @@ impl Arguments {
             report.audit_error = error.filter(|error| !error.is_empty());
         }
         let read = RangeRequest::single(vec![0]);
-        let quorum = client.within(MEMBER_TIMEOUT).send(read).await;
+        let quorum = match client.within(MEMBER_TIMEOUT).send(read).await {
+            // A limit or a permission says nothing about the quorum. Neither applies to this request.
+            Err(status) if matches!(status.code(), Code::ResourceExhausted | Code::PermissionDenied) => {
+                let members = MemberListRequest { linearizable: true };
+                client.within(MEMBER_TIMEOUT).send(members).await.map(drop)
+            }
+            response => response.map(drop),
+        };
         let alarms = client.within(MEMBER_TIMEOUT).send(AlarmRequest::default()).await;
         let alarms = alarms.map(|response| response.alarms).unwrap_or_default();
         let cluster = listed.header.unwrap_or_default().cluster_id;

@@ -12,6 +12,7 @@ mod comparison;
 mod creation_order;
 mod leases;
 mod preflight;
+mod quotas;
 
 use anyhow::{Context, Result, bail};
 use quorate_client::Client;

@@ -8,7 +8,7 @@ use quorate_types::proto::etcdserverpb::*;
 use quorate_types::proto::mvccpb::KeyValue;
 
 use super::comparison::{compare, compare_with_leases};
-use super::{BUMP, ChangeStream, delete_key, text};
+use super::{BUMP, ChangeStream, delete_key, quotas, text};
 use crate::import::{EMPTY_SOURCE, LiveFlags, occupied};
 use crate::key_copier::claim::{Claim, ImportSource, MARKERS, is_marker, marker_key, ranges_without_markers};
 use crate::key_copier::{Copier, Pages};
@@ -69,10 +69,13 @@ impl Preflight {
         Ok(compare(copy, 0).await?.equal < self.new_keys.unsigned_abs())
     }
 
-    /// The reason why the keys in the destination must not be deleted; `None` if they may.
+    /// The reason why the keys in the destination must not be replaced; `None` if they may.
     pub async fn obstacle(&self, copy: &Copier, live: &LiveFlags) -> Result<Option<String>> {
         if live.replace && self.old_keys == 0 && self.new_keys > 0 {
             return Ok(Some(EMPTY_SOURCE.to_owned()));
+        }
+        if let Some(quota) = quotas::exceeded(copy).await? {
+            return Ok(Some(quota));
         }
         if self.new_keys == 0 || live.replace {
             return Ok(None);
