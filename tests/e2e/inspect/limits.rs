@@ -1,6 +1,7 @@
 //! Rate limits of users, and quotas of prefixes.
 
 mod client;
+mod commands;
 mod isolation;
 
 use std::time::Duration;
@@ -175,6 +176,21 @@ fn a_user_above_its_rate_can_unlock_and_resign() {
     );
     assert_eq!(resigned["succeeded"], true);
     assert_eq!(gateway.put("3", "1").0, 429);
+}
+
+#[test]
+fn values_that_take_twice_their_size_in_the_file_raise_no_alarm() {
+    let test = start_with(|config| {
+        config
+            .flag("--prefix-quotas=/a/=500K")
+            .flag("--quota-backend-bytes=8Mi")
+    });
+    let gateway = Gateway::of(&test.node);
+    let puts = Vec::from_iter((0..120).map(|key| put_op(&format!("/a/{key}"), 2100)));
+    assert!((0..40).any(|_| gateway.call("kv/txn", json!({ "success": puts })).0 == 429));
+    // It commits, so that the overhead counts.
+    ctl(&test.node, "defrag");
+    assert_eq!(gateway.put("/other", vec![7; 500_000]).0, 200);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Checks a tenant's write before it is proposed.
 //!
 //! A tenant within its quota could still fill the file with history, or the memory with small keys and leases. So of both
-//! it gets a *share*: twice what is still free. One tenant thus leaves a third to the others, any number of them leave
+//! it gets a *share* that follows from what is free. One tenant thus leaves a third to the others, any number of them leave
 //! something, and none is refused while the member has plenty. Apply can't decide this, because members differ in size.
 //!
 //! Bytes and keys are checked here only while a member of an earlier release keeps apply from doing it.
@@ -22,11 +22,15 @@ use tracing::warn;
 use super::Merged;
 use crate::member::Member;
 
-pub(super) const SHARE_OF_FREE: u64 = 2;
+/// How many times the free space a tenant may use. Half as much of the file, because a value may take twice its size there.
+pub(super) const SHARE_OF_FREE: Space = Space { file: 1, memory: 2 };
 
-/// A pending byte both adds to the usage and shrinks the share, may take two bytes of the file, and may have its like at
+/// Does not count as free, because the size of the file shows that overhead only after the next commit.
+const FILE_RESERVE_BYTES: u64 = 4 << 20;
+
+/// A pending byte adds one to the usage and takes up to two from the share, and may have its like at
 /// each of five members. A write that fails only this cautious estimate waits for the pending ones.
-const PENDING_WEIGHT: u64 = (1 + SHARE_OF_FREE) * 2 * 5;
+const PENDING_WEIGHT: u64 = 3 * 5;
 const SLOTS: usize = 256;
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -198,14 +202,15 @@ impl Member {
             file: self.store.quota_used_bytes() + v2_events,
             memory: footprint.total() as u64,
         };
-        let free_file = self.limits.quota_bytes.unwrap_or(u64::MAX).saturating_sub(used.file);
+        let file_bytes = self.limits.quota_bytes.unwrap_or(u64::MAX);
+        let free_file = file_bytes.saturating_sub(used.file + FILE_RESERVE_BYTES.min(file_bytes / 4));
         let mut free_memory = prefixes.state_bytes.saturating_sub(used.memory);
         if is_v2 {
             free_memory = free_memory.min(prefixes.v2_bytes.saturating_sub(footprint.v2_keys as u64));
         }
         let share = Space {
-            file: free_file.saturating_mul(SHARE_OF_FREE),
-            memory: free_memory.saturating_mul(SHARE_OF_FREE),
+            file: free_file.saturating_mul(SHARE_OF_FREE.file),
+            memory: free_memory.saturating_mul(SHARE_OF_FREE.memory),
         };
         (used, share)
     }

@@ -37,9 +37,9 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             history_quota_bytes: member
                 .limits
                 .quota_bytes
-                .map_or(0, |_| reachable(used.history_bytes, share.file)),
+                .map_or(0, |_| reachable(used.history_bytes, share.file, SHARE_OF_FREE.file)),
             memory_bytes: used.memory_bytes,
-            memory_quota_bytes: reachable(used.memory_bytes, share.memory),
+            memory_quota_bytes: reachable(used.memory_bytes, share.memory, SHARE_OF_FREE.memory),
         }
     };
     let visible = merged
@@ -51,8 +51,8 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
 }
 
 /// A share shrinks as its prefix grows. This is where the two meet.
-fn reachable(used: u64, share: u64) -> u64 {
-    (share.saturating_add(SHARE_OF_FREE * used) / (1 + SHARE_OF_FREE)).max(1)
+fn reachable(used: u64, share: u64, of_free: u64) -> u64 {
+    (share.saturating_add(of_free * used) / (1 + of_free)).max(1)
 }
 
 fn may_see(viewer: Option<&Permissions>, prefix: &[u8]) -> bool {

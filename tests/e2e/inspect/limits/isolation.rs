@@ -68,7 +68,7 @@ const CASES: [Case; 8] = [
     Case {
         name: "transactions",
         prefix_limits: "--bytes=1Mi",
-        user_limits: "--rate=5",
+        user_limits: "--rate=2",
         attempt: |client, prefix, nth| done(client.put(&keys(prefix, nth, 1), 1)),
         admitted: 0..=3,
         errors: [TOO_MANY; 2],
@@ -140,6 +140,13 @@ fn run_cases(protocol: Protocol) {
                 thread::sleep(Duration::from_millis(200));
             }
         });
+        // As in real clients, the keepalives do not wait for other requests.
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                renew(&neighbours[0]);
+                thread::sleep(Duration::from_secs(1));
+            }
+        });
         let _end = SetOnDrop(&is_over);
         for case in &CASES {
             run_case(&cluster, case, protocol, &neighbours);
@@ -203,6 +210,10 @@ fn assert_undisturbed(neighbour: &Client) {
     neighbour.get(&key[0]).unwrap();
     neighbour.grant(&key[0]).unwrap();
     neighbour.delete(&key[0]).unwrap();
+    renew(neighbour);
+}
+
+fn renew(neighbour: &Client) {
     let renewed = neighbour.gateway.ok("lease/keepalive", json!({ "ID": 1 }));
     assert_eq!(renewed["result"]["TTL"], "10");
 }
