@@ -400,7 +400,7 @@ pub fn load(
         Some(path) => {
             // The file replaces all flags and variables.
             settings = Settings::new();
-            let read = file::read_file(&mut settings, &path);
+            let read = file::read_file(&mut settings, &path, &mut notices);
             let text = "loaded server configuration, other configuration command line flags and environment \
                         variables will be ignored if provided";
             notices.push(Record::new(Level::Info, text).field("path", path.display().to_string()));

@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use quorate_runtime::logging::plain_io_error;
+use quorate_runtime::logging::{Level, Record, plain_io_error};
 use quorate_runtime::text_file;
 
 use super::Exit;
@@ -31,13 +31,13 @@ pub(super) fn key_path(flag: &Flag) -> String {
 }
 
 /// Reads the file at `path` into `settings`. Unknown keys are ignored, as in etcd, and returned.
-pub(super) fn read_file(settings: &mut Settings, path: &Path) -> Result<Vec<String>, Exit> {
+pub(super) fn read_file(settings: &mut Settings, path: &Path, notices: &mut Vec<Record>) -> Result<Vec<String>, Exit> {
     let shown = path.display();
     let text = text_file::read(path).map_err(|error| match error.kind() {
         ErrorKind::InvalidData => Exit::refused(format_args!("read {shown}: {error}")),
         _ => Exit::refused(format_args!("open {shown}: {}", plain_io_error(&error))),
     })?;
-    read_text(settings, &text).map_err(|problem| match problem {
+    read_text(settings, &text, notices).map_err(|problem| match problem {
         Problem::Url { key, reason } => Exit::plain(&format!("unexpected error setting up {key}: {reason}")),
         Problem::Other(reason) => Exit::refused(format_args!("read {shown}: {reason}")),
         Problem::Value(reason) => Exit::refused(reason),
@@ -53,8 +53,14 @@ enum Problem {
     Value(String),
 }
 
-fn read_text(settings: &mut Settings, text: &str) -> Result<Vec<String>, Problem> {
+fn read_text(settings: &mut Settings, text: &str, notices: &mut Vec<Record>) -> Result<Vec<String>, Problem> {
     let document = Document::parse(text).map_err(Problem::Other)?;
+    // etcd starts with such a file, so this is no error.
+    for cause in &document.ignored {
+        notices.push(
+            Record::new(Level::Warn, "a part of the configuration file is ignored").field("cause", cause.as_str()),
+        );
+    }
     let Some(root) = document.root() else {
         return Ok(Vec::new());
     };

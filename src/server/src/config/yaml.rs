@@ -36,6 +36,8 @@ impl Node {
 #[derive(Debug, Default)]
 pub(super) struct Document {
     nodes: Vec<(Node, usize)>,
+    /// What has no effect, each with its line.
+    pub ignored: Vec<String>,
 }
 
 impl Document {
@@ -87,7 +89,8 @@ struct Open {
 impl Builder {
     fn build(mut self, text: &str) -> Result<Document, String> {
         let options = granit_parser::options! { emit_comments: false };
-        for event in Parser::new_from_str_with_options(text, options) {
+        let mut events = Parser::new_from_str_with_options(text, options);
+        for event in events.by_ref() {
             let (event, span) = event.map_err(|error| describe(&error))?;
             let line = span.start.line();
             match event {
@@ -118,6 +121,13 @@ impl Builder {
                 }
                 _ => {}
             }
+        }
+        let mut rest = events.map_while(Result::ok);
+        if let Some((_, span)) = rest.find(|(event, _)| matches!(event, Event::MappingStart(..))) {
+            let line = span.start.line();
+            self.document
+                .ignored
+                .push(format!("line {line}: only the first document is read"));
         }
         Ok(self.document)
     }
@@ -160,7 +170,14 @@ impl Builder {
         match &mut open.node {
             Node::List(items) => items.push(at),
             Node::Map(entries) => match open.key.take() {
-                Some(key) => entries.push((key, at)),
+                Some(key) => {
+                    if entries.iter().any(|(earlier, _)| *earlier == key) {
+                        self.document
+                            .ignored
+                            .push(format!("line {line}: this replaces an earlier {key}"));
+                    }
+                    entries.push((key, at));
+                }
                 None => match &self.document.nodes[at].0 {
                     Node::Text(key) => open.key = Some(key.clone()),
                     _ => return Err(format!("line {line}: a key must be a string")),

@@ -44,6 +44,11 @@ pub fn read(path: &Path, mut visit: impl FnMut(Line)) -> io::Result<usize> {
     while text.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes)? > 0 {
         // `kubectl logs` and the journal put their own columns first.
         let json = &bytes[bytes.iter().position(|byte| *byte == b'{').unwrap_or(0)..];
+        if is_converted(json) {
+            return Err(io::Error::other(
+                "its lines were converted: give one JSON object on each line, in UTF-8",
+            ));
+        }
         match serde_json::from_slice(json) {
             Ok(line) => visit(line),
             Err(_) => damaged += usize::from(json.starts_with(br#"{"ts":""#)),
@@ -51,6 +56,16 @@ pub fn read(path: &Path, mut visit: impl FnMut(Line)) -> io::Result<usize> {
         bytes.clear();
     }
     Ok(damaged)
+}
+
+/// Whether this is an audit line in UTF-16, inside a JSON string, or indented. It must not pass for one of another log.
+fn is_converted(line: &[u8]) -> bool {
+    let has = |part: &[u8]| line.windows(part.len()).any(|window| window == part);
+    // The keys in a plain line may have any text.
+    !line.starts_with(br#"{"ts":""#)
+        && (has(b"\"\0o\0p\0\"")
+            || has(br#",\"op\":\""#) && has(br#"{\"ts\":\""#)
+            || line.trim_ascii_start().starts_with(br#""op":"#))
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
@@ -67,4 +82,23 @@ fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
         return Ok(Box::new(BufReader::new(MultiGzDecoder::new(raw))));
     }
     Ok(raw)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_converted_log_is_an_error() {
+        let line = r#"{"ts":"2026-12-26T08:15:02Z","op":"KV.Put","key":"a","revision":2}"#;
+        let is_read = |bytes: Vec<u8>| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            read(file.path(), drop).is_ok()
+        };
+        assert!(is_read(format!("{line}\nanother log\n").into()));
+        assert!(!is_read(line.encode_utf16().flat_map(u16::to_le_bytes).collect()));
+        assert!(!is_read(serde_json::json!({ "log": line }).to_string().into()));
+        assert!(!is_read(line.replace(',', ",\n  ").into()));
+    }
 }

@@ -282,3 +282,14 @@ tls-max-version: TLS1.3
         (TlsVersion::Tls12, Some(TlsVersion::Tls13))
     );
 }
+
+#[test]
+fn a_repeated_key_and_a_second_document_are_noticed() {
+    let ignored = |text| crate::config::yaml::Document::parse(text).unwrap().ignored;
+    assert_eq!(ignored("a: 1\na: 2\n"), ["line 2: this replaces an earlier a"]);
+    assert_eq!(
+        ignored("a: 1\n---\nb: 2\n"),
+        ["line 3: only the first document is read"]
+    );
+    assert!(ignored("---\na: 1\n---\n").is_empty());
+}
