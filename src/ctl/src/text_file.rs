@@ -1,6 +1,6 @@
 //! Reads the text that users write, from files and from standard input.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -13,18 +13,21 @@ pub fn read(path: &Path) -> Result<String> {
 
 /// Standard input as UTF-8 without a byte-order mark. It waits for the first bytes, which show the encoding.
 pub fn stdin() -> io::Result<Box<dyn BufRead>> {
+    decoded(io::stdin().lock())
+}
+
+pub fn decoded(mut input: impl BufRead + 'static) -> io::Result<Box<dyn BufRead>> {
     const MARK: &[u8] = "\u{feff}".as_bytes();
-    let mut stdin = io::stdin().lock();
-    let start = stdin.fill_buf()?;
+    let start = input.fill_buf()?;
     if !encoding::is_utf16(start) {
         if start.starts_with(MARK) {
-            stdin.consume(MARK.len());
+            input.consume(MARK.len());
         }
         // A person may be typing, so each line must arrive before the input ends.
-        return Ok(Box::new(stdin));
+        return Ok(Box::new(input));
     }
     let mut bytes = Vec::new();
-    stdin.read_to_end(&mut bytes)?;
+    input.read_to_end(&mut bytes)?;
     Ok(Box::new(io::Cursor::new(
         encoding::text(&bytes).map_err(io::Error::other)?,
     )))

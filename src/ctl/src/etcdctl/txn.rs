@@ -330,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_part_ends_with_an_empty_line() {
-        let mut input = &b"\xef\xbb\xbfget a\r\n  put b c  \r\n\r\nrest"[..];
+        let mut input = text_file::decoded(&b"\xef\xbb\xbfget a\r\n  put b c  \r\n\r\nrest"[..]).unwrap();
         assert_eq!(lines(&mut input).unwrap(), ["get a", "put b c"]);
         assert_eq!(lines(&mut input).unwrap_err().text, "EOF");
     }
