@@ -17,6 +17,11 @@ use crate::support::{self, binary, metric, start_with};
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 
+/// Makes the backend commit, with a compaction that removes nothing.
+fn commit(gateway: &Gateway) {
+    gateway.ok("kv/compaction", json!({ "revision": 1, "physical": true }));
+}
+
 fn put_op(key: &str, value_bytes: usize) -> Value {
     json!({ "request_put": { "key": base64(key), "value": base64(vec![7; value_bytes]) } })
 }
@@ -188,8 +193,8 @@ fn values_that_take_twice_their_size_in_the_file_raise_no_alarm() {
     let gateway = Gateway::of(&test.node);
     let puts = Vec::from_iter((0..120).map(|key| put_op(&format!("/a/{key}"), 2100)));
     assert!((0..40).any(|_| gateway.call("kv/txn", json!({ "success": puts })).0 == 429));
-    // It commits, so that the overhead counts.
-    ctl(&test.node, "defrag");
+    // The overhead counts only after that.
+    commit(&gateway);
     assert_eq!(gateway.put("/other", vec![7; 500_000]).0, 200);
 }
 
@@ -256,7 +261,7 @@ fn leases_count_after_a_restart_and_a_closed_watch_does_not() {
     Gateway::of(&test.node)
         .log_in("shop")
         .ok("lease/grant", json!({ "ID": 1, "TTL": 600 }));
-    ctl(&test.node, "--user=root:root-password defrag");
+    commit(&Gateway::of(&test.node).log_in("root"));
     test.node.kill();
     test.node.restart();
     let shop = client::Client::new(&test.node, "shop", client::Protocol::Grpc);
