@@ -519,7 +519,7 @@ mod tests {
                 .to_string()
         };
         assert_eq!(of(&[]), "no endpoint is given");
-        assert!(of(&["", "ftp://a:1"]).starts_with("endpoint \"ftp://a:1\": URL scheme must be"));
+        assert!(of(&["ftp://a:1", "no-port"]).starts_with("endpoint \"ftp://a:1\": URL scheme must be"));
         let config = Config {
             credentials: Credentials::Token("a\nb".to_owned()),
             ..Config::new(["127.0.0.1:2379"])
