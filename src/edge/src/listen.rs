@@ -245,6 +245,8 @@ pub struct Server {
     half_open: Arc<HalfOpen>,
     slots: Arc<Slots>,
     admission: Arc<Admission>,
+    /// For the tasks that own the listening sockets.
+    accepting: Stop,
     stop: Stop,
 }
 
@@ -255,6 +257,7 @@ impl Server {
             slots: Arc::new(Slots::new(&limits)),
             admission: Admission::new(limits.admission.clone()),
             limits,
+            accepting: Stop::default(),
             stop: Stop::default(),
         }
     }
@@ -270,6 +273,7 @@ impl Server {
             half_open: Arc::clone(&self.half_open),
             slots: Arc::clone(&self.slots),
             admission: Arc::clone(&self.admission),
+            accepting: Stop::default(),
             stop: Stop::default(),
         }
     }
@@ -292,19 +296,27 @@ impl Server {
         self.stop
             .tasks
             .spawn(announce(Arc::clone(&listener), binding.address().to_owned()));
-        self.stop.tasks.spawn(accept::run(binding, listener));
+        let close = self.accepting.drain.clone();
+        self.accepting.tasks.spawn(accept::run(binding, listener, close));
     }
 
     /// Stops accepting connections, lets running calls finish until `deadline`, and cuts off the rest. Returns whether
     /// all of them finished in time.
     pub async fn shutdown(&self, deadline: Duration) -> bool {
-        self.stop.drain.cancel();
-        self.stop.tasks.close();
-        if tokio::time::timeout(deadline, self.stop.tasks.wait()).await.is_ok() {
+        // The ports close first, because a client dials again as soon as it reads a GOAWAY. A refusal sends it to another
+        // member. A connection in the backlog would be reset instead, and its client could not safely retry a write.
+        let drain = async {
+            self.accepting.drain_and_wait().await;
+            self.stop.drain_and_wait().await;
+        };
+        if tokio::time::timeout(deadline, drain).await.is_ok() {
             return true;
         }
         self.stop.kill.cancel();
-        if tokio::time::timeout(KILL_GRACE, self.stop.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(KILL_GRACE, self.stop.drain_and_wait())
+            .await
+            .is_err()
+        {
             warn!(tasks = self.stop.tasks.len(), "connections did not end in time");
         }
         false

@@ -22,6 +22,12 @@ pub struct Stop {
 }
 
 impl Stop {
+    pub(crate) async fn drain_and_wait(&self) {
+        self.drain.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
     /// The signals for one connection. With shared ones all connections would contend for one lock when they begin to
     /// wait for them.
     pub(crate) fn child(&self) -> Stop {

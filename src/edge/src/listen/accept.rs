@@ -15,7 +15,7 @@ use super::stale_connections::Cohort;
 use super::{Binding, PortKind, Service, connection};
 use crate::admission::{Admission, Connection};
 use crate::rpc::Api;
-use crate::stop::Stop;
+use crate::stop::{Signal, Stop};
 
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
 /// How often an error that lasts is logged.
@@ -42,10 +42,9 @@ impl<A> Listener<A> {
     }
 }
 
-/// Accepts connections until shutdown. After an error it tries again, because an error of a single connection does not
+/// Accepts connections until `close`. After an error it tries again, because an error of a single connection does not
 /// matter, and a lack of descriptors ends when connections end.
-pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
-    let drain = listener.stop.drain.clone();
+pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>, close: Signal) {
     let mut backoff = BACKOFF;
     let mut reported = None;
     let mut crowded = None;
@@ -57,7 +56,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
     loop {
         let accepted = tokio::select! {
             biased;
-            () = drain.cancelled() => return,
+            () = close.cancelled() => return,
             () = cohort.follow_pauses(&binding) => continue,
             accepted = binding.accept() => accepted,
         };
@@ -73,7 +72,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                 };
                 let (admitted, slot) = tokio::select! {
                     biased;
-                    () = drain.cancelled() => return,
+                    () = close.cancelled() => return,
                     admitted = admit => admitted,
                 };
                 let Some(slot) = slot else {
@@ -100,7 +99,7 @@ pub(super) async fn run<A: Api>(binding: Binding, listener: Arc<Listener<A>>) {
                     warn!(%error, address = binding.address(), "accept failed; retrying");
                 }
                 tokio::select! {
-                    () = drain.cancelled() => return,
+                    () = close.cancelled() => return,
                     () = tokio::time::sleep(backoff.next_delay()) => {}
                 }
             }

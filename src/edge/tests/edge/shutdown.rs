@@ -66,6 +66,31 @@ async fn a_client_that_sends_during_shutdown_gets_the_goaway() {
     assert_eq!(edge.seen.started.load(Ordering::SeqCst), 0);
 }
 
+/// tonic dials again at once, and sends its request before the server has said anything.
+#[tokio::test]
+async fn the_port_is_closed_before_a_client_gets_a_goaway() {
+    const GOAWAY: u8 = 7;
+    let edge = start_with_long_deadlines();
+    let mut clients = Vec::new();
+    // More tasks than the runtime polls before it looks at the sockets again.
+    for _ in 0..200 {
+        let mut client = TcpStream::connect(edge.addr).await.unwrap();
+        client.write_all(&[PREFACE, SETTINGS].concat()).await.unwrap();
+        next_frame(&mut client).await;
+        clients.push(client);
+    }
+    let address = edge.addr;
+    let redials = clients.into_iter().map(|mut client| async move {
+        while next_frame(&mut client).await.0 != GOAWAY {}
+        usize::from(std::net::TcpStream::connect(address).is_ok())
+    });
+    let (_, accepted) = tokio::join!(
+        edge.server.shutdown(HANG_TIMEOUT),
+        futures_util::future::join_all(redials)
+    );
+    assert_eq!(accepted.iter().sum::<usize>(), 0);
+}
+
 /// Clients that hang, watch or don't read must not delay the exit beyond the deadline.
 #[tokio::test]
 async fn exit_has_a_deadline() {
