@@ -209,11 +209,14 @@ impl Member {
     /// Sends a command through the log and waits until this member has applied it. The principal comes from
     /// [`crate::access`].
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
-        let _pending = match self.try_reserve_share(principal, command) {
-            Some(pending) => pending,
+        let share = match self.try_reserve_share(principal, command) {
+            Some(share) => share,
             None => Box::pin(self.wait_for_share(principal, command)).await?,
         };
-        let reservation = self.reserve_state(command).await?;
+        let mut reservation = self.reserve_state(command).await?;
+        if !share.is_empty() {
+            reservation.hold(Box::new(share));
+        }
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.

@@ -20,7 +20,7 @@ pub mod watchers;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use arc_swap::{ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 use quorate_edge::listen::limits::network;
 use quorate_runtime::memory_plan::Plan;
@@ -38,13 +38,14 @@ use crate::request_limits::RequestLimits;
 
 pub struct Tenants {
     flags: Vec<Limit>,
-    merged: ArcSwapOption<Merged>,
+    merged: ArcSwap<Merged>,
     rates: Rates,
     watchers: Arc<Watchers>,
     prefixes: Prefixes,
 }
 
 /// The replicated limits together with this member's flags.
+#[derive(Default)]
 struct Merged {
     limits: InForce,
     /// What apply enforces.
@@ -68,7 +69,7 @@ impl Tenants {
     pub fn new(member: MemberId, settings: &RequestLimits, plan: &Plan) -> Self {
         Self {
             flags: flags::limits(member, settings),
-            merged: ArcSwapOption::empty(),
+            merged: ArcSwap::default(),
             rates: Rates::new(),
             watchers: Arc::new(Watchers::new(plan)),
             prefixes: Prefixes::new(plan),
@@ -87,25 +88,27 @@ impl Member {
     }
 
     /// `None` in a cluster that has never had a limit.
-    fn merged_limits(&self) -> Option<Arc<Merged>> {
+    fn merged_limits(&self) -> Option<Guard<Arc<Merged>>> {
         if self.tenants.flags.is_empty() && self.store.level() < LIMITS_KNOWN {
             return None;
         }
         // Read before the entries, so that a change between the two makes the next call merge again.
         let replicated = self.store.limits_in_force();
-        let cached = self.tenants.merged.load_full();
-        if cached
-            .as_ref()
-            .is_some_and(|cached| Arc::ptr_eq(&cached.replicated, &replicated))
-        {
-            return cached;
+        let cached = self.tenants.merged.load();
+        if Arc::ptr_eq(&cached.replicated, &replicated) {
+            return Some(cached);
         }
+        Some(Guard::from_inner(self.merge_limits(Guard::into_inner(replicated))))
+    }
+
+    #[cold]
+    fn merge_limits(&self, replicated: Arc<InForce>) -> Arc<Merged> {
         let limits = InForce::of(self.limit_entries().iter());
-        let merged = Some(Arc::new(Merged {
+        let merged = Arc::new(Merged {
             are_quotas_replicated: limits.quotas == replicated.quotas,
-            replicated: Guard::into_inner(replicated),
+            replicated,
             limits,
-        }));
+        });
         self.tenants.merged.store(merged.clone());
         merged
     }

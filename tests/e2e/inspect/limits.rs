@@ -3,6 +3,7 @@
 mod client;
 mod commands;
 mod isolation;
+mod shares;
 
 use std::time::Duration;
 
@@ -243,6 +244,27 @@ fn the_command_overrides_a_flag_and_a_flag_ends_with_a_restart() {
         .retain(|flag| !flag.starts_with("--prefix-quotas"));
     test.node.restart();
     assert_eq!(put("/a/2"), 200);
+}
+
+#[test]
+fn a_flag_ends_with_the_removal_of_its_member() {
+    let _permit = concurrency::shared();
+    let mut cluster = Cluster::of(&binary()).members(3).start();
+    cluster.wait_leader();
+    cluster[2].terminate();
+    cluster[2].config.extra.push("--prefix-quotas=/a/=10".to_owned());
+    cluster[2].restart();
+    let gateway = Gateway::of(&cluster[0]);
+    let mut bytes = 100;
+    let mut wait_for_status = |status| {
+        until("the status of a write that grows", Duration::from_secs(30), || {
+            bytes += 1;
+            (gateway.put("/a/1", vec![7; bytes]).0 == status).then_some(())
+        })
+    };
+    wait_for_status(429);
+    cluster.remove(2);
+    wait_for_status(200);
 }
 
 #[test]

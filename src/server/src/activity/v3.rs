@@ -43,6 +43,10 @@ impl<'a> Tracked<'a> {
         }
     }
 
+    pub fn began(&self) -> Instant {
+        self.began
+    }
+
     /// `Ok(None)`: the response was a stream.
     pub fn end(&mut self, result: Result<Option<&Reply>, &Status>) {
         let Some(request) = self.request.take() else { return };

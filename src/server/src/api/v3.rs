@@ -35,6 +35,7 @@ use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
 use quorate_types::{Code, Error, Status};
 use std::sync::Arc;
+use std::time::Instant;
 
 pub use self::inspect::serve_peers as serve_inspections;
 
@@ -108,7 +109,7 @@ impl rpc::Api for Services {
         let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
         let caller = call.caller();
         let tenant = member.tenant(caller.name(), caller.address());
-        let result = match admit_tenant(tenant.as_ref(), member, method, caller, &message).await {
+        let result = match admit_tenant(tenant.as_ref(), member, method, caller, &message, tracked.began()).await {
             Ok(_permit) => handle_until_final(member, method, caller, message).await,
             Err(refusal) => Err(refusal),
         };
@@ -144,7 +145,7 @@ impl rpc::Api for Services {
         }
         let caller = call.caller();
         let tenant = member.tenant(caller.name(), caller.address());
-        let permit = admit_tenant(tenant.as_ref(), member, method, caller, &message).await;
+        let permit = admit_tenant(tenant.as_ref(), member, method, caller, &message, tracked.began()).await;
         let result = match method {
             _ if permit.is_err() => permit.map(drop),
             Method::Watch => watch::serve(member, caller, incoming, outgoing).await,
@@ -171,9 +172,10 @@ async fn admit_tenant(
     method: Method,
     caller: Caller<'_>,
     message: &Bytes,
+    now: Instant,
 ) -> Result<Option<Permit>, Status> {
     let Some(tenant) = tenant else { return Ok(None) };
-    if !tenant.is_within_rate(member, method, message) {
+    if !tenant.is_within_rate(member, method, message, now) {
         Box::pin(tenant.delay_or_refuse(member, method, caller, message.clone())).await?;
     }
     tenant.open_call(member, method)

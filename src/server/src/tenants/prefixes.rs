@@ -6,9 +6,11 @@
 //!
 //! Bytes and keys are checked here only while a member of an earlier release keeps apply from doing it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use arc_swap::Guard;
 use quorate_runtime::memory_plan::Plan;
 use quorate_store::command::{Command, LIMITS_KNOWN, Principal};
 use quorate_store::mvcc::tally::{Delta, Tally, VERSION_BYTES};
@@ -16,6 +18,7 @@ use quorate_store::tables::leases::LEASE_BYTES;
 use quorate_store::tables::limits::{InForce, Quota, Resource};
 use quorate_types::proto::etcdserverpb::{PutRequest, TxnRequest, request_op::Request};
 use quorate_types::{Error, Status};
+use smallvec::SmallVec;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -39,7 +42,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 pub(super) struct Prefixes {
     /// By the quota's ID. Quotas that share a slot only wait for each other.
-    pending: Box<[Slot]>,
+    pending: Box<[Arc<Slot>]>,
     state_bytes: u64,
     v2_bytes: u64,
     pub refusals: AtomicU64,
@@ -60,8 +63,13 @@ pub(super) struct Space {
     pub memory: u64,
 }
 
-/// One write below one prefix. It must be held until the write is applied.
-pub struct Pending<'a>(&'a Slot, Space);
+/// One write below one prefix.
+pub struct Pending(Arc<Slot>, Space);
+
+/// What a write has reserved below all of its prefixes. It must be held until the write is applied or dropped.
+pub type Reserved = SmallVec<[Pending; 1]>;
+
+type Demands<'a> = SmallVec<[(&'a Quota, Delta); 1]>;
 
 enum Obstacle {
     Full(Quota, Resource),
@@ -72,29 +80,29 @@ enum Obstacle {
 impl Prefixes {
     pub fn new(plan: &Plan) -> Self {
         Self {
-            pending: (0..SLOTS).map(|_| Slot::default()).collect(),
+            pending: (0..SLOTS).map(|_| Arc::default()).collect(),
             state_bytes: plan.state as u64,
             v2_bytes: plan.v2_keys as u64,
             refusals: AtomicU64::new(0),
         }
     }
 
-    fn slot(&self, id: u32) -> &Slot {
+    fn slot(&self, id: u32) -> &Arc<Slot> {
         &self.pending[id as usize % SLOTS]
     }
 
     /// Also returns what was pending before.
-    fn add_pending(&self, quota: &Quota, space: Space) -> (Pending<'_>, Space) {
+    fn add_pending(&self, quota: &Quota, space: Space) -> (Pending, Space) {
         let slot = self.slot(quota.id);
         let before = Space {
             file: slot.file_bytes.fetch_add(space.file, Ordering::AcqRel),
             memory: slot.memory_bytes.fetch_add(space.memory, Ordering::AcqRel),
         };
-        (Pending(slot, space), before)
+        (Pending(slot.clone(), space), before)
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for Pending {
     fn drop(&mut self) {
         self.0.file_bytes.fetch_sub(self.1.file, Ordering::AcqRel);
         self.0.memory_bytes.fetch_sub(self.1.memory, Ordering::AcqRel);
@@ -128,9 +136,9 @@ impl Space {
 
 impl Member {
     /// `None`: call [`Member::wait_for_share`].
-    pub fn try_reserve_share(&self, principal: &Principal, command: &Command) -> Option<Vec<Pending<'_>>> {
+    pub fn try_reserve_share(&self, principal: &Principal, command: &Command) -> Option<Reserved> {
         let Some(merged) = self.merged_limits() else {
-            return Some(Vec::new());
+            return Some(Reserved::new());
         };
         if self.awaits_flags(&merged, command) || self.has_too_many_leases(&merged.limits, principal, command) {
             return None;
@@ -138,11 +146,11 @@ impl Member {
         self.reserve_share(&merged, command, false).ok()
     }
 
-    pub async fn wait_for_share(&self, principal: &Principal, command: &Command) -> Result<Vec<Pending<'_>>, Status> {
+    pub async fn wait_for_share(&self, principal: &Principal, command: &Command) -> Result<Reserved, Status> {
         let began = Instant::now();
         let mut has_caught_up = false;
         let mut turn = None;
-        while let Some(merged) = self.merged_limits() {
+        while let Some(merged) = self.merged_limits().map(Guard::into_inner) {
             if self.has_too_many_leases(&merged.limits, principal, command) {
                 return Err(Error::TooManyLeases.into());
             }
@@ -169,7 +177,7 @@ impl Member {
                 Err(Obstacle::PendingWrites(_)) => sleep(PENDING_POLL_INTERVAL).await,
             }
         }
-        Ok(Vec::new())
+        Ok(Reserved::new())
     }
 
     /// The client may just have made room through another member, or with a compaction that is still running.
@@ -229,17 +237,14 @@ impl Member {
         limits.of_user(name).is_some() && self.store.leases_of(name) * LEASE_BYTES as u64 > share.memory
     }
 
-    fn reserve_share(&self, merged: &Merged, command: &Command, has_turn: bool) -> Result<Vec<Pending<'_>>, Obstacle> {
-        let mut reserved = Vec::new();
+    fn reserve_share(&self, merged: &Merged, command: &Command, has_turn: bool) -> Result<Reserved, Obstacle> {
+        let mut reserved = Reserved::new();
         for (quota, at_most) in self.demands(&merged.limits, command) {
             let demand = Space::of(command, at_most);
             // In this order, a write that is applied meanwhile may count twice, but is never missed.
             let (own, mut pending) = self.tenants.prefixes.add_pending(quota, demand);
             // A write below two quotas of one slot must not wait for itself.
-            for Pending(_, space) in reserved
-                .iter()
-                .filter(|earlier: &&Pending<'_>| std::ptr::eq(earlier.0, own.0))
-            {
+            for Pending(_, space) in reserved.iter().filter(|earlier| Arc::ptr_eq(&earlier.0, &own.0)) {
                 pending.file -= space.file;
                 pending.memory -= space.memory;
             }
@@ -262,8 +267,8 @@ impl Member {
     }
 
     /// The quotas below which a command may write, each with an upper bound of its growth.
-    fn demands<'a>(&self, limits: &'a InForce, command: &Command) -> Vec<(&'a Quota, Delta)> {
-        let mut demands: Vec<(&Quota, Delta)> = Vec::new();
+    fn demands<'a>(&self, limits: &'a InForce, command: &Command) -> Demands<'a> {
+        let mut demands = Demands::new();
         let mut add = |put: &PutRequest| {
             for quota in limits.quotas.matching(&put.key) {
                 let kept = put.ignore_value.then(|| self.store.newest(&put.key)).flatten();

@@ -1,41 +1,45 @@
 //! What each caller has spent of its rate. It may spend a second's worth at once. A request that counts as many is
 //! admitted like any other, and the following ones pay for it. Otherwise it could never pass a low rate.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use quorate_types::{Code, Error, Status};
 
 use super::{Identity, Tenant};
 
-const BURST: Duration = Duration::from_secs(1);
+/// Each request does this arithmetic, which costs several times as much with `Instant` and `Duration`.
+type Nanos = u64;
+
+const SECOND: Nanos = 1_000_000_000;
+const BURST: Nanos = SECOND;
 /// No request locks its caller out for longer.
-const DEBT_MAX: Duration = Duration::from_secs(10);
+const DEBT_MAX: Nanos = 10 * SECOND;
 /// It is below the shortest timeout of etcd's clients, which is one second.
-const DELAY_MAX: Duration = Duration::from_millis(250);
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const DELAY_MAX: Nanos = SECOND / 4;
+const SWEEP_INTERVAL: Nanos = SECOND;
 
 pub struct Rates {
+    /// The origin of all times in `state`.
+    started: Instant,
     state: Mutex<State>,
     refusals: AtomicU64,
 }
 
+#[derive(Default)]
 struct State {
     /// The time by which each caller has paid for its requests. Only recent callers take memory.
-    paid: HashMap<Identity, Instant>,
-    swept: Instant,
+    paid: HashMap<Identity, Nanos>,
+    swept: Nanos,
 }
 
 impl Rates {
     pub fn new() -> Self {
-        let state = State {
-            paid: HashMap::new(),
-            swept: Instant::now(),
-        };
         Self {
-            state: Mutex::new(state),
+            started: Instant::now(),
+            state: Mutex::default(),
             refusals: AtomicU64::new(0),
         }
     }
@@ -45,7 +49,7 @@ impl Rates {
         let admitted = self.update(tenant, now, |debt, cost| {
             let is_admitted = *debt + cost <= BURST;
             if is_admitted {
-                *debt += cost * requests;
+                *debt += cost * u64::from(requests);
             }
             is_admitted
         });
@@ -53,7 +57,7 @@ impl Rates {
     }
 
     pub fn charge(&self, tenant: &Tenant, requests: u32, now: Instant) {
-        self.update(tenant, now, |debt, cost| *debt += cost * requests);
+        self.update(tenant, now, |debt, cost| *debt += cost * u64::from(requests));
     }
 
     /// How long a request waits that is above the rate and must not be refused.
@@ -63,19 +67,23 @@ impl Rates {
             *debt = (*debt).max(BURST + delay);
             delay
         });
-        delay.unwrap_or_default()
+        Duration::from_nanos(delay.unwrap_or_default())
     }
 
     /// Passes the caller's debt and the cost of one request. `None`: it has no rate limit.
-    fn update<T>(&self, tenant: &Tenant, now: Instant, change: impl FnOnce(&mut Duration, Duration) -> T) -> Option<T> {
-        let cost = BURST.checked_div(tenant.limits.requests_per_second.try_into().ok()?)?;
+    fn update<T>(&self, tenant: &Tenant, now: Instant, change: impl FnOnce(&mut Nanos, Nanos) -> T) -> Option<T> {
+        let cost = SECOND.checked_div(tenant.limits.requests_per_second)?;
+        let now = now.saturating_duration_since(self.started).as_nanos() as Nanos;
         let mut state = self.state.lock();
         if now >= state.swept + SWEEP_INTERVAL {
             state.swept = now;
             state.paid.retain(|_, paid| *paid > now);
         }
-        let paid = state.paid.entry(tenant.identity.clone()).or_insert(now);
-        let mut debt = paid.saturating_duration_since(now);
+        let paid = match state.paid.get_mut(&tenant.identity) {
+            Some(paid) => paid,
+            None => state.paid.entry(tenant.identity.clone()).or_insert(now),
+        };
+        let mut debt = paid.saturating_sub(now);
         let result = change(&mut debt, cost);
         *paid = now + debt.min(DEBT_MAX);
         Some(result)

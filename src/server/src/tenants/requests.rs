@@ -28,7 +28,7 @@ const NESTED_TXN: u32 = 4;
 
 impl Tenant {
     /// Charges a request of the v3 API. If this returns false, call [`Tenant::delay_or_refuse`].
-    pub fn is_within_rate(&self, member: &Member, method: Method, message: &[u8]) -> bool {
+    pub fn is_within_rate(&self, member: &Member, method: Method, message: &[u8], now: Instant) -> bool {
         let operations = match method {
             Method::KvTxn => operations(message, member.limits.txn_ops.min(quorate_types::txn::DEPTH_MAX)),
             _ if is_limited(method) => 1,
@@ -37,7 +37,7 @@ impl Tenant {
         member
             .tenants
             .rates
-            .admit(self, operations + requests_in(message.len()), Instant::now())
+            .admit(self, operations + requests_in(message.len()), now)
     }
 
     pub async fn delay_or_refuse(

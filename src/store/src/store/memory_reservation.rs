@@ -1,5 +1,6 @@
 //! The memory that commands will need which are admitted and not applied yet.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,6 +18,14 @@ pub struct ReservedMemory {
 pub struct Reservation {
     reserved: Arc<ReservedMemory>,
     demand: MemoryDemand,
+    guard: Option<Box<dyn Any + Send + Sync>>,
+}
+
+impl Reservation {
+    /// Keeps the caller's guard for as long as the reservation, which may be longer than the caller waits.
+    pub fn hold(&mut self, guard: Box<dyn Any + Send + Sync>) {
+        self.guard = Some(guard);
+    }
 }
 
 impl ReservedMemory {
@@ -27,7 +36,12 @@ impl ReservedMemory {
             deletion: self.deletion.fetch_add(demand.deletion, Ordering::AcqRel) + demand.deletion,
         };
         let reserved = Arc::clone(self);
-        (Reservation { reserved, demand }, sum)
+        let reservation = Reservation {
+            reserved,
+            demand,
+            guard: None,
+        };
+        (reservation, sum)
     }
 }
 

@@ -5,7 +5,7 @@
 //!   SystemTable::Cluster   limit-flags          LimitTable   those of the flags, which stay with these members
 //! ```
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
@@ -115,7 +115,8 @@ fn stricter(first: Option<u64>, second: Option<u64>) -> Option<u64> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InForce {
     pub quotas: PrefixMap<Quota>,
-    users: HashMap<Bytes, UserLimits>,
+    users: BTreeMap<Bytes, UserLimits>,
+    other_users: UserLimits,
 }
 
 /// 0: no limit.
@@ -166,7 +167,11 @@ impl InForce {
                     leases: limit.leases(),
                     watchers: limit.watchers(),
                 };
-                in_force.users.insert(limit.name, of_user);
+                if limit.name == limits::OTHER_USERS {
+                    in_force.other_users = of_user;
+                } else {
+                    in_force.users.insert(limit.name, of_user);
+                }
             } else if limit.bytes() > 0 || limit.keys() > 0 {
                 let quota = Quota {
                     prefix: limit.name.clone(),
@@ -182,8 +187,8 @@ impl InForce {
 
     /// `None` if the user has no limit at all.
     pub fn of_user(&self, name: &[u8]) -> Option<UserLimits> {
-        let found = self.users.get(name).or_else(|| self.users.get(limits::OTHER_USERS));
-        found.copied().filter(|limits| *limits != UserLimits::default())
+        let found = self.users.get(name).unwrap_or(&self.other_users);
+        (*found != UserLimits::default()).then_some(*found)
     }
 }
 
