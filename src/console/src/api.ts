@@ -141,6 +141,8 @@ export async function callV2(
   // A browser would resolve these names, and so change another key or call another API.
   if (!key.startsWith("/") || /\/\.\.?(\/|$)/.test(key))
     throw new Error("A v2 key begins with a slash, and has no name . or .. in it.");
+  // The member would answer with a redirect.
+  if (key.includes("//")) throw new Error("A v2 key can't have two slashes in a row.");
   const form = new URLSearchParams(fields).toString();
   const headers = {
     authorization: v2Login,

@@ -56,9 +56,8 @@ export function toHex(bytes: Bytes): string {
 }
 
 export function fromHex(text: string): Bytes {
-  const digits = text.replace(/\s/g, "");
-  if (/[^0-9a-f]/i.test(digits) || digits.length % 2) throw new Error("Each byte needs two hexadecimal digits.");
-  return digits.replace(/../g, byteOf);
+  if (/\S/.test(text.replace(/[0-9a-f]{2}/gi, ""))) throw new Error("Each byte needs two hexadecimal digits.");
+  return text.replace(/\s/g, "").replace(/../g, byteOf);
 }
 
 /** The range of all keys that begin with `prefix`, as the API takes it. */

@@ -20,6 +20,9 @@ export function parseLeaseId(text: string): Int | undefined {
   return digits && String(BigInt.asIntN(64, BigInt(`0x${digits}`) * (sign ? -1n : 1n)));
 }
 
+/** An error's text with one full stop, so that another sentence can follow. */
+export const sentence = (error: unknown): string => (error as Error).message.replace(/\.?$/, ".");
+
 export function size(bytes: Int | undefined): string {
   let value = num(bytes);
   let unit = 0;

@@ -158,7 +158,7 @@ function App() {
             <div class="page" hidden={needsLogin}>
               {!overview.leader && (
                 <Notice kind="bad">
-                  This member has no leader. What it shows may be out of date, and changes wait until a quorum elects
+                  This member has no leader. What it shows may be out of date, and changes fail until a quorum elects
                   one.
                 </Notice>
               )}

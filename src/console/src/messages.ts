@@ -165,7 +165,7 @@ export interface Responses {
     responses?: { response_txn?: { succeeded?: boolean }; response_range?: { kvs?: KeyValue[] } }[];
   };
   "lease/grant": { ID: Int };
-  "lease/timetolive": { TTL?: Int };
+  "lease/timetolive": { TTL?: Int; keys?: string[] };
 }
 
 export interface V2Node {

@@ -1,6 +1,6 @@
 // Each view has a link: `#/VIEW?NAME=BYTES`.
 
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { type Bytes, escapeBytes, unescapeBytes } from "./bytes.ts";
 
 export type Query = Partial<Record<string, Bytes>>;
@@ -16,9 +16,11 @@ export function go(view: string, query: Query = {}): void {
 
 let hasUnsavedEdits = false;
 
+export const isEditing = (): boolean => hasUnsavedEdits;
+
 /** Asks before the user leaves an editor with changes. */
 export function useLeaveGuard(isDirty: boolean): void {
-  useEffect(() => {
+  useLayoutEffect(() => {
     hasUnsavedEdits = isDirty;
     return () => void (hasUnsavedEdits = false);
   }, [isDirty]);
@@ -31,7 +33,7 @@ export function useRoute(): { view: string; query: Query } {
       if (hasUnsavedEdits && !confirm("Discard your changes?")) history.replaceState(null, "", event.oldURL);
       else setHash(location.hash);
     };
-    window.onbeforeunload = (event) => hasUnsavedEdits && event.preventDefault();
+    addEventListener("beforeunload", (event) => hasUnsavedEdits && event.preventDefault());
   }, []);
   const [, view, search] = /^#\/(\w+)\??(.*)/.exec(hash) ?? [];
   const pairs = (search ?? "").split("&").map((pair) => pair.split("="));

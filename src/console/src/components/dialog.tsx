@@ -22,20 +22,34 @@ export interface Values {
   data: FormData;
   /** Aborted when the form is gone, so that a long action can stop. */
   closed: AbortSignal;
+  /** Shows how far a long action has come. */
+  report: (progress: string) => void;
 }
+
+/** An action has done a part of its changes. The user learns of that even after closing the form. */
+export class Unfinished extends Error {}
 
 /** Runs an action on submit, and keeps its error and whether it is still running. */
 export function useSubmit(action: (values: Values) => Promise<unknown>) {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
+  const [state, setState] = useState<{ isBusy?: boolean; progress?: string; error?: string }>({});
   const [closing] = useState(() => new AbortController());
-  useLayoutEffect(() => () => closing.abort(), []);
+  useLayoutEffect(() => () => closing.abort(new Error("you have cancelled")), []);
   const onSubmit = (event: Event): void => {
     event.preventDefault();
     const data = new FormData(event.target as HTMLFormElement);
     setState({ isBusy: true });
-    action({ text: (name) => String(data.get(name) ?? ""), data, closed: closing.signal }).then(
+    const report = (progress: string): void => setState({ isBusy: true, progress });
+    action({ text: (name) => String(data.get(name) ?? ""), data, closed: closing.signal, report }).then(
       () => setState({}),
-      (error: Error) => setState({ error: error.message }),
+      (error: Error) => {
+        if (!closing.signal.aborted) setState({ error: error.message });
+        else if (error instanceof Unfinished)
+          openDialog(
+            <FormDialog key={error} title="Not finished">
+              <Notice kind="warn">{error.message}</Notice>
+            </FormDialog>,
+          );
+      },
     );
   };
   return { ...state, onSubmit };
@@ -55,7 +69,7 @@ interface Props {
 export function FormDialog({ title, submit, isDangerous, staysOpen, action, children }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   const { refresh } = useCluster();
-  const { isBusy, error, onSubmit } = useSubmit(async (values) => {
+  const { isBusy, progress, error, onSubmit } = useSubmit(async (values) => {
     await action?.(values).finally(refresh);
     if (!staysOpen) element.current?.close();
   });
@@ -70,6 +84,7 @@ export function FormDialog({ title, submit, isDangerous, staysOpen, action, chil
       <form onSubmit={onSubmit}>
         <h2>{title}</h2>
         {children}
+        {progress && <p role="status">{progress}</p>}
         {error && <Notice kind="bad">{error}</Notice>}
         <div class="actions">
           <button type="button" onClick={() => element.current?.close()}>

@@ -3,6 +3,7 @@
 
 import type { ComponentChildren } from "preact";
 import { type Bytes, parseKey, shortKey, showKey } from "../bytes.ts";
+import { isEditing } from "../router.ts";
 import { Action, FormDialog, openDialog, type Values } from "./dialog.tsx";
 import { Field } from "./parts.tsx";
 
@@ -23,15 +24,16 @@ export function DeleteKey({ name, remove }: { name: Bytes; remove: () => Promise
 interface RenameProps {
   title: string;
   name: Bytes;
-  rename: (to: Bytes, closed: AbortSignal) => Promise<void>;
+  rename: (to: Bytes, form: Values) => Promise<void>;
   children: ComponentChildren;
 }
 
 export function Rename({ title, name, rename, children }: RenameProps) {
-  const action = async ({ text, closed }: Values): Promise<void> => {
-    const to = parseKey(text("to"));
+  const action = async (form: Values): Promise<void> => {
+    if (isEditing()) throw new Error("The value has an unsaved edit. Cancel, and save or discard it first.");
+    const to = parseKey(form.text("to"));
     if (to === name) throw new Error("The new name is the same as the old one.");
-    await rename(to, closed);
+    await rename(to, form);
   };
   return (
     <Action label="Rename" title={title} submit="Rename" action={action}>

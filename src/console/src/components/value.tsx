@@ -26,13 +26,23 @@ interface Props {
   isTextOnly?: boolean;
 }
 
+interface Draft {
+  text: string;
+  format: Format;
+  /** The version that a save replaces. */
+  base: string;
+  /** The value that the user began with, or has saved since. Absent for a new key. */
+  known?: Bytes;
+  isSaved?: boolean;
+}
+
 export function ValueEditor({ name, stored, save, canWrite, isTextOnly }: Props) {
   const { refresh } = useCluster();
   const schema = useSchema(stored.value);
-  const [draft, setDraft] = useState<{ text: string; format: Format; base: string; isSaved?: boolean }>();
+  const [draft, setDraft] = useState<Draft>();
   const [chosen, choose] = useState<Format>();
   const [isRevealed, reveal] = useState(false);
-  const [problem, setProblem] = useState<{ text: string; canForce?: boolean }>();
+  const [problem, setProblem] = useState<{ text: string; canForce?: boolean; isOutdated?: boolean }>();
   const [isSaving, setSaving] = useState(false);
   // A saved draft stays on the screen until the new version has loaded.
   if (draft?.isSaved && draft.base !== stored.version) setDraft(undefined);
@@ -55,20 +65,24 @@ export function ValueEditor({ name, stored, save, canWrite, isTextOnly }: Props)
   );
   const text = draft?.text ?? storedText;
   const isEditable = canWrite && format !== "Kubernetes" && !isMasked;
-  const hasConflict = isDirty && !isSaving && draft.base !== stored.version;
+  const current = exists ? stored.value : undefined;
+  // A version with the known value, as after Set TTL or the user's own save, has nothing that a save could lose.
+  const base = !draft || draft.known === current ? stored.version : draft.base;
+  const hasConflict = isDirty && !isSaving && base !== stored.version;
 
   const edit = (edited: string): void => {
     setProblem(undefined);
-    setDraft(edited === storedText ? undefined : { text: edited, format, base: isDirty ? draft.base : stored.version });
+    setDraft(edited === storedText ? undefined : { text: edited, format, base, known: draft ? draft.known : current });
   };
-  const write = async (base: string, isForced: boolean): Promise<void> => {
+  const write = async (version: string, isForced: boolean): Promise<void> => {
     const invalid = isForced ? undefined : syntaxError(text, format);
     if (invalid) return setProblem({ text: invalid, canForce: true });
     setSaving(true);
     try {
-      const isSaved = await save(encode(text, format), base);
-      setDraft((now) => now && { ...now, base, isSaved: isSaved && now.text === text });
-      setProblem(undefined);
+      const value = encode(text, format);
+      const isSaved = await save(value, version);
+      if (isSaved) setDraft((now) => now && { ...now, base: version, known: value, isSaved: now.text === text });
+      setProblem(isSaved ? undefined : { text: "Not saved: the key was written just before.", isOutdated: true });
     } catch (error) {
       setProblem({ text: (error as Error).message });
     }
@@ -77,7 +91,6 @@ export function ValueEditor({ name, stored, save, canWrite, isTextOnly }: Props)
   };
   // A key without a value can be created, too.
   const canSave = isEditable && !isSaving && !hasConflict && (isDirty || (!exists && !draft));
-  const base = draft?.base ?? stored.version;
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.key !== "s" || !(event.ctrlKey || event.metaKey)) return;
     event.preventDefault();
@@ -116,7 +129,7 @@ export function ValueEditor({ name, stored, save, canWrite, isTextOnly }: Props)
           )}
         </div>
       </div>
-      {problem && (
+      {problem && !(problem.isOutdated && hasConflict) && (
         <Notice kind="bad">
           <span>{problem.text}</span>
           {problem.canForce && (

@@ -99,7 +99,7 @@ export function Keys({ query }: { query: Query }) {
           {key ? (
             <KeyPane key={key} name={key} query={query} canWrite={writable.hasKey(key)} />
           ) : (
-            <PrefixPane key={prefix} prefix={prefix} writable={writable} />
+            <PrefixPane key={prefix} prefix={prefix} separator={fromText(separator)} writable={writable} />
           )}
         </section>
       </div>

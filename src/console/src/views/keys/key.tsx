@@ -10,7 +10,7 @@ import { count, plural, size } from "../../format.ts";
 import type { KeyValue } from "../../messages.ts";
 import { go, link, type Query } from "../../router.ts";
 import { History } from "./history.tsx";
-import { LeaseOfKey, SetLease } from "./lease.tsx";
+import { LeaseOfKey, leaveLease, SetLease } from "./lease.tsx";
 import { renameKey } from "./rename.ts";
 import { writeIfUnchanged } from "./write.ts";
 
@@ -52,10 +52,7 @@ export function KeyPane({ name, query, canWrite }: { name: Bytes; query: Query; 
                   The key keeps its value and its lease. Its history stays with the old name, whose watchers see a
                   deletion.
                 </Rename>
-                <DeleteKey
-                  name={name}
-                  remove={() => writeIfUnchanged({ key: name, revision: pair.mod_revision ?? 0, deletes: true })}
-                />
+                <DeleteKey name={name} remove={() => leaveLease(pair, { deletes: true })} />
               </div>
             )}
           </header>

@@ -24,16 +24,42 @@ export function LeaseOfKey({ id }: { id: Int }) {
   );
 }
 
+/** The upper half of the ID of each lease that the console grants: "cons". It never ends another client's lease. */
+const OWN_MARK = 0x636f6e73n;
+
+const isOwn = (lease: Int | undefined): boolean => BigInt(lease ?? 0) >> 32n === OWN_MARK;
+
+/** Whether the console has granted the lease, and it has this many keys. */
+const isOwnWith = async (ID: Int | undefined, keys: number): Promise<boolean> =>
+  isOwn(ID) &&
+  call("lease/timetolive", { ID, keys: true }).then(
+    (lease) => (lease.keys?.length ?? 0) === keys,
+    () => false,
+  );
+
+/** Takes a key from its lease. An empty lease would count against the limit of a user who can't see it. */
+export async function leaveLease(pair: KeyValue, how: { lease: Int } | { deletes: true }): Promise<boolean> {
+  const isWritten = await writeIfUnchanged({ key: fromBase64(pair.key), revision: pair.mod_revision ?? 0, ...how });
+  // The user's change is done even if this fails, and the lease then ends by itself.
+  if (isWritten && (await isOwnWith(pair.lease, 0))) await change("lease/revoke", { ID: pair.lease }).catch(() => {});
+  return isWritten;
+}
+
 async function setLease(pair: KeyValue, { text }: Values): Promise<boolean> {
-  const attach = (lease: Int): Promise<boolean> =>
-    writeIfUnchanged({ key: fromBase64(pair.key), revision: pair.mod_revision ?? 0, lease });
+  const attach = (lease: Int): Promise<boolean> => leaveLease(pair, { lease });
   if (text("expiry") === "never") return attach(0);
   if (text("expiry") === "lease") {
     const id = parseLeaseId(text("lease"));
     if (!id) throw new Error("The ID of a lease has up to 16 hexadecimal digits, and is not 0.");
     return attach(id);
   }
-  const { ID } = await call("lease/grant", { TTL: Number(text("ttl")) });
+  const ID = String((OWN_MARK << 32n) + BigInt(Math.floor(Math.random() * 2 ** 32)));
+  await call("lease/grant", { ID, TTL: Number(text("ttl")) }).catch(async (cause: Error) => {
+    if (!cause.message.includes("limit of leases") || !(await isOwnWith(pair.lease, 1))) throw cause;
+    throw new Error('You have reached your limit of leases. Set "Never" first, which frees this key\'s lease.', {
+      cause,
+    });
+  });
   // After an error the lease stays: the write may have been applied, and then a revocation would delete the key.
   const isAttached = await attach(ID);
   if (!isAttached) await change("lease/revoke", { ID });
@@ -74,7 +100,7 @@ export function SetLease({ pair }: { pair: KeyValue }) {
       action={(values) => unlessChanged(setLease(pair, values))}
     >
       <ExpiryFields />
-      {pair.lease && (
+      {pair.lease && !isOwn(pair.lease) && (
         <p class="muted">
           The key leaves the lease <span class="key">{hexId(pair.lease)}</span>, so it no longer ends with that lease's
           client. The lease and its other keys stay.

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { call } from "../../api.ts";
 import { type Bytes, fromBase64, prefixRange, shortKey, toBase64 } from "../../bytes.ts";
 import { useCluster, useLoad } from "../../cluster.ts";
-import { FormDialog, openDialog } from "../../components/dialog.tsx";
+import { FormDialog, openDialog, type Values } from "../../components/dialog.tsx";
 import { Rename } from "../../components/key-actions.tsx";
 import { KeyLink, Meter, Show } from "../../components/parts.tsx";
 import { countCell, ranked, sizeCell, Table } from "../../components/table.tsx";
@@ -15,14 +15,26 @@ import { go, link } from "../../router.ts";
 import { renamePrefix } from "./rename.ts";
 import { exportPrefix, readExport } from "./transfer.ts";
 
-export function PrefixPane({ prefix, writable }: { prefix: Bytes; writable: Writable }) {
+const ROWS_SHOWN = 12;
+/** The most that a member gives. It ranks deleted keys, too, which are not shown. */
+const ROWS_READ = 1000;
+
+export function PrefixPane({ prefix, separator, writable }: { prefix: Bytes; separator: Bytes; writable: Writable }) {
   const { changes, overview, tick } = useCluster();
   // A count reads the whole prefix, so only one in five polls repeats it.
   const version = `${changes} ${Math.floor(tick / 5)}`;
-  const usage = useLoad(prefix, version, () => call("inspect/usage", { prefix: toBase64(prefix), limit: 12 }));
+  const usage = useLoad(prefix, version, () => call("inspect/usage", { prefix: toBase64(prefix), limit: ROWS_READ }));
   const scope = overview.is_root ? "" : "It has only the keys that you may read. ";
-  const rename = (to: Bytes, closed: AbortSignal): Promise<void> =>
-    renamePrefix(prefix, to, closed).then(() => go("keys", { prefix: to }));
+  const rename = async (to: Bytes, form: Values): Promise<void> => {
+    // Sizes link to folders with a slash, whatever the separator is.
+    const endOf = (name: Bytes): Bytes | undefined => [separator, "/"].find((end) => name.endsWith(end));
+    const end = endOf(prefix);
+    if (!end)
+      throw new Error(`${shortKey(prefix)} is no folder, and can match its neighbours. Choose one in the tree.`);
+    if (!endOf(to)) throw new Error(`The name of a folder must end with its separator, as in ${shortKey(to + end)}`);
+    await renamePrefix(prefix, to, writable, form);
+    go("keys", { prefix: to });
+  };
   return (
     <>
       <header>
@@ -41,14 +53,18 @@ export function PrefixPane({ prefix, writable }: { prefix: Bytes; writable: Writ
                 <ExportDialog
                   what={prefix ? shortKey(prefix) : "all keys"}
                   note={`${scope}Keys with a lease are marked, and an import skips them by default.`}
-                  write={(closed) => exportPrefix(overview, prefix, closed)}
+                  write={(hasLeader, closed) => exportPrefix(overview, prefix, hasLeader, closed)}
                 />,
               )
             }
           >
             Export
           </button>
-          {writable.hasAny && <button onClick={() => openDialog(<ImportDialog read={readExport} />)}>Import</button>}
+          {writable.hasAny && (
+            <button onClick={() => openDialog(<ImportDialog read={(file) => readExport(file, writable)} />)}>
+              Import
+            </button>
+          )}
           {prefix && writable.hasPrefix(prefix) && (
             <>
               <Rename title="Rename prefix" name={prefix} rename={rename}>
@@ -64,9 +80,10 @@ export function PrefixPane({ prefix, writable }: { prefix: Bytes; writable: Writ
         {({ entries = [], total }) => (
           <Table
             head={["Largest", "#Keys", "#Live", "#With history"]}
-            empty="No keys."
+            empty={total.keys ? "The largest entries are all deleted. The tree has the live keys." : "No keys."}
             rows={entries
               .filter((entry) => entry.keys)
+              .slice(0, ROWS_SHOWN)
               .map((entry) => [
                 <KeyLink key="name" name={fromBase64(entry.name)} isFolder={entry.is_folder} />,
                 countCell(entry.keys),

@@ -8,7 +8,7 @@ const PAGE_KEYS = 200;
 
 /** Reads all pages of these range requests at one revision. */
 export async function readAll(
-  ranges: { key: string; keys_only?: boolean }[],
+  ranges: { key: string; keys_only?: boolean; serializable?: boolean }[],
   closed: AbortSignal,
 ): Promise<{ pairs: KeyValue[]; revision?: Int }> {
   const pairs: KeyValue[] = [];

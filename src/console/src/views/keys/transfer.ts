@@ -1,13 +1,13 @@
 // Exports and imports v3 keys in the format of `etcdctl get --write-out=json`.
 
 import { call } from "../../api.ts";
-import { type Bytes, fromBase64, shortKey, toText } from "../../bytes.ts";
-import type { Import } from "../../components/transfer.tsx";
+import { type Bytes, fromBase64, prefixRange, shortKey, toText } from "../../bytes.ts";
+import { type Import, refuseDuplicates } from "../../components/transfer.tsx";
 import { num, plural } from "../../format.ts";
 import type { Int, Overview } from "../../messages.ts";
-import { readableRanges } from "../../permissions.ts";
+import { readableRanges, type Writable } from "../../permissions.ts";
 import { readAll } from "./read.ts";
-import { batches, writeEachIfUnchanged } from "./write.ts";
+import { inBatches, writeEachIfUnchanged } from "./write.ts";
 
 interface Pair {
   key: string;
@@ -17,6 +17,8 @@ interface Pair {
   base64?: boolean;
 }
 
+const FIELDS = new Set(["key", "value", "lease", "base64", "create_revision", "mod_revision", "version"]);
+
 const isBase64 = (text: unknown): boolean =>
   typeof text === "string" && text.length % 4 === 0 && /^[\w+/]*={0,2}$/.test(text) && !text.includes("_");
 
@@ -24,6 +26,7 @@ const isBase64 = (text: unknown): boolean =>
 const looksPlain = (text = ""): boolean =>
   text.length <= 256 && /^(?:(?:[A-Z]?[a-z]|[\d/])+|[A-Z]+)$/.test(text) && toText(fromBase64(text)) === undefined;
 
+const nameOf = (pair: Pair): Bytes => fromBase64(pair.key);
 const isLeased = (pair: Pair): boolean => num(pair.lease) !== 0;
 
 function entryOf({ key, value = "", lease }: Pair): string {
@@ -33,8 +36,14 @@ function entryOf({ key, value = "", lease }: Pair): string {
 }
 
 /** The keys below the prefix that the user may read. */
-export async function exportPrefix(overview: Overview, prefix: Bytes, closed: AbortSignal): Promise<string[]> {
-  const ranges = await readableRanges(overview, prefix);
+export async function exportPrefix(
+  overview: Overview,
+  prefix: Bytes,
+  hasLeader: boolean,
+  closed: AbortSignal,
+): Promise<string[]> {
+  // Roles can't be read without a quorum. Then the member allows the whole prefix or nothing.
+  const ranges = hasLeader ? await readableRanges(overview, prefix) : [{ ...prefixRange(prefix), serializable: true }];
   if (ranges.length === 0) throw new Error("You have no permission to read keys with this prefix.");
   const { pairs, revision } = await readAll(ranges, closed);
   const entries = pairs.map((pair, at) => `${at ? "," : ""}\n${entryOf(pair)}`);
@@ -42,31 +51,40 @@ export async function exportPrefix(overview: Overview, prefix: Bytes, closed: Ab
 }
 
 /** Checks the whole file before anything is written. */
-export function readExport(file: unknown): Import {
-  const given = (file as { kvs?: Pair[] } | null)?.kvs;
+export function readExport(file: unknown, writable: Writable): Import {
+  const { kvs: given, more } = (file ?? {}) as { kvs?: Pair[]; more?: boolean };
   if (!Array.isArray(given))
     throw new Error('The file has no list "kvs". Use an export of this view, or of etcdctl get -w json.');
   const bad = given.findIndex((pair) => !pair?.key || !isBase64(pair.key) || !isBase64(pair.value ?? ""));
   if (bad >= 0) throw new Error(`Entry ${bad + 1} of "kvs" needs a key and a value in base64.`);
-  const pairs = [...new Map(given.map((pair) => [pair.key, pair])).values()];
+  // A misspelt "value" would empty its key.
+  const unknown = given.flatMap(Object.keys).find((field) => !FIELDS.has(field));
+  if (unknown !== undefined) throw new Error(`An entry of "kvs" has the unknown field "${unknown}".`);
+  refuseDuplicates(given.map(nameOf));
   // etcdctl omits an empty value, so only the whole file can tell.
-  const isKeysOnly = pairs.length > 0 && pairs.every((pair) => typeof pair.value !== "string");
+  const isKeysOnly = given.length > 0 && given.every((pair) => typeof pair.value !== "string");
+  const pairs = given.filter((pair) => writable.hasKey(nameOf(pair)));
+  const warnings = warningsOf(pairs, isKeysOnly);
+  const denied = given.map(nameOf).filter((key) => !writable.hasKey(key));
+  if (denied[0])
+    warnings.push({
+      text: `The import skips ${plural(denied.length, "key")} that you may not write, beginning with ${shortKey(denied[0])}.`,
+    });
+  if (more) warnings.push({ text: 'The file is incomplete: it says "more", as after --limit.' });
+  const chosen = (options: FormData): Pair[] => pairs.filter((pair) => !isLeased(pair) || options.has("leased"));
   return {
-    keys: pairs.map((pair) => fromBase64(pair.key)),
-    warnings: warningsOf(pairs, isKeysOnly),
-    async *write(options) {
-      const isSkipped = (pair: Pair): boolean => isLeased(pair) && !options.has("leased");
-      yield* pairs.filter(isSkipped).map(() => false);
-      for (const batch of batches(pairs.filter((pair) => !isSkipped(pair)))) {
+    keys: (options) => chosen(options).map(nameOf),
+    warnings,
+    async *write(options, closed) {
+      const write = async (batch: Pair[]): Promise<boolean[]> => {
         const revisions = options.has("overwrite") && !isKeysOnly ? await revisionsOf(batch) : [];
-        yield* await writeEachIfUnchanged(
-          batch.map(({ key, value }, at) => ({
-            key: fromBase64(key),
-            value: fromBase64(value),
-            revision: revisions[at] ?? 0,
-          })),
+        return writeEachIfUnchanged(
+          batch.map((pair, at) => ({ key: nameOf(pair), value: fromBase64(pair.value), revision: revisions[at] ?? 0 })),
         );
-      }
+      };
+      const wanted = chosen(options);
+      yield* Array.from({ length: given.length - wanted.length }, () => false);
+      for await (const results of inBatches(wanted, closed, write)) yield* results;
     },
   };
 }

@@ -56,19 +56,28 @@ export async function writeEachIfUnchanged(changes: Change[]): Promise<boolean[]
   return responses.map((response) => response.response_txn?.succeeded === true);
 }
 
-/** Splits pairs into parts that fit one request. */
-export function* batches<Pair extends { key: string; value?: string }>(pairs: Pair[]): Generator<Pair[]> {
-  let batch: Pair[] = [];
-  let bytes = 0;
-  for (const pair of pairs) {
-    const added = 4 * pair.key.length + (pair.value?.length ?? 0);
-    if (batch.length === BATCH_KEYS || (batch.length > 0 && bytes + added > BATCH_BYTES)) {
-      yield batch;
-      batch = [];
-      bytes = 0;
+/** Calls `write` with parts that each fit one request, and yields its results. It stops only between two parts. */
+export async function* inBatches<Pair extends { key: string; value?: string }, Result>(
+  pairs: Pair[],
+  closed: AbortSignal,
+  write: (batch: Pair[]) => Promise<Result>,
+): AsyncGenerator<Result> {
+  let keysMax = BATCH_KEYS;
+  for (let start = 0; start < pairs.length;) {
+    closed.throwIfAborted();
+    let bytes = 0;
+    const batch = pairs.slice(start, start + keysMax).filter(({ key, value }, at) => {
+      bytes += 4 * key.length + (value?.length ?? 0);
+      return at === 0 || bytes <= BATCH_BYTES;
+    });
+    try {
+      yield await write(batch);
+      start += batch.length;
+    } catch (error) {
+      // A member does not tell its limits. A request above them has changed nothing.
+      const isTooLarge = /too many operations|request is too large|larger than max/.test((error as Error).message);
+      if (!isTooLarge || batch.length === 1) throw error;
+      keysMax = Math.ceil(batch.length / 2);
     }
-    batch.push(pair);
-    bytes += added;
   }
-  if (batch.length > 0) yield batch;
 }

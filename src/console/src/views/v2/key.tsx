@@ -9,7 +9,7 @@ import { ValueEditor } from "../../components/value.tsx";
 import { count, duration } from "../../format.ts";
 import type { V2Node } from "../../messages.ts";
 import { go } from "../../router.ts";
-import { DirectoryPane } from "./directory.tsx";
+import { DirectoryExpiry, DirectoryPane } from "./directory.tsx";
 import { deleteIfUnchanged, read, renameIfUnchanged, ttlOf, writeIfUnchanged } from "./nodes.ts";
 
 export function KeyPane({ name }: { name: Bytes }) {
@@ -32,6 +32,7 @@ export function KeyPane({ name }: { name: Bytes }) {
               <div>
                 <h2 class="key">{shortKey(name)}</h2>
                 <p class="muted">{facts(node)}</p>
+                <DirectoryExpiry name={name} />
               </div>
               {node && <Actions name={name} node={node} />}
             </header>
@@ -60,7 +61,7 @@ function Actions({ name, node }: { name: Bytes; node: V2Node }) {
         <Field label="TTL in seconds">
           <input name="ttl" type="number" min="1" defaultValue={String(ttlOf(node) || "")} />
         </Field>
-        <p class="muted">Leave it empty, and the key never expires.</p>
+        <p class="muted">Leave it empty, and the key has no TTL of its own.</p>
       </Action>
       <Rename title="Rename key" name={name} rename={rename}>
         The key keeps its value and its TTL. For a moment, clients can see both names.

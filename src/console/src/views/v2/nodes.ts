@@ -2,11 +2,12 @@
 // and the TTL unless it names them.
 
 import { ApiError, callV2 } from "../../api.ts";
-import { type Bytes, fromText, shortKey } from "../../bytes.ts";
+import { type Bytes, foldersOf, fromText, shortKey } from "../../bytes.ts";
 import type { V2Node } from "../../messages.ts";
-import { explainRefusal } from "../../quotas.ts";
+import { explainRefusal, NO_SPACE } from "../../quotas.ts";
 
 const NOT_FOUND = 100;
+const UNAUTHORIZED = 110;
 /** The key is missing, has changed, or exists. */
 const CONFLICTS = [NOT_FOUND, 101, 105];
 
@@ -28,6 +29,12 @@ export const read = (key: Bytes, quorum = true, after = "\xff"): Promise<V2Node 
 
 /** The remaining seconds, or 0 for a node that never expires. One that is about to expire reports no TTL. */
 export const ttlOf = (node: V2Node | null): number => (node?.ttl || node?.expiration ? Math.max(1, node.ttl ?? 0) : 0);
+
+/** The directories with a TTL around a key, the first to expire first. Those that the user may not read are missing. */
+export async function expiringAround(key: Bytes, quorum = true): Promise<V2Node[]> {
+  const nodes = await Promise.all(foldersOf(key).map((name) => unless([UNAUTHORIZED], read(name, quorum))));
+  return nodes.flatMap((node) => (node?.dir && ttlOf(node) ? [node] : [])).toSorted((a, b) => ttlOf(a) - ttlOf(b));
+}
 
 /** The API shows bytes that are not UTF-8 as this character, so writing the text back could change them. */
 export const mayBeLossy = (value: string | undefined): boolean => value?.includes("\ufffd") === true;
@@ -63,9 +70,23 @@ export const deleteIfUnchanged = (key: Bytes, node: V2Node): Promise<boolean> =>
 /** v2 has no transactions. The copy comes first, so that an interruption loses nothing. */
 export async function renameIfUnchanged(key: Bytes, node: V2Node, to: Bytes): Promise<boolean> {
   if (mayBeLossy(node.value)) throw new Error(LOSSY);
+  const crossed = (await Promise.all([expiringAround(key), expiringAround(to)]))
+    .flat()
+    .map((directory) => `${fromText(directory.key ?? "")}/`)
+    .find((directory) => key.startsWith(directory) !== to.startsWith(directory));
+  if (crossed)
+    throw new Error(
+      `The directory ${shortKey(crossed)} has a TTL, so the new name would change when the key expires. If you want that, create the new key and delete this one.`,
+    );
   const current = await read(key);
   if (current?.modifiedIndex !== node.modifiedIndex) return false;
-  const copy = await writeIfUnchanged(to, 0, { value: node.value, ttl: ttlOf(current) });
+  const copy = await writeIfUnchanged(to, 0, { value: node.value, ttl: ttlOf(current) }).catch((cause: Error) => {
+    if (!cause.message.includes(NO_SPACE)) throw cause;
+    throw new Error(
+      `Nothing was renamed, because v2 needs room for a copy of the key${cause.message.replace(NO_SPACE, "")}.`,
+      { cause },
+    );
+  });
   if (!copy) throw new Error(`The key ${shortKey(to)} exists, so nothing was renamed.`);
   const isDeleted = await deleteIfUnchanged(key, node).catch((cause: Error) => {
     throw new Error(`The key was copied to ${shortKey(to)}, but may still have its old name, too: ${cause.message}`, {
