@@ -2,7 +2,22 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { exported, finish, follow, inPage, look, press, save, see, type, visit } from "./browser.mjs";
+import {
+  beginImport,
+  endImport,
+  exported,
+  finish,
+  follow,
+  inPage,
+  look,
+  press,
+  save,
+  see,
+  submit,
+  tryRename,
+  type,
+  visit,
+} from "./browser.mjs";
 import { ctl, fill, gateway, home, pids, put, v2 } from "./cluster.mjs";
 
 async function logIn(page, name) {
@@ -123,6 +138,33 @@ test("a narrow user exports its keys at its rate, and is offered only what it ma
     assert.equal(await page.getByRole("button", { name: "Compact" }).count(), 0);
   }));
 
+test("a narrow user imports and renames within its permissions, and leaves no empty lease", async () => {
+  ctl("--user=root:secret", "limit", "user", "shop", "--rate=0", "--leases=1");
+  await inPage(`${home}#/keys?prefix=/shop/in/`, async (page) => {
+    await logIn(page, "shop");
+    const keys = ["/mixed/a", ...Array.from({ length: 70 }, (_, at) => `/shop/in/${at}`)];
+    await beginImport(page, JSON.stringify({ kvs: keys.map((key) => ({ key: btoa(key), value: btoa("1") })) }));
+    await see(page, "1 key that you may not write, beginning with /mixed/a");
+    await endImport(page, "70 keys written, 1 skipped");
+    await press(page, "Rename");
+    await tryRename(page, "/catalog/", "no permission to write /catalog/0");
+    // A full batch is above this cluster's --max-txn-ops.
+    await tryRename(page, "/shop/out/", "/shop/out/");
+    await visit(page, "keys?key=/shop/out/0");
+    await press(page, "Set TTL");
+    await page.getByLabel("TTL in seconds").fill("36000");
+    await finish(page, "Set");
+    await see(page, "expires in 10 h");
+    await press(page, "Set TTL");
+    await page.getByLabel("TTL in seconds").fill("600");
+    await submit(page, "Set");
+    await see(page, 'Set "Never" first');
+    await page.getByLabel("The key expires").selectOption("never");
+    await finish(page, "Set");
+  });
+  assert.match(ctl("--user=root:secret", "lease", "list"), /found 0 leases/);
+});
+
 test("without a quorum, an old login reads keys, and a new one sees which members are down", async () => {
   await inPage(home, async (page) => {
     await logIn(page, "root");
@@ -133,6 +175,13 @@ test("without a quorum, an old login reads keys, and a new one sees which member
     await see(page, "/catalog/", "Tree");
     await visit(page, "v2?key=/legacy");
     await see(page, "of version two");
+    await visit(page, "v2");
+    assert.match(await exported(page), /of version two/);
+    await visit(page, "keys?prefix=/catalog/");
+    await see(page, "/catalog/", "Selection");
+    assert.equal(JSON.parse(await exported(page)).kvs.length, 2000);
+    await press(page, "Export");
+    await see(page, "this member's copy");
   });
   await inPage(home, async (page) => {
     await logIn(page, "root");

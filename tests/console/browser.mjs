@@ -117,3 +117,24 @@ export async function look(page, name) {
   if (directory) await page.screenshot({ path: `${directory}/${name}-phone.png`, fullPage: true });
   await page.setViewportSize(desktop);
 }
+
+export async function beginImport(page, text) {
+  await press(page, "Import");
+  await page
+    .getByLabel("File")
+    .setInputFiles({ name: "keys.json", mimeType: "application/json", buffer: Buffer.from(text) });
+  await page.getByLabel("Overwrite keys").check();
+}
+
+export async function endImport(page, counts) {
+  await page.getByRole("button", { name: /^Import \d/ }).click();
+  await see(page, `Done: ${counts}`);
+  await finish(page, "Close");
+}
+
+/** Submits a name in the open dialog, and waits for a text. @type {(page: Page, name: string, text: string) => Promise<void>} */
+export async function tryRename(page, name, text) {
+  await page.getByLabel("New name").fill(name);
+  await submit(page, "Rename");
+  await see(page, text);
+}

@@ -2,24 +2,25 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { exported, finish, follow, inPage, look, press, save, see, submit, type, visit } from "./browser.mjs";
-import { base64, ctl, fill, gateway, get, home, pairOf, put, putLeased, v2 } from "./cluster.mjs";
+import {
+  beginImport,
+  endImport,
+  exported,
+  finish,
+  follow,
+  inPage,
+  look,
+  press,
+  save,
+  see,
+  submit,
+  tryRename,
+  type,
+  visit,
+} from "./browser.mjs";
+import { base64, ctl, endpoints, fill, gateway, get, home, pairOf, put, putLeased, v2 } from "./cluster.mjs";
 
 const editor = (page) => page.getByRole("textbox", { name: "Value" });
-
-async function beginImport(page, text) {
-  await press(page, "Import");
-  await page
-    .getByLabel("File")
-    .setInputFiles({ name: "keys.json", mimeType: "application/json", buffer: Buffer.from(text) });
-  await page.getByLabel("Overwrite keys").check();
-}
-
-async function endImport(page, counts) {
-  await page.getByRole("button", { name: /^Import \d/ }).click();
-  await see(page, `Done: ${counts}`);
-  await finish(page, "Close");
-}
 
 test("each line keeps its end, and a new line gets the usual one", () =>
   inPage(home, async (page) => {
@@ -113,12 +114,14 @@ test("an import keeps leases, and creates a leased key only on request", async (
     const lease = await putLeased("/app/config", "changed");
     await beginImport(page, file);
     await see(page, "skips 1 key with a lease");
+    await see(page, "Import 1 key");
     await look(page, "import");
     await endImport(page, "1 key written, 1 skipped");
     assert.deepEqual([get("/app/config"), (await pairOf("/app/config")).lease], ["exported", lease]);
     assert.equal(await pairOf("/app/lock"), undefined);
     await beginImport(page, file);
     await page.getByLabel("Import leased keys").check();
+    await see(page, "Import 2 keys");
     await endImport(page, "2 keys written");
   });
 });
@@ -202,15 +205,18 @@ test("a key gets a TTL, another lease, or none", async () => {
     await page.getByLabel("The key expires").selectOption("never");
     await finish(page, "Set");
     assert.deepEqual([get("/expiring"), (await pairOf("/expiring")).lease], ["kept", undefined]);
+    await visit(page, "keys?key=/neighbour");
+    await see(page, "/neighbour", "Selection");
+    await press(page, "Delete");
+    await finish(page, "Delete");
+    assert.ok((await gateway("lease/timetolive", { ID: other })).TTL > 0, "another client's lease stays");
   });
 });
 
 /** Tries a name that is taken, and then a free one. */
 async function rename(page, taken, free) {
   await press(page, "Rename");
-  await page.getByLabel("New name").fill(taken);
-  await submit(page, "Rename");
-  await see(page, "exists, so nothing was renamed");
+  await tryRename(page, taken, "exists, so nothing was renamed");
   await page.getByLabel("New name").fill(free);
   await finish(page, "Rename");
   await page.getByRole("heading", { name: free, exact: true }).waitFor();
@@ -251,4 +257,118 @@ test("a v2 key gets a TTL, keeps it in a rename, and loses it on request", async
   });
   const { value, ttl } = await v2("/new");
   assert.deepEqual([value, ttl, await v2("/old")], ["/old", undefined, undefined]);
+});
+
+/** Holds the page's `nth` transaction from now on, while `act` runs. */
+async function duringTxn(page, nth, act) {
+  let seen = 0;
+  await page.route("**/kv/txn", async (route) => {
+    if (++seen === nth) await act();
+    await route.fallback();
+  });
+}
+
+test("only an unsaved edit guards the page, and the user's own writes are no conflict", async () => {
+  await put([["/draft", "stored"]]);
+  await inPage(`${home}#/keys?key=/draft`, async (page) => {
+    const isGuarded = () => page.evaluate(() => !dispatchEvent(new Event("beforeunload", { cancelable: true })));
+    await see(page, "stored");
+    assert.equal(await isGuarded(), false);
+    await type(page, "first");
+    await press(page, "Rename");
+    await tryRename(page, "/moved", "has an unsaved edit");
+    await finish(page, "Cancel");
+    assert.equal(await isGuarded(), true);
+    await press(page, "Set TTL");
+    await page.getByLabel("TTL in seconds").fill("9000");
+    await finish(page, "Set");
+    await see(page, "· 2 writes");
+    await duringTxn(page, 1, () => type(page, "second"));
+    await save(page, 3);
+    await save(page, 4);
+    assert.equal(get("/draft"), "second");
+    await press(page, "Hex");
+    await type(page, "ff 1 2");
+    await press(page, "Save");
+    await see(page, "Each byte needs two");
+  });
+});
+
+test("a rename refuses glued names, a small quota and locks before it moves a key", async () => {
+  await fill("/stay/", 1);
+  ctl("limit", "prefix", "/few/", "--keys=70");
+  ctl("limit", "prefix", "/tiny/", "--bytes=1000");
+  await inPage(`${home}#/keys?prefix=/stay/`, async (page) => {
+    await press(page, "Rename");
+    await tryRename(page, "/glued", "as in /glued/");
+    await tryRename(page, "/few/", "room for 70 keys, not 100");
+    await tryRename(page, "/tiny/", "room for 1,000 bytes, not 1,200");
+    await gateway("lease/grant", { ID: 255, TTL: 3600 });
+    await gateway("lock/lock", { name: base64("/stay/job"), lease: 255 });
+    await tryRename(page, "/free/", "/stay/job/ff belongs to a lock");
+  });
+  assert.equal(get("/stay/10000"), "x");
+});
+
+test("a rename shows its progress, and what is left after Escape or beside a writer", async () => {
+  await fill("/from/", 2);
+  await inPage(`${home}#/keys?prefix=/from/`, async (page) => {
+    await duringTxn(page, 2, async () => {
+      await see(page, "Moved 64 of 200 keys");
+      await page.keyboard.press("Escape");
+      await page.locator("dialog").waitFor({ state: "detached" });
+    });
+    await press(page, "Rename");
+    await tryRename(page, "/to/", "Stopped after 128 of 200 keys");
+    await look(page, "unfinished");
+    await finish(page, "Close");
+    await see(page, "72 keys");
+    await see(page, /\/from\/101\d\d/, "Selection");
+    await duringTxn(page, 1, () => put([["/from/10000", "newer"]]));
+    await press(page, "Rename");
+    await tryRename(page, "/to/", "delete the outdated copy in /to/");
+    ctl("del", "/to/10000");
+    await finish(page, "Rename");
+  });
+  assert.equal(get("/to/10000"), "newer");
+});
+
+test("an import tells of a doubtful file", () =>
+  inPage(`${home}#/keys`, async (page) => {
+    const pair = { key: base64("/doubt"), value: base64("1") };
+    for (const [file, text] of [
+      [{ kvs: [pair], more: true }, "The file is incomplete"],
+      [{ kvs: [pair, pair] }, "the key /doubt twice"],
+      [{ kvs: [pair, { key: base64("/b"), Value: "" }] }, 'unknown field "Value"'],
+    ]) {
+      await beginImport(page, JSON.stringify(file));
+      await see(page, text);
+      await finish(page, file.more ? "Cancel" : "Close");
+    }
+  }));
+
+test("v2 shows a directory's TTL, and refuses what would change expiry or bytes", async () => {
+  ctl("limit", "prefix", "/brief/", "--bytes=1000");
+  await v2("/brief", { dir: "true", ttl: "36000" });
+  await v2("/brief/key", { value: "x".repeat(600) });
+  await v2("/lasting", { value: "for ever" });
+  await fetch(`${endpoints[1]}/v2/keys/brief/latin?value=caf%E9`, { method: "PUT" });
+  await inPage(`${home}#/v2?key=/brief/key`, async (page) => {
+    await see(page, "/brief/ expires in 10 h");
+    await press(page, "Rename");
+    await tryRename(page, "/brief//key", "two slashes");
+    await tryRename(page, "/out", "/brief/ has a TTL");
+    await tryRename(page, "/brief/copy", "room for a copy of the key: the prefix /brief/ has");
+    await finish(page, "Cancel");
+    await visit(page, "v2?key=/lasting");
+    await see(page, "for ever");
+    await press(page, "Rename");
+    await tryRename(page, "/brief/in", "/brief/ has a TTL");
+    await finish(page, "Cancel");
+    await visit(page, "v2?prefix=/brief/");
+    await see(page, "/brief/ expires in 10 h");
+    await press(page, "Export");
+    await submit(page, "Download");
+    await see(page, "/brief/latin may have bytes that are not UTF-8");
+  });
 });

@@ -266,7 +266,12 @@ fn chromium_administers_a_cluster_in_trouble() {
     let tokens = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
     run_in_chromium(
         "administration",
-        &[&tokens, "--prefix-quotas=/small/=1KiB", "--user-rate-limits=shop=1"],
+        &[
+            &tokens,
+            "--prefix-quotas=/small/=1KiB",
+            "--user-rate-limits=shop=1",
+            "--max-txn-ops=100",
+        ],
     );
 }
 
