@@ -17,7 +17,7 @@ mod retention;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
@@ -113,6 +113,13 @@ impl RotatingFile {
             tracing::warn!(path = %self.path.display(), "the audit log's file was removed; continuing in a new one");
         }
         Ok(())
+    }
+
+    /// Whether the file ends inside a line, as a crash or a full disk leaves it. False if it can't be read.
+    pub fn is_torn(&self) -> bool {
+        let mut last = [0];
+        let read = |at| File::open(&self.path)?.read_exact_at(&mut last, at);
+        matches!(self.bytes.checked_sub(1).map(read), Some(Ok(()))) && last != *b"\n"
     }
 
     fn clean_up(&self) {

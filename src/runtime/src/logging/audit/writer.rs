@@ -22,7 +22,7 @@ pub(super) struct Writer {
     server: String,
     /// The series whose first lines are written.
     series: Option<Series>,
-    /// The last write ended inside a line.
+    /// The last write, perhaps of an earlier process, ended inside a line.
     is_torn: bool,
 }
 
@@ -43,10 +43,10 @@ impl Writer {
         };
         let writer = Self {
             shared,
+            is_torn: matches!(&out, Destination::File(file) if file.is_torn()),
             out,
             server: server.to_owned(),
             series: None,
-            is_torn: false,
         };
         // The thread is never joined, because it may be blocked in a write for as long as the process lives.
         let thread = std::thread::Builder::new()
