@@ -221,9 +221,15 @@ impl Member {
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
             let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
-            self.node
+            let audited = self.activity.audit().map(|audit| audit.proposal(command, &self.store));
+            let result = self
+                .node
                 .propose_for(principal, command, Some(reservation), pause_detection::is_stale)
-                .await
+                .await;
+            if let Some(audited) = audited {
+                audited.end(&result);
+            }
+            result
         };
         let result = tokio::time::timeout(self.limits.request_timeout, proposed).await;
         let error = match result {

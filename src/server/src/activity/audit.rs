@@ -4,6 +4,7 @@
 
 mod applied;
 mod line;
+mod unanswered;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -12,12 +13,14 @@ use std::sync::Arc;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use http::HeaderMap;
+use parking_lot::Mutex;
 use quorate_runtime::logging::Output;
 use quorate_runtime::logging::audit::{AuditLog, Priority, UNCHANGED_END};
 use quorate_types::Lineage;
 
 use self::applied::Revocations;
 pub use self::line::Line;
+use self::unanswered::Recent;
 use crate::config::AuditOptions;
 
 /// The headers in which a proxy names its client. The first one that a request has is recorded.
@@ -100,6 +103,8 @@ impl Scratch {
 pub struct Audit {
     pub(super) log: AuditLog,
     pub(super) revocations: Revocations,
+    recent_v3: Mutex<Recent>,
+    recent_v2: Mutex<Recent>,
     has_reads: bool,
     name: String,
     /// The encoded fields that describe this member.
@@ -159,6 +164,8 @@ impl Audit {
         Ok(Self {
             log,
             revocations: Revocations::default(),
+            recent_v3: Mutex::default(),
+            recent_v2: Mutex::default(),
             has_reads: options.has_reads,
             name: name.to_owned(),
             identity: ArcSwap::default(),

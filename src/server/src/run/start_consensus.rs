@@ -373,6 +373,9 @@ impl EventSink for EventPublisher {
 
     fn publish(&self, batches: Vec<Arc<EventBatch>>) {
         self.counts.applied(&batches);
+        if let Some(audit) = self.activity.audit() {
+            audit.v3_changed(&batches);
+        }
         if let Some(hub) = self.hub.get() {
             hub.publish(batches);
         }

@@ -11,11 +11,12 @@ use quorate_runtime::logging::audit::Series;
 use quorate_store::event::{EventBatch, LeaseEnd};
 use quorate_store::tables::v2::event::{Action, Change};
 
+use super::unanswered::Applied;
 use super::{Audit, Entry, Line, SCRATCH};
 use crate::activity::v2::without_token;
 
 /// Estimated memory of a series, and of each of its keys beside the key's bytes.
-const OVERHEAD_BYTES: usize = 128;
+pub(super) const OVERHEAD_BYTES: usize = 128;
 
 impl Audit {
     /// `batches` are sorted by revision.
@@ -48,6 +49,9 @@ impl Audit {
     }
 
     pub fn v2_changed(&self, changes: &[Change]) {
+        self.recent_v2
+            .lock()
+            .add(self, changes.iter().cloned().map(Applied::V2));
         for change in changes.iter().filter(|change| change.event.action == Action::Expire) {
             let paths = change.removed.clone();
             let key_bytes = paths.iter().map(|path| path.len()).sum();
@@ -58,7 +62,7 @@ impl Audit {
         }
     }
 
-    fn write_series(
+    pub(super) fn write_series(
         &self,
         operation: [&'static str; 2],
         revision: Option<i64>,
