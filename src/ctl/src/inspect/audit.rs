@@ -45,7 +45,7 @@ impl Audit {
         let mut evidence = Evidence::new(self.key.as_bytes());
         let mut is_read_whole = true;
         for path in files::list(&self.logs)? {
-            match files::read(&path, |line| evidence.add(line)) {
+            match files::read(&path, &mut evidence) {
                 Ok(0) => {}
                 Ok(damaged) => output.warn(format_args!("{}: damaged lines: {damaged}", path.display())),
                 Err(error) => {

@@ -126,6 +126,109 @@ fn v2_keys_locks_and_refusals_have_stories() {
 }
 
 #[test]
+fn a_write_that_is_applied_after_its_caller_has_left_has_a_line() {
+    let _permit = concurrency::shared();
+    let dir = TestDir::new();
+    let logs = [0, 1].map(|member| dir.path().join(format!("{member}.log")));
+    // Of two members, only the one that has appended the writes can win an election.
+    let options = (0..2).fold(Cluster::of(&binary()).members(2), |options, member| {
+        options
+            .flag_of(member, "--enable-v2")
+            .flag_of(member, &format!("--audit-log-output={}", logs[member].display()))
+    });
+    let mut cluster = options.start();
+    let leader = until("both deletions to be applied", 4 * TIMEOUT, || {
+        let leader = cluster.wait_leader();
+        let node = &cluster[leader];
+        for key in ["kept", "gone"] {
+            ctl(node, &format!("put /3/{key} secret"));
+            v2(node, "PUT", &format!("keys/2/{key}?value=secret"), Value::Null);
+        }
+        let address = node.address();
+        cluster[1 - leader].pause();
+        let deletion = std::thread::spawn(move || http::request(address, "DELETE", "/v2/keys/2/gone", &[], b""));
+        quoratectl::fails(&[
+            "del",
+            "/3/gone",
+            "--command-timeout=1s",
+            "--endpoints",
+            &node.config.client_url(),
+        ]);
+        assert!(deletion.join().unwrap().unwrap().status >= 500);
+        cluster[1 - leader].resume();
+        until("a quorum", TIMEOUT, || {
+            (Gateway::of(node).put("/end", "").0 == 200).then_some(())
+        });
+        let is_v2_gone = http::get(address, "/v2/keys/2/gone").unwrap().status == 404;
+        (is_v2_gone && ctl(node, "get /3/gone").is_empty()).then_some(leader)
+    });
+    wait_line(&logs[leader], json!({ "op": "KV.Applied", "key": "/end" }));
+    for (op, prefix) in [("KV.Applied", "/3"), ("v2.Applied", "/2")] {
+        let gone = format!("{prefix}/gone");
+        wait_line(&logs[leader], json!({ "op": op, "key": gone, "deleted": 1 }));
+        assert_story(&format!("{prefix}/kept"), &logs, true, &["last written by"]);
+        assert_story(
+            &gone,
+            &logs,
+            false,
+            &["last deleted, perhaps by an anonymous client at 127.0.0.1:"],
+        );
+    }
+}
+
+#[test]
+fn a_torn_line_hides_no_change() {
+    const TORN: &str = r#"{"ts":"2026"#;
+    let (mut test, log) = start_audited(&[]);
+    let read = || std::fs::read_to_string(&log).unwrap();
+    ctl(&test.node, "put /a 1");
+    ctl(&test.node, "put /b 1");
+    wait_line(&log, json!({ "key": "/b" }));
+    test.node.terminate();
+    std::fs::write(&log, read() + TORN).unwrap();
+    assert_story("/a", &[&log], false, &["Unknown: whether a damaged line"]);
+
+    test.node.restart();
+    ctl(&test.node, "del /a");
+    until("the deletion's line", TIMEOUT, || {
+        read().contains("KV.DeleteRange").then_some(())
+    });
+    test.node.terminate();
+    let separate = read();
+    let glued = separate.replace(&format!("{TORN}\n"), TORN);
+    assert_ne!(separate, glued);
+    for text in [&separate, &glued] {
+        std::fs::write(&log, text).unwrap();
+        assert_story("/a", &[&log], true, &["last deleted by", "damaged lines: 1"]);
+        assert_story("/never", &[&log], true, &["no change"]);
+    }
+    std::fs::write(&log, separate.replace("KV.Put", "Txn.Put")).unwrap();
+    assert_story("/never", &[&log], false, &["Unknown: the logs lack 1 "]);
+}
+
+#[test]
+fn the_revisions_that_an_import_skips_are_not_missing() {
+    let (test, log) = start_audited(&[]);
+    let (source, _dir) = config();
+    let source = Node::start(source.flag("--enable-v2"));
+    for (node, key, writes) in [(&source, "new", 20), (&test.node, "old", 1)] {
+        ctl(node, &format!("put /3{key} 1"));
+        for _ in 0..writes {
+            v2(node, "PUT", &format!("keys/2{key}?value=1"), Value::Null);
+        }
+    }
+    let from = format!("--from={}", source.config.client_url());
+    for (flags, op, key) in [("", "KV.Skipped", "/3old"), (" --v2", "v2.Skipped", "/2old")] {
+        ctl(&test.node, &format!("import {from} --replace{flags}"));
+        ctl(&test.node, &format!("put {op} 1"));
+        wait_line(&log, json!({ "key": op }));
+        wait_line(&log, json!({ "op": op }));
+        let story = assert_story(key, &[&log], true, &["last deleted"]);
+        assert!(!story.contains("lack"), "{story}");
+    }
+}
+
+#[test]
 fn what_the_logs_leave_open_is_said() {
     let dir = TestDir::new();
     let log = dir.path().join("log");
@@ -133,16 +236,32 @@ fn what_the_logs_leave_open_is_said() {
         let put = json!({ "ts": "2026-01-01T00:00:00Z", "server": "m0", "lineage": "1", "op": "KV.Put", "key": "/a", "result": "OK", "revision": 2 });
         let mut next = put.as_object().unwrap().clone();
         next.extend(fields.as_object().unwrap().clone());
-        std::fs::write(
-            &log,
-            format!("another log\n[pod/m0] {put}\r\n{}\n{{\"ts\":\"20", json!(next)),
-        )
-        .unwrap();
+        std::fs::write(&log, format!("another log\n[pod/m0] {put}\r\n{}\n", json!(next))).unwrap();
         assert_story(key, &[&log], is_certain, texts);
     };
-    check("/a", json!({}), true, &["last written", "damaged lines: 1"]);
+    check("/a", json!({}), true, &["last written"]);
     let loss = json!({ "op": "", "msg": "log records dropped", "dropped": 9, "dropped-changes": 3 });
     check("/a", loss, false, &["Unknown: m0 has lost lines of changes (3)"]);
+    for (server, is_certain) in [("m0", true), ("m1", false)] {
+        let earlier = json!({ "ts": "2025-12-31T23:59:47Z", "server": server, "op": "", "msg": "log records dropped", "dropped": 9 });
+        check("/a", earlier, is_certain, &["has lost lines", "last written"]);
+    }
+    check(
+        "/a",
+        json!({ "key": "/b" }),
+        false,
+        &["Unknown: two different changes have revision 2"],
+    );
+    check(
+        "/a",
+        json!({ "op": "KV.Applied", "server": "m1" }),
+        true,
+        &["last written by"],
+    );
+    let partial = json!({ "op": "KV.Applied", "key": "/b", "more": 1, "revision": 3 });
+    check("/a", partial, false, &["Unknown: the logs lack 1 "]);
+    let skip = json!({ "op": "KV.Skipped", "skipped": 97, "revision": 100 });
+    check("/a", skip, false, &["Unknown: the logs lack 1 "]);
     let open = json!({ "op": "KV.DeleteRange", "result": "Canceled", "revision": null });
     check("/a", open, false, &["Unknown: a deletion", "may have been applied"]);
     check(

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use quorate_runtime::logging::audit::LOSS_MESSAGE;
 
 use super::line::{Line, Outcome};
-use super::revisions::Revisions;
+use super::revisions::{Causes, Revisions};
 
 #[derive(Default)]
 pub struct Evidence {
@@ -14,6 +14,8 @@ pub struct Evidence {
     pub servers: BTreeSet<String>,
     /// The reports of lost changes.
     pub losses: BTreeSet<Line>,
+    /// The line before each damaged one; an empty line if there is none.
+    pub before_damage: BTreeSet<Line>,
     /// The requests that have revoked a lease, or may have.
     pub revocations: BTreeMap<String, Vec<Revocation>>,
     /// By whether they are of the v2 API, and by their lineage.
@@ -33,6 +35,13 @@ pub struct History {
     pub lines: BTreeSet<Line>,
     /// The revisions whose change has a line.
     pub explained: Revisions,
+    /// The revisions that were never used: those above the first of a pair, up to the second.
+    pub skipped: BTreeSet<(u64, u64)>,
+    /// The highest revision that two different changes have got.
+    pub reused: Option<u64>,
+    causes: Causes,
+    /// When each member has last named its revision. These texts sort like their times.
+    pub latest: BTreeMap<String, String>,
     /// The highest revision in any line, also of a read.
     pub last: u64,
     /// Some moment at which the cluster had this history.
@@ -47,9 +56,9 @@ impl Evidence {
         }
     }
 
-    pub fn add(&mut self, line: Line) {
+    pub fn add(&mut self, line: &Line) {
         if line.msg == LOSS_MESSAGE && line.lost_changes() > 0 {
-            self.losses.insert(line);
+            self.losses.insert(line.clone());
             return;
         }
         if line.op.is_empty() || line.result.is_empty() {
@@ -74,14 +83,32 @@ impl Evidence {
         let history = self.histories.entry((line.is_v2(), line.lineage.clone())).or_default();
         history.time = history.time.or_else(|| line.time());
         history.last = history.last.max(line.revision.unwrap_or(0));
+        if let Some(revision) = line.revision {
+            if line.skipped > 0 {
+                history
+                    .skipped
+                    .insert((revision.saturating_sub(line.skipped), revision));
+            }
+            if !line.starting && history.latest.get(&line.server) < Some(&line.ts) {
+                history.latest.insert(line.server.clone(), line.ts.clone());
+            }
+        }
         if line.action().is_none() {
             return;
         }
         if let (Outcome::Done, Some(revision)) = (line.outcome(), line.revision) {
-            history.explained.insert(revision);
+            if line.more == 0 {
+                history.explained.insert(revision);
+            }
+            if line
+                .cause()
+                .is_some_and(|cause| !history.causes.insert(revision, cause))
+            {
+                history.reused = history.reused.max(Some(revision));
+            }
         }
         if line.concerns(&self.key).is_some() {
-            history.lines.insert(line);
+            history.lines.insert(line.clone());
         }
     }
 
@@ -89,11 +116,24 @@ impl Evidence {
     pub fn histories(&self, is_v2: bool) -> Vec<(Option<String>, History)> {
         let of_api = self.histories.iter().filter(|((api, _), _)| *api == is_v2);
         let mut all = Vec::from_iter(of_api.map(|((_, lineage), history)| (lineage.clone(), history.clone())));
+        // A damaged line may be the rest of the change before it.
+        for line in self
+            .before_damage
+            .iter()
+            .filter(|line| line.is_v2() == is_v2 && line.may_continue())
+        {
+            if let Some(revision) = line.revision
+                && let Some((_, history)) = all.iter_mut().find(|(lineage, _)| *lineage == line.lineage)
+            {
+                history.explained.remove(revision);
+            }
+        }
         // Release 0.4 names no lineage, and neither does a member during its first start.
         if let [(None, unnamed), (Some(_), only)] = &mut all[..] {
             only.lines.append(&mut unnamed.lines);
             only.explained.merge(&unnamed.explained);
             only.last = only.last.max(unnamed.last);
+            only.reused = only.reused.max(unnamed.reused);
             all.remove(0);
         }
         all.sort_by_key(|(lineage, history)| (lineage.is_some(), history.time));

@@ -9,9 +9,12 @@ use anyhow::{Result, anyhow};
 use flate2::bufread::MultiGzDecoder;
 use walkdir::WalkDir;
 
+use super::evidence::Evidence;
 use super::line::Line;
 
 const STDIN: &str = "-";
+/// It can't occur inside a line, because quotes in texts are escaped.
+const LINE_START: &[u8] = br#"{"ts":""#;
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// Those of zstd, xz and bzip2, which logrotate can be told to use.
 const OTHER_MAGICS: [&[u8]; 3] = [b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
@@ -37,10 +40,11 @@ pub fn list(given: &[PathBuf]) -> Result<BTreeSet<PathBuf>> {
 }
 
 /// Skips the lines of other logs. Returns the number of damaged lines.
-pub fn read(path: &Path, mut visit: impl FnMut(Line)) -> io::Result<usize> {
+pub fn read(path: &Path, evidence: &mut Evidence) -> io::Result<usize> {
     let mut text = open(path)?;
     let mut bytes = Vec::new();
     let mut damaged = 0;
+    let mut previous = Line::default();
     while text.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes)? > 0 {
         // `kubectl logs` and the journal put their own columns first.
         let json = &bytes[bytes.iter().position(|byte| *byte == b'{').unwrap_or(0)..];
@@ -49,20 +53,47 @@ pub fn read(path: &Path, mut visit: impl FnMut(Line)) -> io::Result<usize> {
                 "its lines were converted: give one JSON object on each line, in UTF-8",
             ));
         }
-        match serde_json::from_slice(json) {
-            Ok(line) => visit(line),
-            Err(_) => damaged += usize::from(json.starts_with(br#"{"ts":""#)),
+        for part in split_glued(json.trim_ascii_end()) {
+            match serde_json::from_slice::<Line>(part) {
+                Ok(mut line) => {
+                    evidence.add(&line);
+                    if line.op.is_empty() {
+                        continue;
+                    }
+                    // Lines are not quite in the order of their times, and none before a damage may pass for a later one.
+                    if line.server == previous.server {
+                        line.ts = line.ts.max(previous.ts);
+                    }
+                    previous = line;
+                }
+                Err(_) if part.starts_with(LINE_START) || part.len() > 1 && LINE_START.starts_with(part) => {
+                    damaged += 1;
+                    evidence.before_damage.insert(previous.clone());
+                }
+                Err(_) => {}
+            }
         }
         bytes.clear();
     }
     Ok(damaged)
 }
 
+/// A member that can't read its output continues a torn line after a restart.
+fn split_glued(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let next = text
+            .get(1..)?
+            .windows(LINE_START.len())
+            .position(|window| window == LINE_START);
+        text.split_off(..next.map_or(text.len(), |at| at + 1))
+    })
+}
+
 /// Whether this is an audit line in UTF-16, inside a JSON string, or indented. It must not pass for one of another log.
 fn is_converted(line: &[u8]) -> bool {
     let has = |part: &[u8]| line.windows(part.len()).any(|window| window == part);
     // The keys in a plain line may have any text.
-    !line.starts_with(br#"{"ts":""#)
+    !line.starts_with(LINE_START)
         && (has(b"\"\0o\0p\0\"")
             || has(br#",\"op\":\""#) && has(br#"{\"ts\":\""#)
             || line.trim_ascii_start().starts_with(br#""op":"#))
@@ -94,7 +125,7 @@ mod tests {
         let is_read = |bytes: Vec<u8>| {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, bytes).unwrap();
-            read(file.path(), drop).is_ok()
+            read(file.path(), &mut Evidence::default()).is_ok()
         };
         assert!(is_read(format!("{line}\nanother log\n").into()));
         assert!(!is_read(line.encode_utf16().flat_map(u16::to_le_bytes).collect()));

@@ -1,6 +1,8 @@
 //! One line of an audit log, and what it says about a key. `docs/audit.md` describes the fields.
 
 use std::borrow::Cow;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +22,7 @@ const OPEN_RESULTS: [&str; 6] = [
 #[derive(Clone, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 pub struct Line {
-    ts: String,
+    pub ts: String,
     pub server: String,
     pub lineage: Option<String>,
     pub starting: bool,
@@ -42,6 +44,10 @@ pub struct Line {
     recursive: bool,
     pub lease: Option<String>,
     deleted: u64,
+    /// How many lines of this revision follow, if [`Self::is_applied`].
+    pub more: u64,
+    /// How many revisions up to this one were never used.
+    pub skipped: u64,
     pub result: String,
     pub error: Option<String>,
     pub revision: Option<u64>,
@@ -86,6 +92,30 @@ impl Line {
         self.op.starts_with("v2.")
     }
 
+    /// Whether it says only what a revision has done to a key, and not who has asked for that.
+    pub fn is_applied(&self) -> bool {
+        self.op.ends_with(".Applied")
+    }
+
+    /// Whether its change may have further lines, without saying so.
+    pub fn may_continue(&self) -> bool {
+        self.op.starts_with("Txn.") && self.action().is_some()
+            || matches!(self.action(), Some(Action::Expire | Action::Revoke))
+    }
+
+    /// A hash that all lines of one change share, on all members. `None` if the line does not show the cause.
+    pub fn cause(&self) -> Option<NonZeroU32> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let caller = (&self.server, &self.user, &self.address);
+        let hash = match self.action()? {
+            _ if self.is_applied() => return None,
+            Action::Expire | Action::Revoke => hasher.hash_one(&self.lease),
+            _ if self.op.starts_with("Txn.") => hasher.hash_one(caller),
+            _ => hasher.hash_one((caller, &self.op, &self.key)),
+        };
+        NonZeroU32::new(hash as u32)
+    }
+
     /// Release 0.4 did not tell changes from reads.
     pub fn lost_changes(&self) -> u64 {
         self.dropped_changes.unwrap_or(self.dropped)
@@ -99,6 +129,8 @@ impl Line {
             "KV.DeleteRange" | "Txn.DeleteRange" if self.deleted > 0 || !is_done => Some(Action::Delete),
             // One that has succeeded also has the line of its transaction.
             "Lock.Unlock" | "Election.Resign" if !is_done => Some(Action::Delete),
+            _ if self.is_applied() && self.deleted > 0 => Some(Action::Delete),
+            _ if self.is_applied() => Some(Action::Write),
             "v2.DELETE" => Some(Action::Delete),
             "Lease.Expired" | "v2.Expired" => Some(Action::Expire),
             "Lease.Revoked" => Some(Action::Revoke),

@@ -1,6 +1,7 @@
 //! A set of revisions. It is a bitmap, because one member's log has millions of them, scattered among the others'.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
@@ -12,14 +13,28 @@ impl Revisions {
         *self.0.entry(revision / WORD_BITS).or_default() |= 1 << (revision % WORD_BITS);
     }
 
+    pub fn remove(&mut self, revision: u64) {
+        *self.0.entry(revision / WORD_BITS).or_default() &= !(1 << (revision % WORD_BITS));
+    }
+
     pub fn merge(&mut self, other: &Self) {
         for (word, bits) in &other.0 {
             *self.0.entry(*word).or_default() |= bits;
         }
     }
 
+    /// Like [`Self::missing`], without the `skipped` ranges, which have the same form.
+    pub fn missing_outside(&self, skipped: &BTreeSet<(u64, u64)>, mut after: u64, last: u64) -> u64 {
+        let mut missing = 0;
+        for &(start, end) in skipped {
+            missing += self.missing(after, start.min(last));
+            after = after.max(end);
+        }
+        missing + self.missing(after, last)
+    }
+
     /// How many revisions above `after`, up to and including `last`, are not in the set.
-    pub fn missing(&self, after: u64, last: u64) -> u64 {
+    fn missing(&self, after: u64, last: u64) -> u64 {
         if last <= after {
             return 0;
         }
@@ -31,6 +46,18 @@ impl Revisions {
             u64::from((bits & from_first & to_last).count_ones())
         });
         last - after - present.sum::<u64>()
+    }
+}
+
+/// A hash of what has caused each revision.
+#[derive(Clone, Default)]
+pub struct Causes(BTreeMap<u64, [Option<NonZeroU32>; WORD_BITS as usize]>);
+
+impl Causes {
+    /// Returns false if the revision has another cause already.
+    pub fn insert(&mut self, revision: u64, cause: NonZeroU32) -> bool {
+        let causes = self.0.entry(revision / WORD_BITS).or_insert([None; WORD_BITS as usize]);
+        *causes[(revision % WORD_BITS) as usize].get_or_insert(cause) == cause
     }
 }
 

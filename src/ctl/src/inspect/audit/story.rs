@@ -10,6 +10,8 @@ use super::line::{Action, Line, Match, Outcome};
 
 /// A loss or an open attempt may concern the time after a change even if its member's clock puts it this much earlier.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(60);
+/// The same for a loss on the member that has logged the change. The line of a change can follow that of a later one.
+const ORDER_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
 #[derive(Default, Serialize)]
 pub struct Story {
@@ -56,8 +58,8 @@ struct Narrator<'a> {
     revision: u64,
     /// Whether the key existed then; `None` if the logs can't tell.
     exists: Option<bool>,
-    /// The time of the last certain change.
-    changed: Option<Timestamp>,
+    /// The last certain change.
+    changed: Option<&'a Line>,
 }
 
 impl<'a> Narrator<'a> {
@@ -82,7 +84,8 @@ impl<'a> Narrator<'a> {
         let lines = self.history.lines.iter();
         let (mut changes, mut others): (Vec<_>, Vec<_>) = lines.partition(|line| line.outcome() == Outcome::Done);
         // Of the copies of an expiry, the first has its real time.
-        changes.sort_by_cached_key(|line| (line.revision, line.starting, line.time()));
+        changes.sort_by_cached_key(|line| (line.revision, line.is_applied(), line.starting, line.time()));
+        changes.dedup_by(|line, kept| line.revision == kept.revision && line.is_applied() && !kept.is_applied());
         changes.dedup_by_key(|line| (line.revision, line.action()));
         others.extend(&self.evidence.losses);
         others.sort_by_cached_key(|line| line.time());
@@ -97,19 +100,57 @@ impl<'a> Narrator<'a> {
             self.row(other, None, self.describe_other(other));
         }
         self.advance(self.history.last);
-        let since = self.changed.and_then(|time| time.checked_sub(CLOCK_TOLERANCE).ok());
-        for other in others.into_iter().filter(|other| other.time() >= since) {
-            if other.lost_changes() > 0 || other.outcome() == Outcome::Open {
+        for other in others {
+            if (other.lost_changes() > 0 || other.outcome() == Outcome::Open) && !self.is_superseded(other) {
                 self.story.unknown.push(self.describe_other(other));
             }
+        }
+        if self
+            .evidence
+            .before_damage
+            .iter()
+            .any(|line| !self.has_revision_after(line))
+        {
+            self.story
+                .unknown
+                .push("whether a damaged line has a later change".to_owned());
+        }
+        if let Some(revision) = self.history.reused {
+            self.story.unknown.push(format!(
+                "two different changes have revision {revision}, as after a return to an older disk"
+            ));
         }
         self.story.answer = format!("Up to revision {}, {}.", self.history.last, self.story.answer);
         self.story
     }
 
+    /// Whether the last change is later than a loss or an attempt.
+    fn is_superseded(&self, other: &Line) -> bool {
+        self.changed.is_some_and(|change| {
+            let is_own_loss = other.lost_changes() > 0 && !other.server.is_empty() && other.server == change.server;
+            let tolerance = if is_own_loss { ORDER_TOLERANCE } else { CLOCK_TOLERANCE };
+            !change.starting && is_later(change.time(), other.time(), tolerance)
+        })
+    }
+
+    /// Whether a change that was lost right after this line would show as a missing revision.
+    fn has_revision_after(&self, line: &Line) -> bool {
+        self.history.latest.iter().any(|(server, time)| {
+            let tolerance = if *server == line.server {
+                SignedDuration::ZERO
+            } else {
+                CLOCK_TOLERANCE
+            };
+            is_later(time.parse().ok(), line.time(), tolerance)
+        })
+    }
+
     /// Reports the revisions up to `last` that have no line.
     fn advance(&mut self, last: u64) {
-        let missing = self.history.explained.missing(self.revision, last);
+        let missing = self
+            .history
+            .explained
+            .missing_outside(&self.history.skipped, self.revision, last);
         if missing > 0 {
             let text = format!(
                 "the logs lack {missing} of the revisions {} to {last}",
@@ -128,7 +169,7 @@ impl<'a> Narrator<'a> {
         self.revision = self.revision.max(last);
     }
 
-    fn change(&mut self, line: &Line) {
+    fn change(&mut self, line: &'a Line) {
         let (Some(revision), Some(action), Some(found)) =
             (line.revision, line.action(), line.concerns(&self.evidence.key))
         else {
@@ -145,9 +186,10 @@ impl<'a> Narrator<'a> {
         };
         if condition.is_none() {
             self.story.unknown.clear();
-            self.changed = line.time();
+            self.changed = Some(line);
         }
         let mut text = match (action, &line.lease) {
+            _ if line.is_applied() => self.unanswered(line, revision),
             (Action::Write, None) => format!("written by {}", line.caller()),
             (Action::Write, Some(lease)) => format!("written with lease {lease} by {}", line.caller()),
             (Action::Delete, _) if found == Match::Inside => {
@@ -170,6 +212,24 @@ impl<'a> Narrator<'a> {
             text += " (logged at a later start)";
         }
         self.row(line, Some(revision), text);
+    }
+
+    /// Describes a change that no response names. A request whose line is missing may have made it, too.
+    fn unanswered(&mut self, change: &Line, revision: u64) -> String {
+        let verb = if change.action() == Some(Action::Write) {
+            "written"
+        } else {
+            "deleted"
+        };
+        self.story
+            .unknown
+            .push(format!("who has {verb} the key at revision {revision}"));
+        let fits = |line: &&Line| line.outcome() == Outcome::Open && line.action() == change.action();
+        let distance = |line: &&Line| Some(line.time()?.duration_since(change.time()?).abs());
+        match self.history.lines.iter().filter(fits).min_by_key(distance) {
+            Some(request) => format!("{verb}, perhaps by {}", request.caller()),
+            None => verb.to_owned(),
+        }
     }
 
     fn revocation(&mut self, lease: &str, revision: u64) -> String {
@@ -219,4 +279,9 @@ impl<'a> Narrator<'a> {
         let time = line.time().map(|time| format!("{time:.0}"));
         self.story.events.push(Row { time, revision, text });
     }
+}
+
+fn is_later(time: Option<Timestamp>, other: Option<Timestamp>, tolerance: SignedDuration) -> bool {
+    time.zip(other)
+        .is_some_and(|(time, other)| time.duration_since(other) > tolerance)
 }
