@@ -1,7 +1,6 @@
 //! The CA: its certificate and key, and what it issues.
 
 use jiff::SignedDuration;
-use quorate_types::encoding::lossy_text;
 pub use rcgen::KeyPair;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -122,7 +121,9 @@ pub fn new_key() -> Result<KeyPair, Error> {
 
 /// The private key of a PEM text.
 pub fn read_key(text: &str) -> Result<KeyPair, Error> {
-    let key = PrivateKeyDer::from_pem_slice(lossy_text(text.as_bytes()).as_bytes()).map_err(|_| Error::Pem)?;
+    let text = quorate_types::pem::normalise(text.as_bytes()).map_err(Error::Pem)?;
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| Error::Pem("no section has an unencrypted private key"))?;
     KeyPair::try_from(&key).map_err(Error::Key)
 }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
-use quorate_types::encoding::lossy_text;
 use rcgen::{
     PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256, PublicKeyData, SignatureAlgorithm,
 };
@@ -208,8 +207,9 @@ fn names_of_set_flags(named: &[(bool, &str)]) -> Vec<String> {
 
 /// All certificates of a PEM text, at least one.
 pub fn read(text: &str) -> Result<Vec<Certificate>, Error> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(lossy_text(text.as_bytes()).as_bytes()).collect();
-    match found.map_err(|_| Error::Pem)? {
+    let text = quorate_types::pem::normalise(text.as_bytes()).map_err(Error::Pem)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    match found.map_err(|_| Error::Pem("a section is not valid base64"))? {
         none if none.is_empty() => Err(Error::NoCertificate),
         found => found.into_iter().map(Certificate::parse).collect(),
     }

@@ -27,9 +27,9 @@ pub use certificate::Certificate;
 pub enum Error {
     #[error("it can't be parsed as a certificate")]
     Certificate(#[source] x509_parser::error::X509Error),
-    /// Without the cause, which can quote a key.
-    #[error("it is not valid PEM")]
-    Pem,
+    /// Without the library's error, which can quote a key.
+    #[error("it is not valid PEM: {0}")]
+    Pem(&'static str),
     #[error("it holds no certificate")]
     NoCertificate,
     #[error("it holds no private key that can be used")]

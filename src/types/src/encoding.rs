@@ -7,7 +7,7 @@ pub fn text(bytes: &[u8]) -> Result<String, &'static str> {
     decode(bytes).map(|text| normalise(&text))
 }
 
-/// Like [`text`], for formats such as PEM whose data are ASCII. The comments around them may have any encoding.
+/// Like [`text`], for formats whose data are ASCII. The text around them may have any encoding.
 pub fn lossy_text(bytes: &[u8]) -> String {
     let text = decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
     normalise(&text).replace(MARK, "")

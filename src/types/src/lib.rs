@@ -8,7 +8,7 @@
 //! * [`error`]: every text that a client can match on, with its code;
 //! * [`url`]: the URLs of members;
 //! * [`id_derivation`]: etcd's hashes for the ids of members and clusters;
-//! * [`encoding`]: decodes text files as editors save them;
+//! * [`encoding`]: decodes text files as editors save them; [`pem`]: finds the sections of certificate and key files;
 //! * [`list`], [`size`], [`password`]: these as people write them; [`redact`]: hides secrets in messages;
 //! * [`go`]: numbers and durations as Go reads and prints them;
 //! * [`backoff`]: the delays between attempts that keep failing;
@@ -32,6 +32,7 @@ pub mod key_range;
 pub mod limits;
 pub mod list;
 pub mod password;
+pub mod pem;
 pub mod redact;
 mod requests;
 pub mod schema;

@@ -275,6 +275,26 @@ async fn certificates_keys_and_lists_are_read_in_any_encoding() {
 }
 
 #[tokio::test]
+async fn the_second_of_two_joined_lists_revokes_too() {
+    let ca = Authority::new();
+    let alice = ca.client("alice");
+    let bob = ca.client("bob");
+    let list = |serials: &[u64]| {
+        ca.revoke(serials);
+        std::fs::read_to_string(ca.path("crl.pem")).unwrap()
+    };
+    let joined = list(&[]).trim_end().to_owned() + &list(&[bob.serial]);
+    std::fs::write(ca.path("crl.pem"), joined).unwrap();
+    let edge = https(ServerTlsOptions {
+        crl_file: Some(ca.path("crl.pem")),
+        ..ca.mutual_options()
+    });
+    let try_with = async |leaf| admitted(edge.addr, ca.client_config(Some(leaf), &["h2"])).await;
+    assert_eq!(try_with(&alice).await.as_deref(), Some("alice"));
+    assert_eq!(try_with(&bob).await, None);
+}
+
+#[tokio::test]
 async fn alpn_decides_between_http_versions() {
     let ca = Authority::new();
     let edge = https(ca.options());

@@ -4,8 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_types::encoding::lossy_text;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
@@ -64,17 +63,21 @@ fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x80..=0xff, ..])
 }
 
-fn invalid_pem(path: &Path) -> impl Fn(pem::Error) -> FileError {
-    let path = path.to_owned();
-    move |error| FileError::Pem {
-        path: path.clone(),
-        // The library's errors quote a line, which is the whole key if the line ends were lost.
-        why: match error {
-            pem::Error::MissingSectionEnd { .. } => "a section has no END line, or the line ends are missing",
-            pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed, or the line ends are missing",
-            _ => "a section is not valid base64",
-        },
-    }
+fn normalise(path: &Path, file: &[u8]) -> Result<String, FileError> {
+    quorate_types::pem::normalise(file).map_err(|why| FileError::Pem {
+        path: path.to_owned(),
+        why,
+    })
+}
+
+/// All sections of one kind.
+fn sections<T: PemObject>(path: &Path, file: &[u8]) -> Result<Vec<T>, FileError> {
+    let found: Result<_, _> = T::pem_slice_iter(normalise(path, file)?.as_bytes()).collect();
+    // The library's errors can quote a key.
+    found.map_err(|_| FileError::Pem {
+        path: path.to_owned(),
+        why: "a section is not valid base64",
+    })
 }
 
 /// The SHA-256 of a file's content, in hexadecimal.
@@ -90,9 +93,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 
 /// All certificates of a PEM text. `path` names it in errors.
 pub(super) fn certificates_in(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let certificates = CertificateDer::pem_slice_iter(lossy_text(text).as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(invalid_pem(path))?;
+    let certificates = sections(path, text)?;
     if certificates.is_empty() {
         return Err(FileError::Missing {
             path: path.to_owned(),
@@ -108,18 +109,17 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
 
 /// The private key of a PEM text. `path` names it in errors.
 pub(super) fn private_key_in(path: &Path, text: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
-    let text = lossy_text(text);
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
-        pem::Error::NoItemsFound => FileError::Missing {
+    match sections(path, text)?.into_iter().next() {
+        Some(key) => Ok(key),
+        None => Err(FileError::Missing {
             path: path.to_owned(),
-            what: if text.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
+            what: if normalise(path, text)?.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
                 "private key that can be read without a password"
             } else {
                 "private key"
             },
-        },
-        other => invalid_pem(path)(other),
-    })
+        }),
+    }
 }
 
 /// The certificates of a bundle, as trusted ones.
@@ -149,7 +149,10 @@ pub(super) fn trusted_by_system() -> Option<TrustStore> {
         .chain(SYSTEM_BUNDLES.map(PathBuf::from))
         .find_map(|path| {
             let mut trusted = TrustStore::default();
-            for certificate in certificates(&path).ok()? {
+            let file = read(&path).ok()?;
+            let file = normalise(&path, &file).map_or(file, String::into_bytes);
+            let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&file).collect();
+            for certificate in found.ok()? {
                 let _ = trusted.add(certificate);
             }
             (!trusted.is_empty()).then_some(trusted)
@@ -162,9 +165,7 @@ pub(super) fn revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError
     let lists: Vec<CertificateRevocationListDer<'_>> = if is_der(&bytes) {
         vec![CertificateRevocationListDer::from(&bytes[..])]
     } else {
-        CertificateRevocationListDer::pem_slice_iter(lossy_text(&bytes).as_bytes())
-            .collect::<Result<_, _>>()
-            .map_err(invalid_pem(path))?
+        sections(path, &bytes)?
     };
     if lists.is_empty() {
         return Err(FileError::Missing {
@@ -174,11 +175,18 @@ pub(super) fn revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError
     }
     let mut serials = HashSet::new();
     for list in lists {
-        let (_, parsed) = CertificateRevocationList::from_der(&list).map_err(|error| FileError::Parse {
+        let (rest, parsed) = CertificateRevocationList::from_der(&list).map_err(|error| FileError::Parse {
             path: path.to_owned(),
             what: "revocation list",
             why: error.to_string(),
         })?;
+        if !rest.trim_ascii().is_empty() {
+            return Err(FileError::Parse {
+                path: path.to_owned(),
+                what: "revocation list",
+                why: "more data follow it; to join several lists, convert each to PEM".to_owned(),
+            });
+        }
         serials.extend(
             parsed
                 .iter_revoked_certificates()

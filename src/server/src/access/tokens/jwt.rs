@@ -159,7 +159,13 @@ impl WebTokens {
 fn read(settings: &Jwt) -> anyhow::Result<Files> {
     let file = |path: &Path| std::fs::read(path).with_context(|| format!("read {}", path.display()));
     let public = settings.public.as_deref().map(file).transpose()?;
-    let private = settings.private.as_deref().map(file).transpose()?;
+    // The value may be the secret itself.
+    let private = settings
+        .private
+        .as_deref()
+        .map(std::fs::read)
+        .transpose()
+        .context("read the file of priv-key")?;
     Ok((public, private))
 }
 

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_types::encoding::lossy_text;
 use serde::Deserialize;
+use tracing::warn;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::config::SignMethod;
@@ -123,6 +124,11 @@ impl Keys {
         let family = Family::of(method);
         if let Family::Secret(algorithm) = family {
             let secret = private.filter(|secret| !secret.is_empty()).ok_or_else(missing)?;
+            if lossy_text(secret).trim().is_empty() {
+                return Err(
+                    "auth: missing key data: the file of priv-key is blank, so anybody could sign tokens".to_owned(),
+                );
+            }
             let key = || hmac::Key::new(algorithm, secret);
             return Ok(Self {
                 verifiers: vec![(None, Verifier::Secret(key()))],
@@ -132,11 +138,11 @@ impl Keys {
         let public = public.filter(|file| !file.is_empty());
         let private = private.filter(|file| !file.is_empty());
         let mut verifiers = match public {
-            Some(file) => public_keys(&family, method, lossy_text(file).as_bytes())?,
+            Some(file) => public_keys(&family, method, file)?,
             None => Vec::new(),
         };
         let signer = match private {
-            Some(file) => Some(private_key(&family, method, lossy_text(file).as_bytes())?),
+            Some(file) => Some(private_key(&family, method, file)?),
             None => None,
         };
         let mut id = None;
@@ -220,9 +226,10 @@ fn public_keys(
     file: &[u8],
 ) -> Result<Vec<(Option<String>, ParsedPublicKey)>, String> {
     let no_key = || format!("no public key for {} in the file of pub-key", method.name());
-    let keys: Vec<_> = match file.trim_ascii_start().first() {
+    let text = lossy_text(file);
+    let keys: Vec<_> = match text.trim_start().bytes().next() {
         Some(b'{') => {
-            let set: WebKeySet = serde_json::from_slice(file).map_err(|error| format!("read pub-key: {error}"))?;
+            let set: WebKeySet = serde_json::from_str(&text).map_err(|error| format!("read pub-key: {error}"))?;
             // A set may have keys for other methods.
             let known = set
                 .keys
@@ -231,7 +238,7 @@ fn public_keys(
             known.collect()
         }
         _ => {
-            let sections = pem::parse_many(file).map_err(|error| format!("read pub-key: {error}"))?;
+            let sections = sections(file).map_err(|error| format!("read pub-key: {error}"))?;
             let key = |section: &pem::Pem| match section.tag() {
                 "CERTIFICATE" => {
                     let (_, certificate) = X509Certificate::from_der(section.contents()).ok()?;
@@ -239,20 +246,31 @@ fn public_keys(
                 }
                 _ => family.public(section.contents()),
             };
-            sections
+            let keys: Vec<_> = sections
                 .iter()
                 .filter_map(|section| Some((None, key(section)?)))
-                .collect()
+                .collect();
+            if keys.len() < sections.len() {
+                warn!(
+                    sections = sections.len() - keys.len(),
+                    "ignored sections of pub-key that are no public key for the sign-method"
+                );
+            }
+            keys
         }
     };
     if keys.is_empty() { Err(no_key()) } else { Ok(keys) }
 }
 
 fn private_key(family: &Family, method: SignMethod, file: &[u8]) -> Result<Signer, String> {
-    // The library's error can quote a line of the key.
-    let sections = pem::parse_many(file).map_err(|_| "read priv-key: it is not valid PEM")?;
+    let sections = sections(file).map_err(|error| format!("read priv-key: {error}"))?;
     let found = sections.iter().find_map(|section| family.private(section.contents()));
     found.ok_or_else(|| format!("no private key for {} in the file of priv-key", method.name()))
+}
+
+fn sections(file: &[u8]) -> Result<Vec<pem::Pem>, &'static str> {
+    // The library's error can quote a line of the key.
+    pem::parse_many(quorate_types::pem::normalise(file)?).map_err(|_| "a section is encrypted, or is not valid base64")
 }
 
 impl WebKey {

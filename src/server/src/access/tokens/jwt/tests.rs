@@ -61,7 +61,8 @@ fn pair(method: SignMethod) -> Pair {
 use aws_lc_rs::encoding::PublicKeyX509Der;
 
 fn pem(tag: &str, der: &[u8]) -> String {
-    pem::encode(&pem::Pem::new(tag, der))
+    // Blank lines and indentation make no difference.
+    pem::encode(&pem::Pem::new(tag, der)).replace('\n', "\n\n  ")
 }
 
 struct KeyDirectory {
