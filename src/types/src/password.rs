@@ -2,18 +2,32 @@
 
 use crate::encoding::normalise;
 
-/// Returns the only line that is neither blank nor a comment, without the spaces around it.
+/// Returns the only line that is neither blank nor a comment, without the invisible characters around it.
 pub fn parse(text: &str) -> Result<String, &'static str> {
     let text = normalise(text);
-    let mut lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    // A password may begin with `#`, so a comment needs a space after it.
-    lines.retain(|line| line.split_whitespace().next() != Some("#"));
+    let mut lines: Vec<_> = text.lines().map(trim).filter(|line| !line.is_empty()).collect();
+    lines.retain(|line| !is_comment(line));
     match lines[..] {
         [] => Err("it has no password"),
         [line] if line.contains('\0') => Err("it has NUL characters; save it as UTF-8"),
         [line] => Ok(line.to_owned()),
         _ => Err("it has several lines; keep only the password, or begin the others with `# `"),
     }
+}
+
+/// A password may begin with `#`, so a comment needs a space after it.
+pub fn is_comment(line: &str) -> bool {
+    line.split_whitespace().next() == Some("#")
+}
+
+/// Removes spaces, control characters such as Ctrl-Z, and the zero-width characters that come with copied text.
+fn trim(line: &str) -> &str {
+    line.trim_matches(|letter: char| match letter {
+        // It shows a wrong encoding, which is an error.
+        '\0' => false,
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}' => true,
+        _ => letter.is_whitespace() || letter.is_control(),
+    })
 }
 
 /// The password that a member of release 0.3 or earlier has set from this text.
@@ -43,6 +57,9 @@ mod tests {
     fn the_password_is_what_an_editor_shows() {
         for text in [
             "#a b",
+            "#a b\u{200b}\n",
+            "#a b\u{1a}",
+            "#a b\r\n\u{1a}",
             "\u{feff}#a b\r\n",
             "\n #a b \n \n",
             "# root\r#a b\r",

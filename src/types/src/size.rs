@@ -13,8 +13,8 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 }
 
 fn bytes(text: &str) -> Result<u64, NumberError> {
-    // Without a unit, it is read like any other integer flag.
-    if let Ok(bytes) = go::parse_uint(text, 64) {
+    // Without a unit, it may have a base, as in `0x1E`. A leading zero is none.
+    if let Ok(bytes) = text.parse().or_else(|_| go::parse_uint(text, 64)) {
         return Ok(bytes);
     }
     let with_unit = text.char_indices().find_map(|(at, _)| {
@@ -63,6 +63,7 @@ mod tests {
     fn sizes_have_the_spellings_of_kubernetes_and_of_people() {
         for (text, bytes) in [
             ("0", 0),
+            ("010", 10),
             ("0x1E", 30),
             ("1_024KiB", 1 << 20),
             ("0x10MiB", 16 << 20),

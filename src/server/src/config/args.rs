@@ -191,6 +191,13 @@ fn redact(flag: &str, value: &str) -> String {
         "discovery-user" | "discovery-password" | "discovery-token" => None,
         // It may be the password itself.
         "root-password-file" if !std::path::Path::new(value).exists() => None,
+        "auth-token" => {
+            let options = value.split(',').map(|option| match option.split_once('=') {
+                Some(("priv-key", file)) if !std::path::Path::new(file).exists() => "priv-key=(hidden)",
+                _ => option,
+            });
+            Some(redact::secrets(&options.collect::<Vec<_>>().join(",")))
+        }
         "discovery" => Location::parse(value)
             .ok()
             .map(|url| format!("{}/(hidden)", url.server)),

@@ -79,6 +79,12 @@ impl AuthToken {
         for option in parts {
             let mut sides = option.split('=');
             let (Some(name), Some(value), None) = (sides.next(), sides.next(), sides.next()) else {
+                // A secret in base64 may end with `=`.
+                let option = if option.starts_with("priv-key") {
+                    "priv-key"
+                } else {
+                    option
+                };
                 return Err(format!("{option:?} is not of the form name=value"));
             };
             if options.iter().any(|(known, _)| *known == name) {

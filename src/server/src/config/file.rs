@@ -146,14 +146,15 @@ fn find_unknown(document: &Document, map: usize, block: &str, unknown: &mut Vec<
 
 fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>, Problem> {
     let node = document.node(at);
-    let wrong = |expected: &str| {
+    let wrong_at = |at: usize, expected: &str| {
         let key = key_path(flag);
         let line = document.line(at);
         Problem::Other(format!(
             "line {line}: {key}: expected {expected}, found {}",
-            node.kind()
+            document.node(at).kind()
         ))
     };
+    let wrong = |expected: &str| wrong_at(at, expected);
     let invalid =
         |text: &str, reason: String| Problem::Value(format!("invalid value {text:?} for {}: {reason}", key_path(flag)));
     match (flag.kind, node) {
@@ -187,7 +188,7 @@ fn value_of(flag: &Flag, document: &Document, at: usize) -> Result<Option<Value>
             };
             let text = |item: &usize| match document.node(*item) {
                 Node::Text(text) => Ok(text.clone()),
-                _ => Err(wrong("a list of strings")),
+                _ => Err(wrong_at(*item, "a string as each item")),
             };
             Value::List(unique(
                 items.iter().map(text).collect::<Result<Vec<_>, _>>()?.into_iter(),

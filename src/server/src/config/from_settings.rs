@@ -31,6 +31,8 @@ const DEFAULT_QUOTA: u64 = 2 << 30;
 /// etcd warns above these sizes, because it was not tested with them.
 const QUOTA_ADVISED: u64 = 8 << 30;
 const REQUEST_ADVISED: u64 = 10 << 20;
+/// What a member needs before it stores anything.
+const MEMORY_BYTES_MIN: u64 = 20 << 20;
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 /// Shortest interval between backend commits. Each commit waits for the disk several times, and clients wait for none
@@ -102,9 +104,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         auto_disarm_nospace: settings.bool("auto-disarm-nospace"),
         max_request: max_request(settings.uint("max-request-bytes"), notices)?,
         max_txn_ops: usize::try_from(settings.uint("max-txn-ops")).unwrap_or(usize::MAX),
-        memory_limit: Some(settings.uint("memory-limit"))
-            .filter(|bytes| *bytes > 0)
-            .map(ByteSize),
+        memory_limit: memory_limit(settings.uint("memory-limit"), notices),
         socket_reuse_address: settings.bool("socket-reuse-address"),
         socket_reuse_port: settings.bool("socket-reuse-port"),
         // The flag's type has 32 bits, so the conversion can't fail.
@@ -116,7 +116,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         enable_grpc_gateway: settings.bool("enable-grpc-gateway"),
         enable_grpc_reflection: settings.bool("enable-grpc-reflection"),
         console: console(settings)?,
-        audit: audit_options(settings)?,
+        audit: audit_options(settings, notices)?,
         user_rate_limits: limits::user_rate_limits(settings, notices)?,
         prefix_quotas: limits::prefix_quotas(settings, notices)?,
         serve_discovery: if settings.bool("serve-discovery") {
@@ -153,7 +153,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         } else {
             MetricsLevel::Basic
         },
-        log: log_options(settings)?,
+        log: log_options(settings, notices)?,
     };
     let logged = |exit: Exit| exit.logged_with(&config.log);
     check_discovery(settings, &config).map_err(logged)?;
@@ -323,6 +323,14 @@ fn quota(given: i64, notices: &mut Vec<Record>) -> Option<ByteSize> {
         notices.push(record);
     }
     Some(ByteSize(bytes))
+}
+
+fn memory_limit(bytes: u64, notices: &mut Vec<Record>) -> Option<ByteSize> {
+    if (1..MEMORY_BYTES_MIN).contains(&bytes) {
+        let text = "--memory-limit is less than a member needs; it is in bytes unless it has a unit, as in 512Mi";
+        notices.push(Record::new(Level::Warn, text).field("memory-limit-bytes", bytes));
+    }
+    (bytes > 0).then_some(ByteSize(bytes))
 }
 
 /// Refuses a limit above the largest message that members can send each other. Such a request would block all writes

@@ -37,6 +37,11 @@ pub enum RotationError {
 
 impl Rotation {
     pub fn parse(json: &str) -> Result<Self, RotationError> {
+        Self::parse_with_unknown_keys(json).map(|(config, _)| config)
+    }
+
+    /// Also returns the keys that have no effect.
+    pub fn parse_with_unknown_keys(json: &str) -> Result<(Self, Vec<String>), RotationError> {
         let value = serde_json::from_str(json).map_err(RotationError::Syntax)?;
         let keys = match value {
             Value::Object(keys) => keys,
@@ -44,6 +49,7 @@ impl Rotation {
             other => return Err(RotationError::NotAnObject { found: kind(&other) }),
         };
         let mut config = Self::default();
+        let mut unknown = Vec::new();
         for (key, value) in keys {
             if value.is_null() {
                 continue;
@@ -65,10 +71,10 @@ impl Rotation {
                 "maxbackups" => config.files_max = usize::try_from(number()?).unwrap_or(0),
                 "localtime" => config.local_time = switch()?,
                 "compress" => config.compress = switch()?,
-                _ => {}
+                _ => unknown.push(key.clone()),
             }
         }
-        Ok(config)
+        Ok((config, unknown))
     }
 
     pub(super) fn bytes_max(&self) -> u64 {

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use quorate_runtime::logging::{self, Format, Level, Output, Rotation};
+use quorate_runtime::logging::{self, Format, Level, Output, Record, Rotation};
 
 use crate::config::flags::find;
 use crate::config::settings::{SettingSource, Settings};
 use crate::config::{AuditOptions, Exit, validate};
 
-pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit> {
+pub(super) fn log_options(settings: &Settings, notices: &mut Vec<Record>) -> Result<logging::Options, Exit> {
     match settings.text("logger").as_str() {
         "zap" => {}
         "capnslog" => return Err(Exit::refused("--logger=capnslog is removed in v3.5")),
@@ -21,7 +21,7 @@ pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit>
         return Err(Exit::refused("multi logoutput for \"default\" is not supported yet"));
     }
     let rotation = if settings.bool("enable-log-rotation") {
-        Some(rotation(&outputs, &settings.text("log-rotation-config-json")).map_err(Exit::refused)?)
+        Some(rotation(&outputs, &settings.text("log-rotation-config-json"), notices).map_err(Exit::refused)?)
     } else {
         None
     };
@@ -64,7 +64,7 @@ pub(super) fn log_options(settings: &Settings) -> Result<logging::Options, Exit>
     })
 }
 
-pub(super) fn audit_options(settings: &Settings) -> Result<Option<AuditOptions>, Exit> {
+pub(super) fn audit_options(settings: &Settings, notices: &mut Vec<Record>) -> Result<Option<AuditOptions>, Exit> {
     let name = settings.text("audit-log-output");
     let output = match name.as_str() {
         "" => {
@@ -81,9 +81,15 @@ pub(super) fn audit_options(settings: &Settings) -> Result<Option<AuditOptions>,
                 "--audit-log-output needs a file of its own, and not one of --log-outputs",
             ));
         }
-        path => Output::File(path.into()),
+        path => {
+            if path.contains(',') || matches!(path, "default" | "systemd/journal") {
+                let text = "--audit-log-output is taken as one file's name; it has no lists, default or journal";
+                notices.push(Record::new(Level::Warn, text).field("path", path));
+            }
+            Output::File(path.into())
+        }
     };
-    let rotation = Rotation::parse(&settings.text("audit-log-rotation-config-json"));
+    let rotation = parse_rotation(&settings.text("audit-log-rotation-config-json"), notices);
     Ok(Some(AuditOptions {
         output,
         rotation: rotation.map_err(|error| Exit::refused(format_args!("--audit-log-rotation-config-json: {error}")))?,
@@ -92,12 +98,21 @@ pub(super) fn audit_options(settings: &Settings) -> Result<Option<AuditOptions>,
 }
 
 /// Only a single log file can be rotated.
-fn rotation(outputs: &[String], json: &str) -> Result<Rotation, String> {
+fn rotation(outputs: &[String], json: &str, notices: &mut Vec<Record>) -> Result<Rotation, String> {
     let is_file = |output: &&String| !matches!(output.as_str(), "default" | "stderr" | "stdout" | "systemd/journal");
     match outputs.iter().filter(is_file).count() {
-        1 => Rotation::parse(json).map_err(|error| error.to_string()),
+        1 => parse_rotation(json, notices),
         _ => Err("--log-outputs requires a single file path when --log-rotate-config-json is defined".to_owned()),
     }
+}
+
+fn parse_rotation(json: &str, notices: &mut Vec<Record>) -> Result<Rotation, String> {
+    let (rotation, unknown) = Rotation::parse_with_unknown_keys(json).map_err(|error| error.to_string())?;
+    if !unknown.is_empty() {
+        let text = "ignored unknown keys of a log rotation; use maxsize, maxage, maxbackups, localtime and compress";
+        notices.push(Record::new(Level::Warn, text).field("keys", unknown.join(",")));
+    }
+    Ok(rotation)
 }
 
 /// The exit code is 2 for flags, variables and files, as in etcd.

@@ -169,6 +169,10 @@ fn bad_files_are_refused() {
             "log-outputs: 5",
             "log-outputs: expected a list of strings, found a number",
         ),
+        (
+            "prefix-quotas: [{/a/: 1M}]",
+            "prefix-quotas: expected a string as each item, found a mapping",
+        ),
         ("pre-vote: 'true'", "pre-vote: expected true or false, found a string"),
         (
             "peer-transport-security: foo",

@@ -52,3 +52,16 @@ fn refusals_repeat_no_secret() {
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 }
+
+#[test]
+fn a_setting_that_is_probably_misread_gets_a_warning() {
+    for (flag, warning) in [
+        ("--audit-log-output=stdout,a.log", "one file's name"),
+        ("--audit-log-output=systemd/journal", "one file's name"),
+        (r#"--audit-log-rotation-config-json={"max_size":1}"#, "unknown keys"),
+        ("--memory-limit=512", "less than a member needs"),
+    ] {
+        let loaded = load_with(&["--audit-log-output=a.log", flag], &[]).unwrap();
+        assert!(messages(&loaded.notices).concat().contains(warning), "{flag}");
+    }
+}
