@@ -23,6 +23,7 @@ mod snapshot;
 mod status;
 mod template;
 
+use std::io::Write;
 use std::process::{Command, Output};
 
 /// Runs the program to its end. Returns whether it succeeded, and all that it printed.
@@ -35,6 +36,15 @@ pub fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(quorate_kit::binary::program(env!("CARGO_BIN_EXE_quoratectl")));
     command.args(arguments);
     command
+}
+
+/// Like [`call`], with standard input.
+pub fn call_with_input(arguments: &[&str], input: &str) -> (bool, String) {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(input.as_bytes()).unwrap();
+    drop(writer);
+    let ended = program(arguments).stdin(reader).output().unwrap();
+    (ended.status.success(), printed(&ended))
 }
 
 fn printed(ended: &Output) -> String {

@@ -81,6 +81,7 @@ pub enum ConfigError {
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    connect_timeout: Duration,
     request_timeout: Duration,
     waits_for_rate: bool,
 }
@@ -89,7 +90,6 @@ pub struct Client {
 struct Shared {
     pool: Pool,
     auth: Authenticator,
-    connect_timeout: Duration,
 }
 
 /// A call whose requests and responses are streams.
@@ -144,10 +144,10 @@ impl Client {
         let shared = Shared {
             pool: Pool::new(urls, tls, config.addresses),
             auth,
-            connect_timeout: config.connect_timeout,
         };
         Ok(Self {
             shared: Arc::new(shared),
+            connect_timeout: config.connect_timeout,
             request_timeout: config.request_timeout,
             waits_for_rate: false,
         })
@@ -168,6 +168,15 @@ impl Client {
         Self {
             waits_for_rate: true,
             ..self
+        }
+    }
+
+    /// The same client for a task that waits out an outage of any length.
+    #[must_use]
+    pub fn without_timeouts(&self) -> Self {
+        Self {
+            connect_timeout: Duration::MAX,
+            ..self.within(Duration::MAX)
         }
     }
 
@@ -224,15 +233,11 @@ impl Client {
     where
         F: Future<Output = Result<A, Status>>,
     {
-        let Shared {
-            pool,
-            auth,
-            connect_timeout,
-        } = &*self.shared;
+        let Shared { pool, auth } = &*self.shared;
         let mut renewals = 0;
         let mut attempt = 1;
         loop {
-            let pooled = pool.next(*connect_timeout).await?;
+            let pooled = pool.next(self.connect_timeout).await?;
             let token = auth.token(&pooled.channel).await;
             let response = match &token {
                 Ok(token) => send_once(pooled.channel.clone(), token).await,
@@ -286,12 +291,8 @@ impl Client {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let Shared {
-            pool,
-            auth,
-            connect_timeout,
-        } = &*self.shared;
-        let pooled = match pool.next(*connect_timeout).await {
+        let Shared { pool, auth } = &*self.shared;
+        let pooled = match pool.next(self.connect_timeout).await {
             Ok(pooled) => pooled,
             Err(status) => return Err(self.classify_stream_error(status, &None).await),
         };

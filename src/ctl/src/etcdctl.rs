@@ -29,7 +29,8 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use prost::Message;
-use quorate_client::{Call, Client};
+use quorate_client::{Call, Client, Code, StatusExt};
+use quorate_types::proto::etcdserverpb::MemberListRequest;
 
 use self::output::{Format, Printer, Show};
 use crate::common::command_line::{command_at, help_as_flag, merge_endpoint_flags};
@@ -166,6 +167,14 @@ impl Session<'_> {
             Format::Simple => Ok(writeln!(self.out, "{line}")?),
             _ => self.printer.show(response, self.out),
         }
+    }
+}
+
+/// The client for a command without an end: once the cluster has responded, it waits out outages and rate limits.
+async fn long_running(client: &Client) -> Result<Client, Failure> {
+    match client.send(MemberListRequest { linearizable: false }).await {
+        Err(status) if status.is_unreachable() || status.code() == Code::DeadlineExceeded => Err(status.into()),
+        _ => Ok(client.without_timeouts().waiting_for_rate()),
     }
 }
 

@@ -165,10 +165,7 @@ mod tests {
                 "etcdctl mem list --consistency=s --hex",
             ),
             ("etcdctl get --password -- a", "etcdctl get --password=-- a"),
-            (
-                "etcdctl endpoint health --cluster=1",
-                "etcdctl endpoint health --cluster",
-            ),
+            ("etcdctl defrag --cluster=1", "etcdctl defrag --cluster"),
             (
                 "etcdctl user add --interactive=0",
                 "etcdctl user add --interactive=false",

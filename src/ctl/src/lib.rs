@@ -62,7 +62,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
-use self::common::command_line::{command_first, help_as_flag};
+use self::common::command_line::{command_first, help_as_flag, without_global_flags};
 use self::common::{Dialect, FAILED, Output, UsageError, WRONG_COMMAND_LINE, error_style, print, terminal};
 
 /// The command line of Quorate
@@ -150,6 +150,11 @@ pub fn run_as(mut words: impl Iterator<Item = OsString>, out: &mut impl Write, e
     if !is_named("etcdutl") && !is_named("etcdctl") {
         return run(words.into_iter(), out, err);
     }
+    let words = if is_named("etcdctl") {
+        without_global_flags(&words, Some("write-out"))
+    } else {
+        words
+    };
     let mut output = Output::default();
     let done = etcdutl::run(std::iter::once(name).chain(words), &mut output);
     let printed = print(out, &output.text);
@@ -169,6 +174,15 @@ fn run_own_command(args: impl Iterator<Item = OsString>, out: &mut impl Write, e
     let words: Vec<_> = std::iter::once(OsString::from("quoratectl")).chain(args).collect();
     // Flags may stand before the command, as in etcdctl.
     let words = command_first(&words);
+    let words = match words.get(1).and_then(|word| word.to_str()) {
+        Some("version" | "completion") => without_global_flags(&words, None),
+        Some("snapshot") => {
+            let words = without_global_flags(&words, Some("write-out"));
+            // The parser reports what is wrong with them.
+            go_flags::resolve(&words, &CommandLine::command()).unwrap_or(words)
+        }
+        _ => words,
+    };
     let mut output = Output::default();
     let result = match parse(&words) {
         // Only the controller uses it, so the help and the completions leave it out.

@@ -1,10 +1,12 @@
 //! Arguments as scripts and people pass them. `tests/compat` compares more of them with etcdctl.
 
 use std::os::unix::process::CommandExt;
+use std::time::Duration;
 
 use quorate_kit::tls::Material;
+use quorate_kit::wait::until;
 
-use super::{fails, ok, printed, program};
+use super::{call_with_input, fails, ok, printed, program};
 use crate::support::{TestDir, start};
 
 #[test]
@@ -24,6 +26,16 @@ fn an_unusable_endpoint_does_not_hide_the_others() {
         "{status}"
     );
     assert!(fails(&["--endpoints=,", "endpoint", "health"]).contains("no available endpoints"));
+    let mut of_cluster = program(&["--endpoints", &list, "endpoint", "health"]);
+    assert!(
+        of_cluster
+            .env("ETCDCTL_CLUSTER", "true")
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    assert!(!of_cluster.arg("--cluster=false").output().unwrap().status.success());
 }
 
 #[test]
@@ -80,4 +92,45 @@ fn errors_do_not_show_a_key() {
     std::fs::write(&pair.key, key.replace('\n', " ")).unwrap();
     let error = fails(&["get", "a", "--cert", cert, "--key", pair.key.to_str().unwrap()]);
     assert!(error.ends_with("the line ends are missing\n"), "{error}");
+}
+
+#[test]
+fn only_ascii_spaces_separate_the_words_of_a_transaction() {
+    let test = start();
+    let url = test.node.config.client_url();
+    assert!(call_with_input(&["--endpoints", &url, "txn"], "\nput k \u{a0}a\u{3000}b\n\n\n").0);
+    assert_eq!(ok(&["--endpoints", &url, "get", "k"]), "k\n\u{a0}a\u{3000}b\n");
+}
+
+#[test]
+fn an_unreachable_endpoint_has_the_error_that_scripts_look_for() {
+    let dir = TestDir::new();
+    let url = format!("unix://{}/none", dir.path().display());
+    for command in [
+        &["endpoint", "health"][..],
+        &["endpoint", "status"],
+        &["lease", "grant", "9"],
+        &["lease", "list"],
+        &["lock", "a"],
+        &["elect", "-l", "a"],
+        &["make-mirror", &url],
+    ] {
+        let error = fails(&[&["--endpoints", &url, "--dial-timeout=10ms"], command].concat());
+        assert!(error.contains("context deadline exceeded"), "{command:?}: {error}");
+    }
+}
+
+#[test]
+fn health_is_checked_at_all_endpoints_at_once() {
+    let silent = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let list = silent
+        .each_ref()
+        .map(|port| port.local_addr().unwrap().to_string())
+        .join(",");
+    let mut command = program(&["endpoint", "health", "--dial-timeout=2m", "--command-timeout=2m"]);
+    let mut running = command.args(["--endpoints", &list]).spawn().unwrap();
+    silent[1].set_nonblocking(true).unwrap();
+    until("the second check", Duration::from_secs(60), || silent[1].accept().ok());
+    running.kill().unwrap();
+    running.wait().unwrap();
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_kit::requires;
 use quorate_kit::wait::until;
 
-use super::{call, program};
+use super::{call, ok, program};
 use crate::support::start;
 
 /// Both programs take turns: in each step, a counter is read, and written a little later.
@@ -79,4 +79,38 @@ fn a_candidate_leads_when_the_leader_has_exited() {
     lead("second");
     second.kill().unwrap();
     second.wait().unwrap();
+}
+
+#[test]
+fn a_lock_waits_for_the_rate_and_its_revision_follows_the_previous_holder() {
+    let own = start();
+    let endpoints = format!("--endpoints={}", own.node.config.client_url());
+    ok(&[&endpoints, "put", "turn/holder", "1"]);
+    let lock = [&endpoints, "lock", "--ttl=60", "turn", "printenv", "ETCD_LOCK_REV"];
+    let waiter = program(&lock).stdout(Stdio::piped()).spawn().unwrap();
+    until("the waiter's key", Duration::from_secs(60), || {
+        (ok(&[&endpoints, "get", "--prefix", "turn/"]).matches("turn/").count() == 2).then_some(())
+    });
+    ok(&[&endpoints, "del", "turn/holder"]);
+    assert_eq!(waiter.wait_with_output().unwrap().stdout, b"4\n");
+    ok(&[&endpoints, "limit", "user", "*", "--rate=2"]);
+    ok(&lock);
+}
+
+#[test]
+fn an_outage_at_the_unlock_does_not_fail_the_program() {
+    let mut own = start();
+    let endpoints = format!("--endpoints={}", own.node.config.client_url());
+    let job = "touch held; while [ -e held ]; do sleep 0.05; done";
+    let mut command = program(&[&endpoints, "lock", "--ttl=60", "turn", "--", "sh", "-c", job]);
+    let mut holder = command.current_dir(own.dir.path()).spawn().unwrap();
+    let held = own.dir.path().join("held");
+    until("the lock", Duration::from_secs(60), || held.exists().then_some(()));
+    own.node.terminate();
+    fs::remove_file(held).unwrap();
+    // The outage outlasts --dial-timeout.
+    std::thread::sleep(Duration::from_millis(2500));
+    own.node.restart();
+    assert!(holder.wait().unwrap().success());
+    assert_eq!(ok(&[&endpoints, "get", "--prefix", "turn/"]), "");
 }

@@ -16,7 +16,7 @@ fn a_mirror_follows_its_source() {
     let source = start();
     let mut config = Config::new(binary(), dir.path());
     config.name = "mirror".to_owned();
-    let mirror = Node::start(config);
+    let mut mirror = Node::start(config);
     let ctl = source.node.etcdctl();
     let copy = mirror.etcdctl();
     ctl.ok(&["put", "/a/1", "one"]);
@@ -25,6 +25,9 @@ fn a_mirror_follows_its_source() {
         &endpoints,
         "make-mirror",
         "--prefix=/a/",
+        "--dest-cacert=",
+        "--dest-cert=",
+        "--dest-key=",
         "--dest-prefix=/b/",
         &mirror.config.client_url(),
     ]);
@@ -35,8 +38,12 @@ fn a_mirror_follows_its_source() {
         });
     };
     shows("/b/1\none\n");
+    mirror.terminate();
     let printed = ctl.call_with_input(&["txn"], "\nput /a/2 two\ndel /a/1\nput /c no\n\n\n");
     assert!(printed.ok, "{}", printed.err);
+    // The outage outlasts --dial-timeout.
+    std::thread::sleep(Duration::from_millis(2500));
+    mirror.restart();
     shows("/b/2\ntwo\n");
     running.kill().unwrap();
     running.wait().unwrap();

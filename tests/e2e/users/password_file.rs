@@ -6,7 +6,7 @@ use quorate_kit::tools::{self, require};
 use quorate_kit::{Config, Node};
 
 use super::QUICK;
-use crate::quoratectl::{ok, program};
+use crate::quoratectl::{call_with_input, ok, program};
 use crate::support::{TestDir, binary, config};
 
 fn with_file(content: &[u8]) -> (Config, TestDir) {
@@ -32,7 +32,7 @@ fn assert_pod_logs_in(node: &Node, dir: &TestDir) {
 fn root_gets_the_password_that_an_editor_shows() {
     for content in [
         &b"\xef\xbb\xbfpw\r\n"[..],
-        b"pw \n \n# since May\n",
+        b"pw\xe2\x80\x8b \n \n# since May\n\x1a",
         b"\xff\xfep\0w\0\r\0\n\0",
     ] {
         let (config, dir) = with_file(content);
@@ -72,5 +72,42 @@ fn a_password_that_the_last_release_has_set_keeps_working() {
         node.config.binary = binary();
         node.restart();
         assert_pod_logs_in(&node, &dir);
+    }
+}
+
+#[test]
+fn standard_input_is_one_line_or_a_password_file() {
+    let (config, _dir) = with_file(b"pw");
+    let node = Node::start(config);
+    let endpoints = format!("--endpoints={}", node.config.client_url());
+    let mut user = "--user=root:pw".to_owned();
+    for (input, password, text) in [
+        ("a\nb\n", "a", "updated"),
+        ("# note\nb\n", "b", "updated"),
+        ("# note\nc\nd\n", "b", "several lines"),
+        ("# e\n", "# e", "looks like a comment"),
+    ] {
+        let change = [&endpoints, &user, "user", "passwd", "root", "--interactive=false"];
+        let (_, printed) = call_with_input(&change, input);
+        assert!(printed.contains(text), "{printed}");
+        user = format!("--user=root:{password}");
+        ok(&[&endpoints, &user, "get", "a"]);
+    }
+}
+
+#[test]
+fn a_token_secret_that_is_blank_or_no_file_is_refused_without_being_shown() {
+    for (name, cause) in [
+        ("password", "is blank"),
+        ("hunter2", "file of priv-key"),
+        ("hunter2==", "name=value"),
+    ] {
+        let (config, dir) = with_file(b"\n");
+        let file = dir.path().join(name);
+        let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", file.display());
+        let mut node = Node::launch(config.flag(&flag));
+        assert!(!node.wait_exit(Duration::from_secs(30)).success());
+        let log = node.log();
+        assert!(log.contains(cause) && !log.contains("hunter"), "{log}");
     }
 }

@@ -43,6 +43,31 @@ pub fn may_take_next_word(flag: &str) -> bool {
     is_bare && !["-h", "--help", "--version"].contains(&flag)
 }
 
+/// Removes the global flags other than `kept`, for a command that needs no server. Aliases and runbooks pass them to all.
+pub fn without_global_flags(words: &[OsString], kept: Option<&str>) -> Vec<OsString> {
+    let global = GlobalFlags::augment_args(clap::Command::new(""));
+    let is_removed = |word: &str| {
+        let mut flags = global.get_arguments().filter(|flag| flag.get_long() != kept);
+        flags.any(|flag| match word.strip_prefix("--") {
+            Some(long) => long.split('=').next() == flag.get_long(),
+            None => flag
+                .get_short()
+                .is_some_and(|letter| word.starts_with(&format!("-{letter}"))),
+        })
+    };
+    let mut left = Vec::new();
+    let mut words = words.iter().cloned();
+    while let Some(word) = words.next() {
+        match word.to_str() {
+            Some("--") => left.extend(std::iter::once(word).chain(&mut words)),
+            Some(flag) if is_removed(flag) && takes_value(flag) => drop(words.next()),
+            Some(flag) if is_removed(flag) => {}
+            _ => left.push(word),
+        }
+    }
+    left
+}
+
 /// Joins the lists of endpoints, which may be given several times. Of other flags, the last one counts.
 pub fn merge_endpoint_flags(words: &[OsString]) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";

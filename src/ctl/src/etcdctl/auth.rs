@@ -1,11 +1,13 @@
 //! Users and roles: `auth`, `user`, `role`.
 
 use std::ffi::OsString;
+use std::io::IsTerminal;
 
 use clap::{Args, Subcommand};
 use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::key_range::prefix_end;
+use quorate_types::password;
 use quorate_types::proto::authpb::permission::Type;
 use quorate_types::proto::authpb::{Permission, UserAddOptions};
 use quorate_types::proto::etcdserverpb::*;
@@ -14,6 +16,7 @@ use super::output::{Format, Show, Text, quoted};
 use super::{Session, Surplus, kv, one, text};
 use crate::common::json::{Object, text as quoted_text};
 use crate::common::{CommandResult, Failure, prompt_password};
+use crate::progress::note;
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {
@@ -156,9 +159,7 @@ impl Auth {
 /// A new password: typed twice by a person, or a line of standard input.
 fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
     if !interactive {
-        let mut line = String::new();
-        crate::text_file::stdin()?.read_line(&mut line)?;
-        return Ok(line.trim().to_owned());
+        return password_from_stdin();
     }
     let password = prompt_password(&format!("Password of {name}: "))?;
     if password.is_empty() {
@@ -168,6 +169,29 @@ fn new_password(name: &str, interactive: bool) -> Result<String, Failure> {
         return Err(Failure::args("given passwords are different"));
     }
     Ok(password)
+}
+
+/// The first line, as in etcdctl. If that is blank or a comment and more follows, the input is a password file.
+fn password_from_stdin() -> Result<String, Failure> {
+    let mut input = crate::text_file::stdin()?;
+    let mut line = String::new();
+    input.read_line(&mut line)?;
+    if let Ok(password) = password::parse(&line) {
+        return Ok(password);
+    }
+    let mut rest = String::new();
+    if !std::io::stdin().is_terminal() {
+        input.read_to_string(&mut rest)?;
+    }
+    if !rest.trim().is_empty() {
+        return password::parse(&(line + &rest)).map_err(|why| Failure::args(format!("read standard input: {why}")));
+    }
+    if password::is_comment(&line) {
+        note(format_args!(
+            "warning: the only line looks like a comment, but is taken as the password"
+        ));
+    }
+    Ok(line.trim().to_owned())
 }
 
 impl User {

@@ -10,7 +10,7 @@ use quorate_types::proto::mvccpb::KeyValue;
 use quorate_types::proto::mvccpb::event::EventType;
 
 use super::wait_queue::{DEFAULT_TTL_SECS, SessionLease, Waiter, cancelled};
-use super::{Session, bytes};
+use super::{Session, bytes, long_running};
 use crate::common::{CommandResult, FAILED, Failure};
 use crate::signals::StopSignal;
 
@@ -59,11 +59,11 @@ async fn lead(
     stop: &mut StopSignal,
 ) -> CommandResult {
     let client = lease.client.clone();
-    let waiter = tokio::select! {
+    let (waiter, own) = tokio::select! {
         waiter = Waiter::wait(&client, name, proposal, lease.id) => waiter?,
         () = stop.received() => return Err(cancelled()),
     };
-    session.printer.show(&waiter.get(&client).await?, session.out)?;
+    session.printer.show(&own, session.out)?;
     session.out.flush()?;
     tokio::select! {
         () = stop.received() => waiter.leave(&client).await,
@@ -73,7 +73,7 @@ async fn lead(
 
 /// Shows each leader, and each change of a leader's value.
 async fn observe(session: Session<'_>, name: &[u8]) -> CommandResult {
-    let client = session.client().await?.clone();
+    let client = long_running(session.client().await?).await?;
     let queue = [name, b"/"].concat();
     let mut show = |header: Option<ResponseHeader>, kv: KeyValue| -> CommandResult {
         let response = RangeResponse {

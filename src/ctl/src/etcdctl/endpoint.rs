@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
+use futures_util::future::join_all;
 use quorate_client::StatusExt;
 use quorate_types::Error;
 use quorate_types::go::GoDuration;
@@ -10,14 +11,15 @@ use quorate_types::proto::etcdserverpb::*;
 
 use super::output::{Format, Show, Text, quoted};
 use super::{Session, Surplus};
+use crate::common::global_flags::is_on;
 use crate::common::json::{Object, array, text as quoted_text};
 use crate::common::{CommandResult, FAILED, Failure, alarm_name, size};
 
 #[derive(Debug, Args)]
 pub struct Endpoint {
     /// Ask all members
-    #[arg(long, global = true)]
-    cluster: bool,
+    #[arg(long, global = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    cluster: Option<String>,
     #[command(subcommand)]
     query: Query,
 }
@@ -54,7 +56,8 @@ pub async fn endpoints(session: &Session<'_>, cluster: bool) -> Result<Vec<Strin
 
 impl Endpoint {
     pub async fn run(self, session: Session<'_>) -> CommandResult {
-        let endpoints = endpoints(&session, self.cluster).await?;
+        let variable = std::env::var("ETCDCTL_CLUSTER").ok().filter(|value| !value.is_empty());
+        let endpoints = endpoints(&session, is_on("cluster", &self.cluster.or(variable))?).await?;
         match self.query {
             Query::Health(_) => health(session, endpoints).await,
             Query::Status(_) => status(session, endpoints).await,
@@ -71,13 +74,13 @@ struct Health {
 }
 
 async fn health(session: Session<'_>, endpoints: Vec<String>) -> CommandResult {
-    let mut all = Vec::new();
-    for endpoint in endpoints {
+    let checks = endpoints.into_iter().map(async |endpoint| {
         let began = Instant::now();
         let error = check_health(&session, &endpoint).await.err().unwrap_or_default();
         let took = GoDuration(began.elapsed()).to_string();
-        all.push(Health { endpoint, took, error });
-    }
+        Health { endpoint, took, error }
+    });
+    let all = join_all(checks).await;
     let rows = all.iter().map(|one| {
         let Health { endpoint, took, error } = one;
         vec![
@@ -115,7 +118,7 @@ async fn check_health(session: &Session<'_>, endpoint: &str) -> Result<(), Strin
         .map_err(|failure| failure.text)?;
     let key = RangeRequest::single("health");
     match client.send(key).await {
-        Err(status) if !status.is(Error::PermissionDenied) => return Err(status.message().to_owned()),
+        Err(status) if !status.is(Error::PermissionDenied) => return Err(Failure::from(status).text),
         _ => {}
     }
     // The default action lists the alarms.
@@ -179,7 +182,7 @@ pub async fn send_to<C: quorate_client::Call>(
         .await
     {
         Err(status) if status.is(Error::AuthFailed) => Err(status.into()),
-        result => Ok(result.map_err(|status| status.message().to_owned())),
+        result => Ok(result.map_err(|status| Failure::from(status).text)),
     }
 }
 

@@ -66,9 +66,13 @@ fn ttl_secs(ttl: &str, dialect: Dialect) -> Result<i64, String> {
 
 impl Lease {
     pub async fn run(self, mut session: Session<'_>) -> CommandResult {
-        let connection = |status: Status| Failure::new(BAD_CONNECTION, status.message());
-        let failed =
-            |verb: &str, status: Status| Failure::new(FAILED, format!("failed to {verb} lease ({})", status.message()));
+        let connection = |status: Status| Failure::new(BAD_CONNECTION, Failure::from(status).text);
+        let failed = |verb: &str, status: Status| {
+            Failure::new(
+                FAILED,
+                format!("failed to {verb} lease ({})", Failure::from(status).text),
+            )
+        };
         match self {
             Self::Grant { ttl } => {
                 let ttl = one(&ttl, "lease grant command needs TTL argument")?;
@@ -114,7 +118,7 @@ async fn keep_alive(session: Session<'_>, id: i64, once: bool) -> CommandResult 
                     || status.is(quorate_types::Error::NotSupportedForLearner)
                     || is_first && status.is_unreachable() =>
             {
-                return Err(Failure::new(BAD_CONNECTION, status.message()));
+                return Err(Failure::new(BAD_CONNECTION, Failure::from(status).text));
             }
             Err(_) => break,
         }

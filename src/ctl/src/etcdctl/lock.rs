@@ -45,11 +45,10 @@ async fn hold(
     stop: &mut StopSignal,
 ) -> CommandResult {
     let client = lease.client.clone();
-    let waiter = tokio::select! {
+    let (waiter, own) = tokio::select! {
         waiter = Waiter::wait(&client, name, Vec::new(), lease.id) => waiter?,
         () = stop.received() => return Err(cancelled()),
     };
-    let own = waiter.get(&client).await?;
     if own.kvs.is_empty() {
         return Err(Failure::new(FAILED, "mutex: session is expired"));
     }
@@ -58,7 +57,7 @@ async fn hold(
         command
             .args(words)
             .env("ETCD_LOCK_KEY", OsString::from_vec(waiter.key.clone()))
-            .env("ETCD_LOCK_REV", waiter.revision.to_string());
+            .env("ETCD_LOCK_REV", own.header.unwrap_or_default().revision.to_string());
         let mut running = std::pin::pin!(execute(command));
         let done = tokio::select! {
             done = &mut running => done,
@@ -68,7 +67,13 @@ async fn hold(
                 running.await
             }
         };
-        let left = waiter.leave(&client).await;
+        let client = client.without_timeouts();
+        // An outage must not turn the program's success into a failure. The lock also ends with its lease.
+        let left = tokio::select! {
+            left = waiter.leave(&client) => left,
+            () = lease.lost() => Ok(()),
+            () = stop.received() => Ok(()),
+        };
         return done.and(left);
     }
     session.printer.show(&own, session.out)?;

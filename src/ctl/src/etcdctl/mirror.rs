@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Session, one};
+use super::{Session, long_running, one};
 use crate::common::{CommandResult, FAILED, Failure, GlobalFlags, prompt_password};
 use crate::key_copier::Copier;
 
@@ -70,10 +70,12 @@ impl MakeMirror {
             }
             _ => self.dest_password.clone(),
         };
+        // Scripts pass unset variables.
+        let file = |flag: &Option<String>| flag.clone().filter(|name| !name.is_empty());
         let dest_flags = GlobalFlags {
-            cert: self.dest_cert.clone(),
-            key: self.dest_key.clone(),
-            cacert: self.dest_cacert.clone(),
+            cert: file(&self.dest_cert),
+            key: file(&self.dest_key),
+            cacert: file(&self.dest_cacert),
             insecure_transport: self.dest_insecure_transport.clone(),
             user: self.dest_user.clone(),
             password,
@@ -82,8 +84,8 @@ impl MakeMirror {
             ..GlobalFlags::default()
         };
         let copy = Copier {
-            from: session.client().await?.clone(),
-            to: dest_flags.client_for(vec![destination])?,
+            from: long_running(session.client().await?).await?,
+            to: long_running(&dest_flags.client_for(vec![destination])?).await?,
             prefix: self.prefix.clone().into_bytes(),
             new_prefix: new_prefix.to_owned().into_bytes(),
             ops_max: self.max_txn_ops.max(1),

@@ -97,7 +97,7 @@ async fn most_recent(settings: &GlobalFlags, endpoints: &[String]) -> Result<Str
         match response {
             Ok(status) if status.is_learner => reasons.push(format!("{endpoint} is a learner")),
             Ok(status) => voters.push((endpoint, status)),
-            Err(status) => reasons.push(status.message().to_owned()),
+            Err(status) => reasons.push(Failure::from(status).text),
         }
     }
     let clusters: BTreeSet<_> = voters

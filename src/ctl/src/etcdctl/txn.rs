@@ -169,10 +169,11 @@ fn request(line: &str) -> Result<RequestOp, Failure> {
     })
 }
 
-/// Splits a line into words. Those in single quotes stand as they are, those in double quotes have Go's escapes.
+/// Splits a line into words at ASCII spaces. Those in single quotes stand as they are, those in double quotes have
+/// Go's escapes.
 pub fn split(line: &str) -> Option<Vec<OsString>> {
     let mut words = Vec::new();
-    let mut rest = line.trim_start();
+    let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         let (word, after) = if let Some(quoted) = rest.strip_prefix('\'') {
             let (word, after) = quoted.split_once('\'')?;
@@ -180,11 +181,13 @@ pub fn split(line: &str) -> Option<Vec<OsString>> {
         } else if rest.starts_with('"') {
             unquoted(rest)?
         } else {
-            let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+            let end = rest
+                .find(|letter: char| letter.is_ascii_whitespace())
+                .unwrap_or(rest.len());
             (rest.as_bytes()[..end].to_vec(), &rest[end..])
         };
         words.push(std::os::unix::ffi::OsStringExt::from_vec(word));
-        rest = after.trim_start();
+        rest = after.trim_ascii_start();
     }
     Some(words)
 }

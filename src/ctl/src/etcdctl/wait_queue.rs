@@ -25,6 +25,7 @@ pub struct SessionLease {
 
 impl SessionLease {
     pub async fn new(client: Client, ttl: i64) -> Result<Self, Failure> {
+        let client = client.waiting_for_rate();
         let id = client.send(LeaseGrantRequest { ttl, id: 0 }).await?.id;
         let renewal = client.keep_alive(id);
         Ok(Self { client, id, renewal })
@@ -47,13 +48,18 @@ pub struct Waiter {
     pub key: Vec<u8>,
     /// The revision that created the key.
     create_revision: i64,
-    /// The revision at which the caller's turn came.
-    pub revision: i64,
 }
 
 impl Waiter {
-    /// Joins the queue `name` and waits for the turn.
-    pub async fn wait(client: &Client, name: &[u8], value: Vec<u8>, lease: i64) -> Result<Self, Failure> {
+    /// Joins the queue `name` and waits for the turn, also through outages. Returns a read of the caller's key from
+    /// after the previous holder has left.
+    pub async fn wait(
+        client: &Client,
+        name: &[u8],
+        value: Vec<u8>,
+        lease: i64,
+    ) -> Result<(Self, RangeResponse), Failure> {
+        let client = &client.without_timeouts();
         let queue = [name, b"/"].concat();
         let key = [&queue[..], format!("{lease:x}").as_bytes()].concat();
         let put = PutRequest::new(key.clone(), value, lease);
@@ -71,20 +77,11 @@ impl Waiter {
             Some(Response::ResponseRange(found)) => found.kvs.first().map_or(revision, |kv| kv.create_revision),
             _ => revision,
         };
-        let mut waiter = Self {
-            key,
-            create_revision,
-            revision,
-        };
         while let Some((before, seen)) = last_before(client, &queue, create_revision).await? {
             wait_for_deletion(client, before, seen).await?;
-            waiter.revision = seen;
         }
-        Ok(waiter)
-    }
-
-    pub async fn get(&self, client: &Client) -> Result<RangeResponse, Failure> {
-        Ok(client.send(RangeRequest::single(self.key.clone())).await?)
+        let own = client.send(RangeRequest::single(key.clone())).await?;
+        Ok((Self { key, create_revision }, own))
     }
 
     /// Leaves the queue, unless another caller has created the key again.
