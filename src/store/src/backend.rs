@@ -489,6 +489,11 @@ impl Backend {
         self.shared.in_use()
     }
 
+    /// The part of [`Self::in_use_bytes`] that waits for a commit.
+    pub fn queued_bytes(&self) -> u64 {
+        self.shared.queued.load(Ordering::Relaxed)
+    }
+
     pub fn sizes(&self) -> Sizes {
         let (needed, total_bytes) = self.shared.current.load().as_ref().map_or((0, 0), |published| {
             (published.tables.metadata.in_use, published.allocated)

@@ -52,6 +52,18 @@ impl<T> PrefixMap<T> {
         self.entries.iter().map(|(_, value)| value)
     }
 
+    /// Leaves out the prefixes that begin with another one.
+    pub fn outermost(&self) -> impl Iterator<Item = &T> {
+        let mut outer: Option<&Bytes> = None;
+        self.entries.iter().filter_map(move |(prefix, value)| {
+            if outer.is_some_and(|outer| prefix.starts_with(outer)) {
+                return None;
+            }
+            outer = Some(prefix);
+            Some(value)
+        })
+    }
+
     /// The shortest prefix comes first.
     pub fn matching<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a T> {
         self.lengths.iter().filter_map(|length| self.get(key.get(..*length)?))

@@ -16,7 +16,7 @@ use quorate_types::{KeyRange, RangeEnd};
 
 use super::compaction::Compacted;
 use super::leaf::{self, Leaf};
-use super::tally::Tally;
+use super::tally::{Tally, Tombstones};
 use super::version::{Record, Size, Version};
 use crate::backend::RowId;
 use crate::prefix_map::PrefixMap;
@@ -47,6 +47,7 @@ pub struct Index {
     bytes: usize,
     /// See [`Index::tally`].
     tracked: PrefixMap<Tally>,
+    tombstones: Tombstones,
 }
 
 impl Default for Index {
@@ -57,6 +58,7 @@ impl Default for Index {
             live: 0,
             bytes: slot_bytes(b""),
             tracked: PrefixMap::default(),
+            tombstones: Tombstones::default(),
         }
     }
 }
@@ -149,7 +151,7 @@ impl Index {
             None => self.insert(key, version),
         }
         self.live += usize::from(old.is_none());
-        count_change(&mut self.tracked, key, old, Some(version));
+        count_change(&mut self.tracked, &mut self.tombstones, key, old, Some(version));
         (version, old)
     }
 
@@ -178,7 +180,7 @@ impl Index {
             let inserted = Inserted::new(leaf, leaf.len(), key, version);
             self.account(inserted);
             self.live += usize::from(!version.is_tombstone());
-            return count_change(&mut self.tracked, key, None, version.live());
+            return count_change(&mut self.tracked, &mut self.tombstones, key, None, version.live());
         }
         let leaf = self.leaf_of_mut(key);
         let found = leaf.find(key);
@@ -188,7 +190,7 @@ impl Index {
             None => self.insert(key, version),
         }
         self.live = self.live + usize::from(!version.is_tombstone()) - usize::from(old.is_some());
-        count_change(&mut self.tracked, key, old, version.live());
+        count_change(&mut self.tracked, &mut self.tombstones, key, old, version.live());
     }
 
     /// Deletes the keys of `range` that exist, and visits at most `visits` keys. Each deletion gets the next
@@ -215,7 +217,7 @@ impl Index {
                     continue;
                 };
                 self.bytes += leaf.record_mut(at).push(Version::tombstone(*id));
-                count_change(&mut self.tracked, leaf.key(at), Some(old), None);
+                count_change(&mut self.tracked, &mut self.tombstones, leaf.key(at), Some(old), None);
                 deleted(leaf.key(at), old, *id);
                 id.sub += 1;
                 self.live -= 1;
@@ -279,12 +281,26 @@ impl Index {
                 true
             });
             self.tracked.insert(prefix, tally);
+            self.sum_tombstones();
             tally
         })
     }
 
     pub fn retain_tracked(&mut self, keep: impl Fn(&[u8]) -> bool) {
         self.tracked.retain(keep);
+        self.sum_tombstones();
+    }
+
+    /// Those that the deletion of all tracked keys would add.
+    pub fn tombstones(&self) -> Tombstones {
+        self.tombstones
+    }
+
+    fn sum_tombstones(&mut self) {
+        self.tombstones = Tombstones::default();
+        for tally in self.tracked.outermost() {
+            self.tombstones += tally.tombstones;
+        }
     }
 
     /// The last `count` stored versions of a key before revision `before`, the newest first.
@@ -439,8 +455,23 @@ impl Inserted {
     }
 }
 
-fn count_change(tracked: &mut PrefixMap<Tally>, key: &[u8], old: Option<Version>, new: Option<Version>) {
-    tracked.update_matching(key, |tally| tally.add_version(key.len(), old, new));
+fn count_change(
+    tracked: &mut PrefixMap<Tally>,
+    tombstones: &mut Tombstones,
+    key: &[u8],
+    old: Option<Version>,
+    new: Option<Version>,
+) {
+    let mut is_tracked = false;
+    tracked.update_matching(key, |tally| {
+        tally.add_version(key.len(), old, new);
+        is_tracked = true;
+    });
+    match (old, new) {
+        (None, Some(_)) if is_tracked => *tombstones += Tombstones::of_key(key.len()),
+        (Some(_), None) if is_tracked => *tombstones -= Tombstones::of_key(key.len()),
+        _ => {}
+    }
 }
 
 /// The memory of a leaf's entry in the map of leaves.

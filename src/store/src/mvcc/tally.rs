@@ -12,6 +12,9 @@ use super::version::Version;
 /// Roughly what a version takes beside its key and value, both in the file and in the index.
 pub const VERSION_BYTES: u64 = 64;
 
+/// A key's second version takes this much, and later ones less on average.
+const TOMBSTONE_MEMORY_BYTES: u64 = 80;
+
 /// Roughly the memory that attaches a key to a lease, beside the key.
 const ATTACHMENT_BYTES: u64 = 256;
 
@@ -21,18 +24,60 @@ pub struct Tally {
     pub keys: u64,
     /// Of the live keys and values.
     pub bytes: u64,
+    pub tombstones: Tombstones,
     /// The space that older versions and deletions take in the file.
     pub history_bytes: u64,
     pub memory_bytes: u64,
 }
 
+/// The tombstones that the deletion of some live v3 keys would add.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tombstones {
+    pub count: u64,
+    pub key_bytes: u64,
+}
+
+impl Tombstones {
+    pub(super) fn of_key(key_len: usize) -> Self {
+        Self {
+            count: 1,
+            key_bytes: key_len as u64,
+        }
+    }
+
+    /// A page of the file may be half empty.
+    pub fn file_bytes(self) -> u64 {
+        self.count * VERSION_BYTES + 2 * self.key_bytes
+    }
+
+    pub fn memory_bytes(self) -> u64 {
+        self.count * TOMBSTONE_MEMORY_BYTES
+    }
+}
+
+impl std::ops::AddAssign for Tombstones {
+    fn add_assign(&mut self, other: Self) {
+        self.count += other.count;
+        self.key_bytes += other.key_bytes;
+    }
+}
+
+impl std::ops::SubAssign for Tombstones {
+    fn sub_assign(&mut self, other: Self) {
+        self.count -= other.count;
+        self.key_bytes -= other.key_bytes;
+    }
+}
+
 impl Tally {
     pub fn of_pair(key_len: usize, value_len: usize, lease: i64) -> Self {
+        let tombstones = Tombstones::of_key(key_len);
         let key_len = key_len as u64;
         let attachment = if lease == 0 { 0 } else { ATTACHMENT_BYTES + key_len };
         Self {
             keys: 1,
             bytes: key_len + value_len as u64,
+            tombstones,
             history_bytes: 0,
             memory_bytes: VERSION_BYTES + key_len + attachment,
         }
@@ -43,6 +88,7 @@ impl Tally {
         Self {
             keys: 0,
             bytes: 0,
+            tombstones: Tombstones::default(),
             history_bytes: versions * (VERSION_BYTES + key_len) + value_bytes,
             // A deleted key stays in the index, with at least two versions.
             memory_bytes: versions * (VERSION_BYTES + key_len / 2),
@@ -66,6 +112,7 @@ impl Tally {
 impl std::ops::AddAssign for Tally {
     fn add_assign(&mut self, other: Self) {
         self.keys += other.keys;
+        self.tombstones += other.tombstones;
         self.bytes += other.bytes;
         self.history_bytes += other.history_bytes;
         self.memory_bytes += other.memory_bytes;
@@ -75,6 +122,7 @@ impl std::ops::AddAssign for Tally {
 impl std::ops::SubAssign for Tally {
     fn sub_assign(&mut self, other: Self) {
         self.keys -= other.keys;
+        self.tombstones -= other.tombstones;
         self.bytes -= other.bytes;
         self.history_bytes -= other.history_bytes;
         self.memory_bytes -= other.memory_bytes;

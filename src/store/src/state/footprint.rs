@@ -1,9 +1,10 @@
 //! The memory of the state. The writer publishes it after each entry, so that each request can read it without a lock.
 
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crate::mvcc::index::Index;
+use crate::mvcc::tally::Tombstones;
 use crate::tables::Tables;
 use crate::tables::v2::Tree;
 
@@ -36,6 +37,9 @@ pub(crate) struct Gauges {
     v2_history: AtomicUsize,
     /// The size of the v2 history in the file.
     v2_history_stored: AtomicUsize,
+    /// See [`Index::tombstones`].
+    tombstones: AtomicU64,
+    tombstone_key_bytes: AtomicU64,
 }
 
 impl Gauges {
@@ -61,8 +65,17 @@ impl Gauges {
         self.v2_history_stored.load(Relaxed)
     }
 
+    pub fn tombstones(&self) -> Tombstones {
+        Tombstones {
+            count: self.tombstones.load(Relaxed),
+            key_bytes: self.tombstone_key_bytes.load(Relaxed),
+        }
+    }
+
     pub fn set_index(&self, index: &Index) {
         self.index.store(index.heap_bytes(), Relaxed);
+        self.tombstones.store(index.tombstones().count, Relaxed);
+        self.tombstone_key_bytes.store(index.tombstones().key_bytes, Relaxed);
     }
 
     pub fn set_tables(&self, tables: &Tables) {

@@ -7,10 +7,32 @@ use quorate_types::proto::etcdserverpb::{TxnRequest, request_op::Request};
 
 use super::Store;
 use crate::command::Command;
-use crate::mvcc::tally::{Delta, Tally, Write};
+use crate::mvcc::tally::{Delta, Tally, Tombstones, Write};
+use crate::state::footprint::Footprint;
 use crate::tables::limits::{InForce, Limits};
 
+/// What the whole store takes, and will take.
+pub struct Occupancy {
+    pub footprint: Footprint,
+    /// See [`Store::quota_used_bytes`].
+    pub quota_used_bytes: u64,
+    pub uncommitted_bytes: u64,
+    /// For all live keys that have a quota.
+    pub tombstones: Tombstones,
+}
+
 impl Store {
+    /// Takes no lock.
+    pub fn occupancy(&self) -> Occupancy {
+        let shared = self.root.current.load();
+        Occupancy {
+            footprint: shared.footprint.get(),
+            quota_used_bytes: self.quota_used_bytes(),
+            uncommitted_bytes: shared.backend.queued_bytes(),
+            tombstones: shared.footprint.tombstones(),
+        }
+    }
+
     pub fn limits(&self) -> Limits {
         self.shared().tables.read().limits.clone()
     }

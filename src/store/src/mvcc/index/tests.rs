@@ -63,7 +63,9 @@ proptest! {
         let mut main = 1;
         for step in steps {
             let tracked = index.track(b"k001");
+            prop_assert_eq!(tracked.tombstones, index.tombstones());
             index.retain_tracked(|_| false);
+            index.track(b"k0011");
             prop_assert_eq!(tracked, index.track(b"k001"));
             main += 1;
             match step {

@@ -35,8 +35,8 @@ fn of_node(path: &[u8], value_len: usize) -> Tally {
     Tally {
         keys: 1,
         bytes: (path.len() + value_len) as u64,
-        history_bytes: 0,
         memory_bytes: footprint::cost(path.len(), value_len) as u64,
+        ..Tally::default()
     }
 }
 
