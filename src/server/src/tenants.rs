@@ -7,7 +7,7 @@
 //!
 //! * `requests` — what a request costs, and whether it frees something; `rates` — what each user has spent;
 //! * [`watchers`] — the watchers and open calls of each user;
-//! * `prefixes` — the checks before a write is proposed;
+//! * `prefixes` — the checks before a write is proposed; `shares` — what a prefix gets of file and memory;
 //! * [`flags`] — replicates `--prefix-quotas`; [`report`] — how full each limit is.
 
 pub mod flags;
@@ -15,6 +15,7 @@ mod prefixes;
 mod rates;
 pub mod report;
 mod requests;
+mod shares;
 pub mod watchers;
 
 use std::net::{IpAddr, SocketAddr};
@@ -72,7 +73,7 @@ impl Tenants {
             merged: ArcSwap::default(),
             rates: Rates::new(),
             watchers: Arc::new(Watchers::new(plan)),
-            prefixes: Prefixes::new(plan),
+            prefixes: Prefixes::new(),
         }
     }
 }

@@ -185,6 +185,31 @@ fn a_user_above_its_rate_can_unlock_and_resign() {
 }
 
 #[test]
+fn a_user_at_its_limits_keeps_its_place_in_a_lock() {
+    let test = start_with(|config| config.flag("--enable-v2"));
+    let gateway = Gateway::of(&test.node);
+    let v2_put = |form: &str| {
+        let response = http::request(test.node.address(), "PUT", "/v2/keys/leader", &[FORM], form.as_bytes());
+        response.unwrap().status
+    };
+    assert_eq!(v2_put("value=a&ttl=600"), 201);
+    ctl(&test.node, "limit user * --rate=1 --watchers=1");
+    let puts = Vec::from_iter((0..100).map(|key| put_op(&key.to_string(), 1)));
+    gateway.ok("kv/txn", json!({ "success": puts }));
+    assert_eq!(
+        ["value=a&prevValue=a&ttl=600", "value=b&prevValue=a&ttl=600"].map(v2_put),
+        [200, 429]
+    );
+    let mut read = json!({ "key": base64("/e/"), "range_end": base64("/e0"), "limit": 1, "sort_target": "CREATE" });
+    assert_eq!(gateway.call("kv/range", read.clone()).0, 429);
+    read["max_create_revision"] = json!(1);
+    gateway.ok("kv/range", read);
+    let keys = ["/config/a", "/config/b", "/e/694d7a1c2b3f4e05"];
+    let watches = keys.map(|key| wait_for(client::grpc_watch(test.node.rpc(), key.to_owned(), 1)));
+    assert_eq!(watches.map(|watch| watch.is_ok()), [true, false, true]);
+}
+
+#[test]
 fn values_that_take_twice_their_size_in_the_file_raise_no_alarm() {
     let test = start_with(|config| {
         config

@@ -50,6 +50,10 @@ impl MemoryQuota {
         }
     }
 
+    pub fn state_bytes(&self) -> usize {
+        self.state_bytes
+    }
+
     pub fn v2_bytes(&self) -> usize {
         self.v2_bytes
     }

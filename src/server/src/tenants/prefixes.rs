@@ -1,8 +1,5 @@
-//! Checks a tenant's write before it is proposed.
-//!
-//! A tenant within its quota could still fill the file with history, or the memory with small keys and leases. So of both
-//! it gets a *share* that follows from what is free. One tenant thus leaves a third to the others, any number of them leave
-//! something, and none is refused while the member has plenty. Apply can't decide this, because members differ in size.
+//! Checks a tenant's write against its share before it is proposed. A write that fits now, but perhaps not after the
+//! pending writes and the next commit, waits for them.
 //!
 //! Bytes and keys are checked here only while a member of an earlier release keeps apply from doing it.
 
@@ -11,9 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::Guard;
-use quorate_runtime::memory_plan::Plan;
 use quorate_store::command::{Command, LIMITS_KNOWN, Principal};
-use quorate_store::mvcc::tally::{Delta, Tally, VERSION_BYTES};
+use quorate_store::mvcc::tally::{Delta, Tally};
 use quorate_store::tables::leases::LEASE_BYTES;
 use quorate_store::tables::limits::{InForce, Quota, Resource};
 use quorate_types::proto::etcdserverpb::{PutRequest, TxnRequest, request_op::Request};
@@ -23,28 +19,21 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::Merged;
+use super::shares::{Room, Space};
 use crate::member::Member;
 
-/// How many times the free space a tenant may use. Half as much of the file, because a value may take twice its size there.
-pub(super) const SHARE_OF_FREE: Space = Space { file: 1, memory: 2 };
-
-/// Does not count as free, because the size of the file shows that overhead only after the next commit.
-const FILE_RESERVE_BYTES: u64 = 4 << 20;
-
-/// A pending byte adds one to the usage and takes up to two from the share, and may have its like at
-/// each of five members. A write that fails only this cautious estimate waits for the pending ones.
-const PENDING_WEIGHT: u64 = 3 * 5;
 const SLOTS: usize = 256;
 const PENDING_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long a write waits for a compaction that may make room, or for the replication of the flags after a start.
 const GRACE: Duration = Duration::from_secs(1);
 
+const LEASE_SHARE_EXCEEDED: &str =
+    "this user's leases take its whole share of the member's memory: revoke some, or raise the memory limit";
+
 pub(super) struct Prefixes {
     /// By the quota's ID. Quotas that share a slot only wait for each other.
     pending: Box<[Arc<Slot>]>,
-    state_bytes: u64,
-    v2_bytes: u64,
     pub refusals: AtomicU64,
 }
 
@@ -54,13 +43,6 @@ struct Slot {
     memory_bytes: AtomicU64,
     /// Held by the oldest write that waits. Otherwise a client that writes in a loop would overtake it for ever.
     turn: tokio::sync::Mutex<()>,
-}
-
-/// An amount of the two resources of which a tenant gets a share.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Space {
-    pub file: u64,
-    pub memory: u64,
 }
 
 /// One write below one prefix.
@@ -78,11 +60,9 @@ enum Obstacle {
 }
 
 impl Prefixes {
-    pub fn new(plan: &Plan) -> Self {
+    pub fn new() -> Self {
         Self {
             pending: (0..SLOTS).map(|_| Arc::default()).collect(),
-            state_bytes: plan.state as u64,
-            v2_bytes: plan.v2_keys as u64,
             refusals: AtomicU64::new(0),
         }
     }
@@ -109,31 +89,6 @@ impl Drop for Pending {
     }
 }
 
-impl Space {
-    /// Each v3 put stays in file and index until a compaction. A v2 write replaces its node, and leaves an event.
-    fn of(command: &Command, Delta { added, freed }: Delta) -> Self {
-        match command {
-            Command::V2Write(_) => Self {
-                file: added.history_bytes,
-                memory: added.memory_bytes.saturating_sub(freed.memory_bytes),
-            },
-            _ => Self {
-                file: added.bytes + added.keys * VERSION_BYTES,
-                memory: added.memory_bytes,
-            },
-        }
-    }
-
-    /// The resource of which this demand needs more than the share has left.
-    fn exceeds(self, used: Self, pending: Self, share: Self) -> Option<Resource> {
-        if self.file > 0 && used.file + self.file + PENDING_WEIGHT * pending.file > share.file {
-            return Some(Resource::History);
-        }
-        let memory = used.memory + self.memory + PENDING_WEIGHT * pending.memory;
-        (self.memory > 0 && memory > share.memory).then_some(Resource::Memory)
-    }
-}
-
 impl Member {
     /// `None`: call [`Member::wait_for_share`].
     pub fn try_reserve_share(&self, principal: &Principal, command: &Command) -> Option<Reserved> {
@@ -152,7 +107,10 @@ impl Member {
         let mut turn = None;
         while let Some(merged) = self.merged_limits().map(Guard::into_inner) {
             if self.has_too_many_leases(&merged.limits, principal, command) {
-                return Err(Error::TooManyLeases.into());
+                return Err(Status {
+                    message: LEASE_SHARE_EXCEEDED.into(),
+                    ..Error::TooManyLeases.into()
+                });
             }
             if self.awaits_flags(&merged, command) && began.elapsed() < GRACE {
                 sleep(PENDING_POLL_INTERVAL).await;
@@ -200,29 +158,6 @@ impl Member {
         self.refuse(command, full)
     }
 
-    /// What the whole member uses, and what one tenant may use.
-    pub(super) fn usage_and_share(&self, is_v2: bool) -> (Space, Space) {
-        let prefixes = &self.tenants.prefixes;
-        let footprint = self.store.footprint();
-        // The quota of the backend leaves out the v2 events, but the volume has to hold them.
-        let v2_events = if is_v2 { self.store.v2_history_file_bytes() } else { 0 };
-        let used = Space {
-            file: self.store.quota_used_bytes() + v2_events,
-            memory: footprint.total() as u64,
-        };
-        let file_bytes = self.limits.quota_bytes.unwrap_or(u64::MAX);
-        let free_file = file_bytes.saturating_sub(used.file + FILE_RESERVE_BYTES.min(file_bytes / 4));
-        let mut free_memory = prefixes.state_bytes.saturating_sub(used.memory);
-        if is_v2 {
-            free_memory = free_memory.min(prefixes.v2_bytes.saturating_sub(footprint.v2_keys as u64));
-        }
-        let share = Space {
-            file: free_file.saturating_mul(SHARE_OF_FREE.file),
-            memory: free_memory.saturating_mul(SHARE_OF_FREE.memory),
-        };
-        (used, share)
-    }
-
     fn awaits_flags(&self, merged: &Merged, command: &Command) -> bool {
         !merged.are_quotas_replicated
             && matches!(command, Command::Put(_) | Command::Txn(_) | Command::V2Write(_))
@@ -233,14 +168,14 @@ impl Member {
         let (Principal::User { name, .. }, Command::LeaseGrant(_)) = (principal, command) else {
             return false;
         };
-        let (_, share) = self.usage_and_share(false);
+        let share = self.room(false).share();
         limits.of_user(name).is_some() && self.store.leases_of(name) * LEASE_BYTES as u64 > share.memory
     }
 
     fn reserve_share(&self, merged: &Merged, command: &Command, has_turn: bool) -> Result<Reserved, Obstacle> {
         let mut reserved = Reserved::new();
         for (quota, at_most) in self.demands(&merged.limits, command) {
-            let demand = Space::of(command, at_most);
+            let demand = Space::of_write(command, at_most);
             // In this order, a write that is applied meanwhile may count twice, but is never missed.
             let (own, mut pending) = self.tenants.prefixes.add_pending(quota, demand);
             // A write below two quotas of one slot must not wait for itself.
@@ -249,15 +184,19 @@ impl Member {
                 pending.memory -= space.memory;
             }
             reserved.push(own);
-            let (all, share) = self.usage_and_share(matches!(command, Command::V2Write(_)));
+            let room = self.room(matches!(command, Command::V2Write(_)));
             // If even the whole store fits into one share, no lock is needed.
-            if !merged.are_quotas_replicated || demand.exceeds(all, pending, share).is_some() {
+            if !merged.are_quotas_replicated
+                || demand
+                    .exceeds(room.used, pending, room.after_commit().share())
+                    .is_some()
+            {
                 let used = self.store.tally(&quota.prefix);
                 let delta = self.store.predict(&quota.prefix, command).unwrap_or(at_most);
                 if !merged.are_quotas_replicated {
                     check_quota(quota, used, delta, pending)?;
                 }
-                check_share(quota, used, Space::of(command, delta), pending, widened(share, delta))?;
+                check_share(quota, used, Space::of_write(command, delta), delta, pending, room)?;
                 if !has_turn && !delta.halves() && self.tenants.prefixes.slot(quota.id).turn.try_lock().is_err() {
                     return Err(Obstacle::PendingWrites(quota.id));
                 }
@@ -322,33 +261,20 @@ impl Member {
     }
 }
 
-/// A write that shrinks its prefix adds history, too, and a value can shrink by one byte a million times. So such a write
-/// gets a larger share. One that halves what it replaces needs none, because all of those together are no larger than
-/// the live keys.
-fn widened(share: Space, delta: Delta) -> Space {
-    match delta {
-        _ if delta.halves() => Space {
-            file: u64::MAX,
-            memory: u64::MAX,
-        },
-        _ if delta.shrinks() => Space {
-            file: share.file.saturating_mul(2),
-            memory: share.memory.saturating_mul(2),
-        },
-        _ => share,
-    }
-}
-
-fn check_share(quota: &Quota, used: Tally, demand: Space, pending: Space, share: Space) -> Result<(), Obstacle> {
-    let used = Space {
-        file: used.history_bytes,
-        memory: used.memory_bytes,
-    };
-    if let Some(resource) = demand.exceeds(used, Space::default(), share) {
+fn check_share(
+    quota: &Quota,
+    used: Tally,
+    demand: Space,
+    delta: Delta,
+    pending: Space,
+    room: Room,
+) -> Result<(), Obstacle> {
+    let used = Space::of_prefix(used);
+    if let Some(resource) = demand.exceeds(used, Space::default(), room.share_for(delta, used)) {
         return Err(Obstacle::Full(quota.clone(), resource));
     }
     demand
-        .exceeds(used, pending, share)
+        .exceeds(used, pending, room.after_commit().share_for(delta, used))
         .map_or(Ok(()), |_| Err(Obstacle::PendingWrites(quota.id)))
 }
 
@@ -378,7 +304,7 @@ fn cause(quota: &Quota, resource: Resource) -> String {
         Resource::Bytes => format!("the prefix {prefix} has a quota of {} bytes", quota.bytes),
         Resource::Keys => format!("the prefix {prefix} has a quota of {} keys", quota.keys),
         Resource::History => {
-            format!("the history of the prefix {prefix} takes its whole share of --quota-backend-bytes")
+            format!("the keys and the history of the prefix {prefix} take its whole share of --quota-backend-bytes")
         }
         Resource::Memory => format!("the keys of the prefix {prefix} take its whole share of the member's memory"),
     }

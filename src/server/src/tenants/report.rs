@@ -11,7 +11,7 @@ use quorate_types::limits::OTHER_USERS;
 use quorate_types::proto::inspectpb::{Limit, LimitsResponse, PrefixQuota, UserQuota};
 
 use super::Identity;
-use super::prefixes::SHARE_OF_FREE;
+use super::shares::{SHARE_OF_FREE, Space};
 use crate::member::Member;
 
 /// `viewer` is `None` for a caller that may see everything.
@@ -25,7 +25,8 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             .store
             .v2(|tree| tree.tally(&quota.prefix))
             .is_some_and(|v2| v2.keys > 0);
-        let (_, share) = member.usage_and_share(has_v2);
+        let share = member.room(has_v2).share();
+        let file_bytes = Space::of_prefix(used).file;
         PrefixQuota {
             prefix: quota.prefix.clone(),
             id: format!("{:08x}", quota.id),
@@ -33,11 +34,11 @@ pub fn quotas(member: &Member, viewer: Option<&Permissions>) -> Vec<PrefixQuota>
             quota_bytes: quota.bytes,
             keys: used.keys,
             keys_max: quota.keys,
-            history_bytes: used.history_bytes,
+            history_bytes: file_bytes,
             history_quota_bytes: member
                 .limits
                 .quota_bytes
-                .map_or(0, |_| reachable(used.history_bytes, share.file, SHARE_OF_FREE.file)),
+                .map_or(0, |_| reachable(file_bytes, share.file, SHARE_OF_FREE.file)),
             memory_bytes: used.memory_bytes,
             memory_quota_bytes: reachable(used.memory_bytes, share.memory, SHARE_OF_FREE.memory),
         }
@@ -93,9 +94,16 @@ pub fn limits(member: &Member, viewer: Option<&Permissions>) -> LimitsResponse {
             String::from_utf8_lossy(&quota.prefix)
         )
     });
+    let backend_bytes = member.limits.quota_bytes.unwrap_or(u64::MAX);
+    let unreachable = quotas.iter().filter(|quota| quota.quota_bytes > backend_bytes);
+    let unreachable = unreachable.map(|quota| {
+        let prefix = String::from_utf8_lossy(&quota.prefix);
+        format!("the quota of the prefix {prefix:?} is larger than --quota-backend-bytes")
+    });
     LimitsResponse {
         header: Some(member.header_now()),
         warnings: empty
+            .chain(unreachable)
             .chain(users.iter().filter_map(|user| user_warning(member, user)))
             .collect(),
         limits,

@@ -9,8 +9,10 @@ use quorate_edge::rpc::{Caller, Method};
 use quorate_store::command::Command;
 use quorate_store::validate;
 use quorate_types::Status;
-use quorate_types::proto::etcdserverpb::{PutRequest, RequestOp, request_op::Request};
-use quorate_types::proto::quorate::v2_write::Kind;
+use quorate_types::proto::etcdserverpb::{
+    PutRequest, RangeRequest, RequestOp, range_request::SortTarget, request_op::Request,
+};
+use quorate_types::proto::quorate::{V2Write, v2_write::Kind};
 
 use super::Tenant;
 use crate::access;
@@ -47,9 +49,12 @@ impl Tenant {
         caller: Caller<'_>,
         message: Bytes,
     ) -> Result<(), Status> {
-        let is_freeing = method == Method::KvDeleteRange
-            || permitted_write(member, method, caller, message).is_some_and(|command| frees(member, &command));
-        self.delay_if(member, is_freeing).await
+        let must_pass = match method {
+            Method::KvDeleteRange => true,
+            Method::KvRange => RangeRequest::decode(message).is_ok_and(|range| finds_predecessor(&range)),
+            _ => permitted_write(member, method, caller, message).is_some_and(|command| frees(member, &command)),
+        };
+        self.delay_if(member, must_pass).await
     }
 
     /// `write` is `None` for a read. The caller has been authorized.
@@ -78,9 +83,9 @@ impl Tenant {
         }
     }
 
-    async fn delay_if(&self, member: &Member, is_freeing: bool) -> Result<(), Status> {
+    async fn delay_if(&self, member: &Member, must_pass: bool) -> Result<(), Status> {
         let rates = &member.tenants.rates;
-        if !is_freeing {
+        if !must_pass {
             return Err(rates.refuse());
         }
         tokio::time::sleep(rates.delay(self, Instant::now())).await;
@@ -158,10 +163,12 @@ fn permitted_write(member: &Member, method: Method, caller: Caller<'_>, message:
     }
 }
 
-/// A deletion needs no look at its keys, which this member may not have applied yet. A v2 refresh is a keepalive.
+/// A deletion needs no look at its keys, which this member may not have applied yet.
 fn frees(member: &Member, command: &Command) -> bool {
     match command {
-        Command::V2Write(write) if write.refresh || matches!(write.kind(), Kind::Delete | Kind::CompareAndDelete) => {
+        Command::V2Write(write)
+            if is_renewal(write) || matches!(write.kind(), Kind::Delete | Kind::CompareAndDelete) =>
+        {
             true
         }
         Command::Txn(txn) if txn.success.iter().chain(&txn.failure).all(is_part_of_deletion) => true,
@@ -170,6 +177,18 @@ fn frees(member: &Member, command: &Command) -> bool {
             .predict(&Bytes::new(), command)
             .is_some_and(|delta| delta.shrinks()),
     }
+}
+
+/// The keepalives of the v2 API. Clients that are older than `refresh` swap the value for itself.
+fn is_renewal(write: &V2Write) -> bool {
+    let keeps_value = write.kind() == Kind::CompareAndSwap && write.value == write.prev_value;
+    write.refresh || keeps_value && write.ttl_secs.is_some()
+}
+
+/// The read with which etcd's client waits for its turn in a lock or an election. If that fails, a candidate leaves its
+/// key behind, and no other one can win.
+fn finds_predecessor(range: &RangeRequest) -> bool {
+    range.limit == 1 && range.sort_target() == SortTarget::Create && range.max_create_revision > 0
 }
 
 /// A conditional deletion often reads the key in its other branch.

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorate_edge::rpc::Method;
 use quorate_runtime::memory_plan::Plan;
 use quorate_store::watch::Response;
+use quorate_types::proto::etcdserverpb::WatchCreateRequest;
 use quorate_types::{Error, Status};
 
 use super::{Identity, Tenant};
@@ -56,8 +57,9 @@ impl Tenant {
         stays_open.then(|| self.acquire(member, 0, CALL_BYTES)).transpose()
     }
 
-    pub fn open_watcher(&self, member: &Member, key_bytes: usize) -> Result<Permit, Status> {
-        self.acquire(member, 1, WATCHER_BYTES + key_bytes)
+    pub fn open_watcher(&self, member: &Member, watch: &WatchCreateRequest) -> Result<Permit, Status> {
+        let count = u64::from(!awaits_predecessor(watch));
+        self.acquire(member, count, WATCHER_BYTES + watch.key.len() + watch.range_end.len())
     }
 
     pub fn open_v2_wait(&self, member: &Member, path_bytes: usize) -> Result<Permit, Status> {
@@ -86,6 +88,15 @@ impl Tenant {
             amount: Amount { watchers: count, bytes },
         })
     }
+}
+
+/// The watch with which etcd's client waits for its turn in a lock or an election. If that fails, a candidate leaves its
+/// key behind, and no other one can win. The name decides, because this member may not have applied the key yet.
+fn awaits_predecessor(watch: &WatchCreateRequest) -> bool {
+    const LEASE_ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
+    let name = watch.key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let is_lease_id = LEASE_ID_DIGITS.contains(&name.len()) && name.iter().all(u8::is_ascii_hexdigit);
+    is_lease_id && watch.range_end.is_empty() && watch.start_revision > 0
 }
 
 impl Drop for Permit {

@@ -99,7 +99,7 @@ impl Client {
 
     pub fn watch(&self, key: &str) -> Result<Open, String> {
         let request = match self.protocol {
-            Protocol::Grpc => return wait_for(grpc_watch(self.rpc.clone(), key.to_owned())),
+            Protocol::Grpc => return wait_for(grpc_watch(self.rpc.clone(), key.to_owned(), 0)),
             Protocol::Gateway => {
                 let token = self.gateway.token.as_ref().unwrap();
                 let body = json!({ "create_request": { "key": base64(key) } }).to_string();
@@ -158,9 +158,10 @@ impl Client {
     }
 }
 
-async fn grpc_watch(rpc: Rpc, key: String) -> Result<Open, String> {
+pub async fn grpc_watch(rpc: Rpc, key: String, start_revision: i64) -> Result<Open, String> {
     let create = pb::WatchCreateRequest {
         key: key.into(),
+        start_revision,
         ..Default::default()
     };
     let request = pb::WatchRequest {

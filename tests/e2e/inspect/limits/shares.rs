@@ -39,3 +39,41 @@ fn watches_without_a_limit_leave_memory_to_other_users() {
     assert!(open.len() >= 10, "{}", open.len());
     root.watch("/shop/a").unwrap();
 }
+
+/// Overwrites and deletions free nothing before the next compaction.
+#[test]
+fn a_prefix_that_is_filled_halved_and_deleted_leaves_room_to_the_others() {
+    for (flag, key_bytes, value_bytes) in [
+        ("--quota-backend-bytes=24Mi", 10, 2050),
+        ("--quota-backend-bytes=24Mi", 1000, 0),
+        ("--memory-limit=40MiB", 10, 0),
+    ] {
+        let test = start_with(|config| config.flag(flag).flag("--prefix-quotas=/a/=20M,/b/=1M"));
+        let gateway = Gateway::of(&test.node);
+        let is_written = |folder: usize, value_bytes| {
+            let puts = (0..128).map(|key| put_op(&format!("/a/{folder}/{key:0key_bytes$}"), value_bytes));
+            let (status, response) = gateway.call("kv/txn", json!({ "success": Vec::from_iter(puts) }));
+            assert!(status == 200 || response["message"] == NO_SPACE, "{response}");
+            status == 200
+        };
+        let mut compacted = 0;
+        let mut assert_room = |key| {
+            // Makes the backend commit, and removes nothing.
+            compacted += 1;
+            gateway.ok("kv/compaction", json!({ "revision": compacted, "physical": true }));
+            assert_eq!(gateway.put(key, [7; 10_000]).0, 200, "{flag} {key_bytes} {key}");
+        };
+        let folders = (0..).take_while(|folder| is_written(*folder, value_bytes)).count();
+        assert!(folders > 20, "{flag} {key_bytes}: {folders}");
+        assert_room("/b/after-filling");
+        if value_bytes > 0 {
+            assert!((0..folders).take_while(|folder| is_written(*folder, 900)).count() > 0);
+        }
+        for folder in 0..folders {
+            let deletion = delete_op(&format!("/a/{folder}/"), &format!("/a/{folder}0"));
+            gateway.ok("kv/txn", json!({ "success": [deletion] }));
+        }
+        assert_room("/without-quota");
+        assert_room("/b/after-deleting");
+    }
+}

@@ -91,8 +91,7 @@ async fn requests(
                 let tenant = member
                     .tenant(caller.name(), caller.address())
                     .filter(|_| authorized.is_ok());
-                let permit =
-                    tenant.map(|tenant| tenant.open_watcher(member, create.key.len() + create.range_end.len()));
+                let permit = tenant.map(|tenant| tenant.open_watcher(member, &create));
                 if let Some(Err(refusal)) = &permit {
                     authorized = Err(refusal.clone());
                 }
