@@ -70,7 +70,8 @@ fn v2(node: &Node, method: &str, path: &str, body: Value) -> Value {
     serde_json::from_str(&response.text()).unwrap_or_default()
 }
 
-/// Runs `act` against a member with an audit log. Returns that as text, and its lines without time, member and address.
+/// Runs `act` against a member with an audit log. Returns that as text, and the lines of requests without time, member and
+/// address.
 fn audited(flags: &[&str], act: impl FnOnce(&Node)) -> (String, Vec<Value>) {
     let (config, dir) = config();
     let path = dir.path().join("logs/audit.log");
@@ -100,7 +101,8 @@ fn audited(flags: &[&str], act: impl FnOnce(&Node)) -> (String, Vec<Value>) {
         Value::Object(line)
     };
     let text = read();
-    let lines = text.lines().map(line).collect();
+    let of_requests = text.lines().filter(|line| !line.contains(r#".Started""#));
+    let lines = of_requests.map(line).collect();
     (text, lines)
 }
 

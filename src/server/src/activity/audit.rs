@@ -16,6 +16,7 @@ use http::HeaderMap;
 use parking_lot::Mutex;
 use quorate_runtime::logging::Output;
 use quorate_runtime::logging::audit::{AuditLog, Priority, UNCHANGED_END};
+use quorate_store::Store;
 use quorate_types::Lineage;
 
 use self::applied::Revocations;
@@ -182,6 +183,23 @@ impl Audit {
             line.flag("starting");
         }
         self.identity.store(Arc::new(fields));
+    }
+
+    /// Ends the start, and records how far the cluster is. A lower revision than an earlier line's shows readers that the
+    /// disks were rolled back. So the store must have passed a read barrier.
+    pub fn started(&self, lineage: Option<Lineage>, store: &Store, serves_v2: bool) {
+        // First, so that no line with a higher revision has an earlier time.
+        let time = jiff::Timestamp::now();
+        let v3 = Some(("KV", store.revision().0));
+        let v2 = serves_v2.then(|| ("v2", store.v2(|keys| keys.index()) as i64));
+        self.set_identity(lineage, false);
+        for (service, revision) in [v3, v2].into_iter().flatten() {
+            let entry = Entry::internal(Some(revision));
+            SCRATCH.with_borrow_mut(|scratch| {
+                let line = scratch.encode(time, &self.identity.load(), &entry, [service, "Started"], |_| {});
+                self.log.push(line, entry.priority);
+            });
+        }
     }
 
     pub fn wants(&self, entry: &Entry<'_>, is_read: bool) -> bool {

@@ -62,7 +62,7 @@ pub(super) async fn open(
     };
     if joined.is_continue() {
         if let Some(audit) = member.activity.audit() {
-            audit.set_identity(member.handshake.lineage.get(), false);
+            audit.started(member.handshake.lineage.get(), &member.store, config.enable_v2);
         }
         require_auth::enable(&member, config).await?;
     }

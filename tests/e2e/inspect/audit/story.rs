@@ -207,6 +207,50 @@ fn a_torn_line_hides_no_change() {
 }
 
 #[test]
+fn a_return_to_an_older_disk_is_noticed_without_a_later_write() {
+    let (mut test, log) = start_audited(&[]);
+    let data = test.node.config.data_dir();
+    let older = test.dir.path().join("older");
+    ctl(&test.node, "put /3 1");
+    test.node.terminate();
+    let copied = std::process::Command::new("cp")
+        .arg("-a")
+        .args([&data, &older])
+        .status();
+    assert!(copied.unwrap().success());
+    test.node.restart();
+    ctl(&test.node, "del /3");
+    // The older disk has the v2 index 0, which no line spells out.
+    v2(&test.node, "PUT", "keys/2?value=1", Value::Null);
+    test.node.terminate();
+    test.node.restart();
+    test.node.terminate();
+    assert_story("/3", &[&log], true, &["last deleted"]);
+    assert_story("/2", &[&log], true, &["last written"]);
+
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&older, &data).unwrap();
+    test.node.restart();
+    test.node.terminate();
+    assert_story("/3", &[&log], false, &["Unknown:", "with revision 2", "reached 3"]);
+    assert_story("/2", &[&log], false, &["Unknown:", "with revision 0", "reached 1"]);
+}
+
+#[test]
+fn lines_without_a_lineage_count_for_the_only_one() {
+    let dir = TestDir::new();
+    let log = dir.path().join("log");
+    let lines = [
+        r#"{"ts":"2026-01-01T00:00:00Z","server":"m0","lineage":"1","op":"KV.Put","key":"/a","result":"OK","revision":2}"#,
+        r#"{"ts":"2026-01-01T00:00:01Z","server":"m0","op":"KV.Skipped","skipped":98,"result":"OK","revision":100}"#,
+        r#"{"ts":"2026"#,
+        r#"{"ts":"2026-01-01T00:00:02Z","server":"m0","op":"KV.Range","key":"/a","result":"OK","revision":100}"#,
+    ];
+    std::fs::write(&log, lines.join("\n")).unwrap();
+    assert_story("/a", &[&log], true, &["Up to revision 100, the key was last written"]);
+}
+
+#[test]
 fn the_revisions_that_an_import_skips_are_not_missing() {
     let (test, log) = start_audited(&[]);
     let (source, _dir) = config();
@@ -272,6 +316,15 @@ fn what_the_logs_leave_open_is_said() {
     );
     let slow_clock = json!({ "ts": "2025-01-01T00:00:00Z", "op": "KV.DeleteRange", "deleted": 1, "revision": 3 });
     check("/a", slow_clock, true, &["last deleted"]);
+    for (server, time, is_certain) in [
+        ("m0", "2025-12-31T23:59:59Z", true),
+        ("m0", "2026-01-01T00:00:01Z", false),
+        ("m1", "2026-01-01T00:00:01Z", true),
+        ("m1", "2026-01-01T00:02:00Z", false),
+    ] {
+        let start = json!({ "ts": time, "server": server, "op": "KV.Started", "key": "", "revision": 1 });
+        check("/a", start, is_certain, &["last written"]);
+    }
     let restored = json!({ "lineage": "2", "key": "/b", "revision": 3 });
     check(
         "/a",

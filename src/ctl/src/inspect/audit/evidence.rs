@@ -1,5 +1,6 @@
 //! What is kept of the logs for one key. Lines may come in any order, and more than once.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -42,6 +43,9 @@ pub struct History {
     causes: Causes,
     /// When each member has last named its revision. These texts sort like their times.
     pub latest: BTreeMap<String, String>,
+    /// The highest revision that each member has named, and when it first did.
+    pub highest: BTreeMap<String, (u64, Reverse<String>)>,
+    pub starts: BTreeSet<Line>,
     /// The highest revision in any line, also of a read.
     pub last: u64,
     /// Some moment at which the cluster had this history.
@@ -77,7 +81,8 @@ impl Evidence {
             };
             self.revocations.entry(lease.clone()).or_default().push(revocation);
         }
-        if line.revision.is_none() && line.action().is_none() {
+        // A start at the v2 index 0 has no revision.
+        if line.revision.is_none() && line.action().is_none() && !line.is_start() {
             return;
         }
         let history = self.histories.entry((line.is_v2(), line.lineage.clone())).or_default();
@@ -89,9 +94,13 @@ impl Evidence {
                     .skipped
                     .insert((revision.saturating_sub(line.skipped), revision));
             }
-            if !line.starting && history.latest.get(&line.server) < Some(&line.ts) {
-                history.latest.insert(line.server.clone(), line.ts.clone());
+            if !line.starting {
+                raise(&mut history.latest, &line.server, line.ts.clone());
+                raise(&mut history.highest, &line.server, (revision, Reverse(line.ts.clone())));
             }
+        }
+        if line.is_start() {
+            history.starts.insert(line.clone());
         }
         if line.action().is_none() {
             return;
@@ -128,15 +137,56 @@ impl Evidence {
                 history.explained.remove(revision);
             }
         }
-        // Release 0.4 names no lineage, and neither does a member during its first start.
+        // Release 0.3 names no lineage, and neither does a member during its first start.
         if let [(None, unnamed), (Some(_), only)] = &mut all[..] {
-            only.lines.append(&mut unnamed.lines);
-            only.explained.merge(&unnamed.explained);
-            only.last = only.last.max(unnamed.last);
-            only.reused = only.reused.max(unnamed.reused);
+            only.merge(std::mem::take(unnamed));
             all.remove(0);
+        }
+        // A v2 API that was never used has only the lines of starts, and needs no story.
+        if all
+            .iter()
+            .all(|(_, history)| history.last == 0 && history.lines.is_empty())
+        {
+            all.clear();
         }
         all.sort_by_key(|(lineage, history)| (lineage.is_some(), history.time));
         all
+    }
+}
+
+impl History {
+    fn merge(&mut self, other: Self) {
+        let Self {
+            lines,
+            explained,
+            skipped,
+            reused,
+            // All lines are added by now.
+            causes: _,
+            latest,
+            highest,
+            starts,
+            last,
+            time,
+        } = other;
+        self.lines.extend(lines);
+        self.explained.merge(&explained);
+        self.skipped.extend(skipped);
+        self.reused = self.reused.max(reused);
+        for (server, time) in latest {
+            raise(&mut self.latest, &server, time);
+        }
+        for (server, revision) in highest {
+            raise(&mut self.highest, &server, revision);
+        }
+        self.starts.extend(starts);
+        self.last = self.last.max(last);
+        self.time = self.time.or(time);
+    }
+}
+
+fn raise<T: Ord>(maxima: &mut BTreeMap<String, T>, server: &str, value: T) {
+    if maxima.get(server) < Some(&value) {
+        maxima.insert(server.to_owned(), value);
     }
 }

@@ -97,6 +97,11 @@ impl Line {
         self.op.ends_with(".Applied")
     }
 
+    /// Whether it has the revision with which a member began to serve.
+    pub fn is_start(&self) -> bool {
+        self.op.ends_with(".Started")
+    }
+
     /// Whether its change may have further lines, without saying so.
     pub fn may_continue(&self) -> bool {
         self.op.starts_with("Txn.") && self.action().is_some()
@@ -116,7 +121,7 @@ impl Line {
         NonZeroU32::new(hash as u32)
     }
 
-    /// Release 0.4 did not tell changes from reads.
+    /// Release 0.3 did not tell changes from reads.
     pub fn lost_changes(&self) -> u64 {
         self.dropped_changes.unwrap_or(self.dropped)
     }

@@ -1,6 +1,8 @@
 //! Puts the lines of a key in order, and says what follows from them and what does not.
 //!
-//! Revisions decide the order of changes. Clocks only place what has no revision: attempts, and reports of lost lines.
+//! Revisions decide the order of changes. Clocks only place what is no change: attempts, starts, and reports of lost lines.
+
+use std::cmp::Reverse;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -120,6 +122,8 @@ impl<'a> Narrator<'a> {
                 "two different changes have revision {revision}, as after a return to an older disk"
             ));
         }
+        let rollback = self.history.starts.iter().rev().find_map(|start| self.rollback(start));
+        self.story.unknown.extend(rollback);
         self.story.answer = format!("Up to revision {}, {}.", self.history.last, self.story.answer);
         self.story
     }
@@ -135,14 +139,26 @@ impl<'a> Narrator<'a> {
 
     /// Whether a change that was lost right after this line would show as a missing revision.
     fn has_revision_after(&self, line: &Line) -> bool {
-        self.history.latest.iter().any(|(server, time)| {
-            let tolerance = if *server == line.server {
-                SignedDuration::ZERO
-            } else {
-                CLOCK_TOLERANCE
-            };
-            is_later(time.parse().ok(), line.time(), tolerance)
-        })
+        let mut latest = self.history.latest.iter();
+        latest.any(|(server, time)| is_later(time.parse().ok(), line.time(), skew(server, &line.server)))
+    }
+
+    /// Describes a start at which the cluster had lost revisions.
+    fn rollback(&self, start: &Line) -> Option<String> {
+        let revision = start.revision.unwrap_or(0);
+        let earlier = self
+            .history
+            .highest
+            .iter()
+            .filter_map(|(server, (highest, Reverse(time)))| {
+                is_later(start.time(), time.parse().ok(), skew(server, &start.server)).then_some(*highest)
+            });
+        let reached = earlier.max().filter(|reached| *reached > revision)?;
+        Some(format!(
+            "{} started at {} with revision {revision} although the cluster had reached {reached}, as after a return to an \
+             older disk",
+            start.server, start.ts
+        ))
     }
 
     /// Reports the revisions up to `last` that have no line.
@@ -278,6 +294,15 @@ impl<'a> Narrator<'a> {
     fn row(&mut self, line: &Line, revision: Option<u64>, text: String) {
         let time = line.time().map(|time| format!("{time:.0}"));
         self.story.events.push(Row { time, revision, text });
+    }
+}
+
+/// How far the clocks of two members may differ.
+fn skew(server: &str, other: &str) -> SignedDuration {
+    if server == other {
+        SignedDuration::ZERO
+    } else {
+        CLOCK_TOLERANCE
     }
 }
 
