@@ -4,6 +4,7 @@
 //! * From a running cluster to an empty one it makes an [`exact`] copy, with the package `quorate-stream`.
 //! * Where that is impossible, it copies the current values, follows their changes, and compares both clusters at the
 //!   end: [`live`] for the v3 API, [`v2`] for the v2 API and from there to v3.
+//! * Those two check the new cluster's [`quotas`] before they delete or write a key.
 //! * All imports between running clusters check the [`logins`] first, and end with the same [`cutover`].
 
 mod cutover;
@@ -11,6 +12,7 @@ pub mod exact;
 mod flags;
 mod live;
 pub mod logins;
+mod quotas;
 mod v2;
 
 use std::path::PathBuf;

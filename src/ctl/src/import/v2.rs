@@ -5,6 +5,7 @@
 
 mod listing;
 mod mirror;
+mod quotas;
 mod target;
 
 use std::collections::BTreeMap;
@@ -188,12 +189,18 @@ pub async fn run(
         };
         ensure!(is_closed, logins::WOULD_BE_OPEN);
     }
+    let excess = match &present {
+        Ok(present) if present.is_empty() || live.replace => {
+            quotas::exceeded(settings, &target, &entries, present).await?
+        }
+        _ => None,
+    };
     if live.dry_run {
         list(&entries, &target, output);
         match present.map(|present| present.len()) {
             Ok(count) => live.preview(
                 count as i64,
-                (count > 0 && !live.replace).then(|| occupied(count)),
+                (count > 0 && !live.replace).then(|| occupied(count)).or(excess),
                 output,
             ),
             Err(error) => live.preview(0, Some(format!("{error:#}")), output),
@@ -202,6 +209,9 @@ pub async fn run(
     }
     let present = present?;
     reject_same_cluster(&from, &target.destination, prefix, new_prefix).await?;
+    if let Some(excess) = excess {
+        bail!(excess);
+    }
     if !present.is_empty() {
         if !live.replace {
             let found = compare(&entries, &target).await.context("compare the clusters")?;

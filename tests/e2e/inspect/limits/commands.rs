@@ -35,6 +35,45 @@ fn an_import_checks_the_quota_before_it_deletes_and_waits_for_the_rate() {
 }
 
 #[test]
+fn an_import_of_v2_keys_checks_the_quota_before_it_deletes() {
+    let [old, new] = [(); 2].map(|()| start_with(|config| config.flag("--enable-v2")));
+    let v2 = |node: &Node, method: &str, key: &str| {
+        let response = http::request(node.address(), method, &format!("/v2/keys{key}"), &[FORM], b"value=1");
+        response.unwrap().status
+    };
+    for key in ["/p/d/a", "/p/d/b", "/p/c", "/other"] {
+        assert_eq!(v2(&old.node, "PUT", key), 201);
+    }
+    assert_eq!(v2(&new.node, "PUT", "/v2/e/present"), 201);
+    ctl(&new.node, "put /v3/present 1");
+    let from = format!("--from={}", old.node.config.client_url());
+    let to = format!("--endpoints={}", new.node.config.client_url());
+    // The directory is a key only in v2.
+    for (api, flag, keys, bytes) in [("v2", "--v2", 4, 27), ("v3", "--v2-to-v3", 3, 22)] {
+        let destination = format!("--dest-prefix=/{api}");
+        let import = ["import", &from, &to, flag, "--prefix=/p", &destination, "--replace"];
+        let limit = |keys: u64, bytes: u64| {
+            ctl(
+                &new.node,
+                &format!("limit prefix /{api}/ --keys={keys} --bytes={bytes}"),
+            )
+        };
+        limit(keys - 1, bytes);
+        let refusal = quoratectl::fails(&import);
+        assert!(refusal.contains(&format!("would have {keys} keys")), "{refusal}");
+        limit(keys, bytes - 1);
+        assert!(quoratectl::fails(&import).contains(&format!("would have {bytes} bytes")));
+        let is_kept = match api {
+            "v2" => v2(&new.node, "GET", "/v2/e/present") == 200,
+            _ => count(&new.node, "/v3/present") == 1,
+        };
+        assert!(is_kept, "{api}");
+        limit(keys, bytes);
+        quoratectl::ok(&import);
+    }
+}
+
+#[test]
 fn an_undo_makes_room_first_and_waits_for_the_rate() {
     let test = support::start();
     let backup = test.dir.path().join("backup");

@@ -1,41 +1,22 @@
 //! Whether the copied keys will fit the quotas of the new cluster.
 
 use anyhow::{Context, Result};
-use quorate_client::Code;
-use quorate_types::proto::inspectpb::{LimitsRequest, PrefixQuota, UsageRequest};
+use quorate_types::proto::inspectpb::{PrefixQuota, UsageRequest};
 
 use super::text;
+use crate::import::quotas::{excess, read};
 use crate::key_copier::{Copier, Pages};
 
 /// Describes the first quota that they would exceed.
 pub async fn exceeded(copy: &Copier) -> Result<Option<String>> {
-    let quotas = match copy.to.send(LimitsRequest {}).await {
-        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-        response => {
-            response
-                .map_err(text)
-                .context("read the limits of the new cluster")?
-                .quotas
-        }
-    };
-    for quota in quotas {
+    for quota in read(&copy.to).await? {
         let below = match quota.prefix.strip_prefix(&copy.new_prefix[..]) {
             Some(below) => below.to_vec(),
             None if copy.new_prefix.starts_with(&quota.prefix) => Vec::new(),
             None => continue,
         };
-        let after = after_import(copy, &below, quota).await?;
-        for (unit, needed, max) in [
-            ("bytes", after.bytes, after.quota_bytes),
-            ("keys", after.keys, after.keys_max),
-        ] {
-            if max > 0 && needed > max {
-                return Ok(Some(format!(
-                    "{} would have {needed} {unit} in the new cluster, and its quota is {max}: raise it with \
-                     `quoratectl limit prefix`",
-                    after.prefix.escape_ascii()
-                )));
-            }
+        if let Some(excess) = excess(&after_import(copy, &below, quota).await?) {
+            return Ok(Some(excess));
         }
     }
     Ok(None)

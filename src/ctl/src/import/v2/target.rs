@@ -29,7 +29,7 @@ pub struct Target<'a> {
     pub destination: Destination,
     /// Both have no slash at the end.
     prefix: &'a str,
-    new_prefix: &'a str,
+    pub new_prefix: &'a str,
     /// Keys that are in the way may be overwritten. No listing shows the hidden ones, so they can't be deleted before.
     replace: bool,
     /// The index or revision at which this import last wrote each key.
