@@ -5,7 +5,7 @@ mod commands;
 mod isolation;
 mod shares;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::wait::until;
@@ -194,7 +194,8 @@ fn a_user_at_its_limits_keeps_its_place_in_a_lock() {
     };
     assert_eq!(v2_put("value=a&ttl=600"), 201);
     ctl(&test.node, "limit user * --rate=1 --watchers=1");
-    let puts = Vec::from_iter((0..100).map(|key| put_op(&key.to_string(), 1)));
+    // The lock's read waits until they are paid for, a second for each.
+    let puts = Vec::from_iter((0..6).map(|key| put_op(&key.to_string(), 1)));
     gateway.ok("kv/txn", json!({ "success": puts }));
     assert_eq!(
         ["value=a&prevValue=a&ttl=600", "value=b&prevValue=a&ttl=600"].map(v2_put),
@@ -207,6 +208,60 @@ fn a_user_at_its_limits_keeps_its_place_in_a_lock() {
     let keys = ["/config/a", "/config/b", "/e/694d7a1c2b3f4e05"];
     let watches = keys.map(|key| wait_for(client::grpc_watch(test.node.rpc(), key.to_owned(), 1)));
     assert_eq!(watches.map(|watch| watch.is_ok()), [true, false, true]);
+}
+
+#[test]
+fn reads_like_those_of_a_lock_pass_at_the_rate() {
+    let test = start_with(|config| config.flag("--user-rate-limits=*=10"));
+    let gateway = Gateway::of(&test.node);
+    let read = json!({
+        "key": base64("/e/"), "range_end": base64("/e0"), "limit": 1, "sort_target": "CREATE", "max_create_revision": 1,
+    });
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        for _ in 0..40 {
+            scope.spawn(|| gateway.ok("kv/range", read.clone()));
+        }
+    });
+    // The first ten are the burst.
+    assert!(began.elapsed() >= Duration::from_secs(3), "{:?}", began.elapsed());
+}
+
+#[test]
+fn beyond_the_limit_a_watch_needs_the_key_of_a_lock() {
+    let test = support::start();
+    let gateway = Gateway::of(&test.node);
+    ctl(&test.node, "limit user * --watchers=1");
+    let lease = 0x694d_7a1c_2b3f_4e05_i64;
+    let key = |lock: &str| format!("/{lock}/{lease:x}");
+    let watch = |lock: &str| wait_for(client::grpc_watch(test.node.rpc(), key(lock), 1));
+    gateway.ok("lease/grant", json!({ "ID": lease.to_string(), "TTL": 600 }));
+    for lock in ["a", "b"] {
+        gateway.ok(
+            "kv/put",
+            json!({ "key": base64(key(lock)), "lease": lease.to_string() }),
+        );
+    }
+    gateway.put(&key("unleased"), "");
+    let watches = ["spare", "counted", "missing", "unleased", "a", "b", "a"].map(watch);
+    assert_eq!(
+        watches.each_ref().map(Result::is_ok),
+        [true, true, false, false, true, true, false]
+    );
+    drop(watches);
+    until("all places to be free", Duration::from_secs(20), || {
+        let watches = ["spare", "counted", "a"].map(watch);
+        watches.iter().all(Result::is_ok).then_some(())
+    });
+}
+
+#[test]
+fn a_quota_above_that_of_the_backend_has_a_warning() {
+    const WARNING: &str = "the quota of the prefix \"/a/\" is larger than --quota-backend-bytes";
+    let test = start_with(|config| config.flag("--quota-backend-bytes=8Mi"));
+    assert!(!ctl(&test.node, "limit prefix /a/ --bytes=8Mi").contains(WARNING));
+    let listed = ctl(&test.node, "limit prefix /a/ --bytes=9Mi");
+    assert!(listed.contains(WARNING), "{listed}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! admitted like any other, and the following ones pay for it. Otherwise it could never pass a low rate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
@@ -25,8 +26,12 @@ pub struct Rates {
     /// The origin of all times in `state`.
     started: Instant,
     state: Mutex<State>,
+    /// Where each caller's requests wait in [`Rates::wait`].
+    queues: Mutex<HashMap<Identity, Weak<Queue>>>,
     refusals: AtomicU64,
 }
+
+type Queue = tokio::sync::Mutex<()>;
 
 #[derive(Default)]
 struct State {
@@ -40,6 +45,7 @@ impl Rates {
         Self {
             started: Instant::now(),
             state: Mutex::default(),
+            queues: Mutex::default(),
             refusals: AtomicU64::new(0),
         }
     }
@@ -68,6 +74,32 @@ impl Rates {
             delay
         });
         Duration::from_nanos(delay.unwrap_or_default())
+    }
+
+    /// Waits until the caller can afford a request, and charges it. Its requests wait one at a time, so no number of them
+    /// exceeds the rate. One that is abandoned costs nothing.
+    pub async fn wait(&self, tenant: &Tenant) {
+        let queue = self.queue(&tenant.identity);
+        let _turn = queue.lock().await;
+        let delay = self.update(tenant, Instant::now(), |debt, cost| {
+            (*debt + cost).saturating_sub(BURST)
+        });
+        // A sleep takes a millisecond at least, which would lower a high rate.
+        if let Some(delay @ 1..) = delay {
+            tokio::time::sleep(Duration::from_nanos(delay)).await;
+        }
+        self.charge(tenant, 1, Instant::now());
+    }
+
+    fn queue(&self, identity: &Identity) -> Arc<Queue> {
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(identity).and_then(Weak::upgrade) {
+            return queue;
+        }
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = Arc::new(Queue::new(()));
+        queues.insert(identity.clone(), Arc::downgrade(&queue));
+        queue
     }
 
     /// Passes the caller's debt and the cost of one request. `None`: it has no rate limit.

@@ -1,5 +1,5 @@
-//! What a request counts against its caller's rate. Above the rate, a request that frees something is delayed, and any
-//! other one is refused.
+//! What a request counts against its caller's rate. Above the rate, a request that frees something is delayed, the
+//! read of a queued lock waits for the rate, and any other one is refused.
 
 use std::time::Instant;
 
@@ -21,6 +21,9 @@ use crate::member::Member;
 
 /// So many bytes of a request or a response count as one more request.
 const BYTES_PER_REQUEST: usize = 64 << 10;
+
+/// A longer read is none of a lock. It would hold the memory for request bodies while it waits.
+const QUEUE_READ_BYTES_MAX: usize = 4 << 10;
 
 /// Field numbers in a `TxnRequest`, and in a `RequestOp`.
 const COMPARE: u32 = 1;
@@ -51,7 +54,11 @@ impl Tenant {
     ) -> Result<(), Status> {
         let must_pass = match method {
             Method::KvDeleteRange => true,
-            Method::KvRange => RangeRequest::decode(message).is_ok_and(|range| finds_predecessor(&range)),
+            Method::KvRange if finds_predecessor(&message) => {
+                let _permit = self.open_waiting_read(member)?;
+                member.tenants.rates.wait(self).await;
+                return Ok(());
+            }
             _ => permitted_write(member, method, caller, message).is_some_and(|command| frees(member, &command)),
         };
         self.delay_if(member, must_pass).await
@@ -186,9 +193,12 @@ fn is_renewal(write: &V2Write) -> bool {
 }
 
 /// The read with which etcd's client waits for its turn in a lock or an election. If that fails, a candidate leaves its
-/// key behind, and no other one can win.
-fn finds_predecessor(range: &RangeRequest) -> bool {
-    range.limit == 1 && range.sort_target() == SortTarget::Create && range.max_create_revision > 0
+/// key behind, and no other one can win. Any client can send such a read, so it must not be faster than others.
+fn finds_predecessor(message: &Bytes) -> bool {
+    message.len() <= QUEUE_READ_BYTES_MAX
+        && RangeRequest::decode(message.clone()).is_ok_and(|range| {
+            range.limit == 1 && range.sort_target() == SortTarget::Create && range.max_create_revision > 0
+        })
 }
 
 /// A conditional deletion often reads the key in its other branch.

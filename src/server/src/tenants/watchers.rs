@@ -1,6 +1,6 @@
 //! Counts the watchers and the open calls of each tenant at this member.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -17,24 +17,40 @@ use crate::member::Member;
 const CALL_BYTES: usize = 36 << 10;
 /// The memory of a watcher on a stream, without its keys.
 const WATCHER_BYTES: usize = 1 << 10;
+/// The IDs that members choose have at least this many hexadecimal digits.
+const LEASE_ID_DIGITS_MIN: usize = 12;
 
 pub(super) struct Watchers {
-    held: Mutex<HashMap<Identity, Amount>>,
+    held: Mutex<HashMap<Identity, Held>>,
     /// For each tenant, whatever its limit of watchers is.
     bytes_max: usize,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Amount {
+#[derive(Default)]
+struct Held {
     watchers: u64,
+    spare: u64,
+    awaited: HashSet<Arc<[u8]>>,
     bytes: usize,
+}
+
+/// What a permit takes beside memory.
+enum Place {
+    /// One within the limit of watchers.
+    Watcher,
+    /// That of the successor of a key in a lock's queue. Each key has one, so each such place costs a write.
+    Successor(Arc<[u8]>),
+    /// For a watch that only looks like a successor's. This member may not have applied the key yet, the key may just
+    /// have been deleted, or its last successor may not have left yet. There are as many as the limit.
+    Spare,
 }
 
 /// Counts until it is dropped.
 pub struct Permit {
     watchers: Arc<Watchers>,
     identity: Identity,
-    amount: Amount,
+    place: Option<Place>,
+    bytes: usize,
 }
 
 impl Watchers {
@@ -54,49 +70,87 @@ impl Tenant {
     /// For a call that stays open. Keepalives are exempt, so that a tenant at its limit keeps its leases.
     pub fn open_call(&self, member: &Member, method: Method) -> Result<Option<Permit>, Status> {
         let stays_open = method.is_long_lived() && method != Method::LeaseKeepAlive;
-        stays_open.then(|| self.acquire(member, 0, CALL_BYTES)).transpose()
+        stays_open.then(|| self.acquire(member, None, CALL_BYTES)).transpose()
+    }
+
+    pub(super) fn open_waiting_read(&self, member: &Member) -> Result<Permit, Status> {
+        self.acquire(member, None, CALL_BYTES)
     }
 
     pub fn open_watcher(&self, member: &Member, watch: &WatchCreateRequest) -> Result<Permit, Status> {
-        let count = u64::from(!awaits_predecessor(watch));
-        self.acquire(member, count, WATCHER_BYTES + watch.key.len() + watch.range_end.len())
+        let mut bytes = WATCHER_BYTES + watch.key.len() + watch.range_end.len();
+        let place = match lease_of_predecessor(watch) {
+            Some(lease) if member.store.newest(&watch.key).is_some_and(|key| key.lease == lease) => {
+                bytes += watch.key.len();
+                Place::Successor(Arc::from(&watch.key[..]))
+            }
+            Some(_) => Place::Spare,
+            None => Place::Watcher,
+        };
+        self.acquire(member, Some(place), bytes)
     }
 
     pub fn open_v2_wait(&self, member: &Member, path_bytes: usize) -> Result<Permit, Status> {
-        self.acquire(member, 1, CALL_BYTES + path_bytes)
+        self.acquire(member, Some(Place::Watcher), CALL_BYTES + path_bytes)
     }
 
-    fn acquire(&self, member: &Member, count: u64, bytes: usize) -> Result<Permit, Status> {
+    fn acquire(&self, member: &Member, wanted: Option<Place>, bytes: usize) -> Result<Permit, Status> {
         let watchers = &member.tenants.watchers;
         let mut all = watchers.held.lock();
-        let mut held = all.get(&self.identity).copied().unwrap_or_default();
-        held.watchers += count;
-        held.bytes += bytes;
-        if count > 0 && (1..held.watchers).contains(&self.limits.watchers) {
-            return Err(Error::TooManyWatchers.into());
-        }
-        if held.bytes > watchers.bytes_max {
+        if all.get(&self.identity).map_or(0, |held| held.bytes) + bytes > watchers.bytes_max {
             return Err(Status {
                 message: "this user's watchers take its whole share of the member's memory: cancel some, or raise the memory limit".into(),
                 ..Error::TooManyWatchers.into()
             });
         }
-        all.insert(self.identity.clone(), held);
+        // A new entry has room, so a refusal leaves no empty one behind.
+        let held = all.entry(self.identity.clone()).or_default();
+        let place = wanted
+            .map(|wanted| held.take(wanted, self.limits.watchers))
+            .transpose()?;
+        held.bytes += bytes;
         Ok(Permit {
             watchers: watchers.clone(),
             identity: self.identity.clone(),
-            amount: Amount { watchers: count, bytes },
+            place,
+            bytes,
         })
     }
 }
 
-/// The watch with which etcd's client waits for its turn in a lock or an election. If that fails, a candidate leaves its
-/// key behind, and no other one can win. The name decides, because this member may not have applied the key yet.
-fn awaits_predecessor(watch: &WatchCreateRequest) -> bool {
-    const LEASE_ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
-    let name = watch.key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let is_lease_id = LEASE_ID_DIGITS.contains(&name.len()) && name.iter().all(u8::is_ascii_hexdigit);
-    is_lease_id && watch.range_end.is_empty() && watch.start_revision > 0
+impl Held {
+    /// Takes the wanted place, or else the next best one. A `limit` of 0 is none.
+    fn take(&mut self, wanted: Place, limit: u64) -> Result<Place, Error> {
+        let has_room = |count: u64| limit == 0 || count < limit;
+        match wanted {
+            Place::Successor(key) if !self.awaited.contains(&key) => {
+                self.awaited.insert(key.clone());
+                Ok(Place::Successor(key))
+            }
+            Place::Successor(_) | Place::Spare if has_room(self.spare) => {
+                self.spare += 1;
+                Ok(Place::Spare)
+            }
+            _ if has_room(self.watchers) => {
+                self.watchers += 1;
+                Ok(Place::Watcher)
+            }
+            _ => Err(Error::TooManyWatchers),
+        }
+    }
+}
+
+/// The lease that the key is named after, if etcd's client may be waiting for its turn in a lock or an election with this
+/// watch. If that fails, a candidate leaves its key behind, and no other one can win.
+fn lease_of_predecessor(watch: &WatchCreateRequest) -> Option<i64> {
+    if !watch.range_end.is_empty() || watch.start_revision <= 0 {
+        return None;
+    }
+    let name = watch.key.rsplit(|byte| *byte == b'/').next()?;
+    let name = std::str::from_utf8(name)
+        .ok()
+        .filter(|name| name.len() >= LEASE_ID_DIGITS_MIN)?;
+    i64::from_str_radix(name, 16).ok().filter(|lease| *lease > 0)
 }
 
 impl Drop for Permit {
@@ -105,8 +159,13 @@ impl Drop for Permit {
         let Some(held) = all.get_mut(&self.identity) else {
             return;
         };
-        held.watchers -= self.amount.watchers;
-        held.bytes -= self.amount.bytes;
+        match &self.place {
+            Some(Place::Watcher) => held.watchers -= 1,
+            Some(Place::Spare) => held.spare -= 1,
+            Some(Place::Successor(key)) => _ = held.awaited.remove(key),
+            None => {}
+        }
+        held.bytes -= self.bytes;
         if held.bytes == 0 {
             all.remove(&self.identity);
         }

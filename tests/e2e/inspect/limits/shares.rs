@@ -1,5 +1,8 @@
 //! What a tenant gets of a member's file and memory, whatever its own limits are.
 
+use prost::Message;
+use quorate_types::proto::etcdserverpb::LeaseGrantRequest;
+
 use super::*;
 
 #[test]
@@ -38,6 +41,40 @@ fn watches_without_a_limit_leave_memory_to_other_users() {
     assert!(refusal.contains("share of the member's memory"), "{refusal}");
     assert!(open.len() >= 10, "{}", open.len());
     root.watch("/shop/a").unwrap();
+}
+
+#[test]
+fn leases_without_a_limit_leave_memory_to_deletions_and_other_users() {
+    let flags = ["--bcrypt-cost=4", "--memory-limit=40MiB", "--prefix-quotas=/a/=20M"];
+    let test = start_with(|config| flags.iter().fold(config, |config, flag| config.flag(flag)));
+    ctl(&test.node, "limit user shop --watchers=1");
+    enable_auth(&test.node);
+    let [shop, root] = ["shop", "root"].map(|user| Gateway::of(&test.node).log_in(user));
+    let is_written = |folder: &usize| {
+        let puts = (0..128).map(|key| put_op(&format!("/a/{folder}/{key:010}"), 0));
+        root.call("kv/txn", json!({ "success": Vec::from_iter(puts) })).0 == 200
+    };
+    let folders = (0..).take_while(is_written).count();
+
+    let rpc = test.node.rpc().with_token(shop.token.as_ref().unwrap());
+    let (batches, refusal) = wait_for(async move {
+        let request = LeaseGrantRequest { id: 0, ttl: 3600 }.encode_to_vec();
+        let grant = |_| rpc.unary_bytes("/etcdserverpb.Lease/LeaseGrant", request.clone().into());
+        for batch in 0..1000 {
+            if let Err(refusal) = futures_util::future::try_join_all((0..50).map(grant)).await {
+                return (batch, refusal.message().to_owned());
+            }
+        }
+        panic!("no lease was refused");
+    });
+    assert!(refusal.contains("leases take its whole share"), "{refusal}");
+    assert!(batches >= 20, "{batches}");
+    for folder in 0..folders {
+        let deletion = delete_op(&format!("/a/{folder}/"), &format!("/a/{folder}0"));
+        root.ok("kv/txn", json!({ "success": [deletion] }));
+    }
+    root.ok("lease/grant", json!({ "TTL": 600 }));
+    assert_eq!(root.put("/without-quota", [7; 10_000]).0, 200);
 }
 
 /// Overwrites and deletions free nothing before the next compaction.
