@@ -3,7 +3,7 @@
 //!
 //! * [`fs`]: copy-on-write, direct I/O, holes, preallocation, gradual freeing of removed files.
 //! * [`clock`]: a monotonic clock that counts suspends.
-//! * [`thread`]: scheduling priorities.
+//! * [`thread`]: scheduling priorities, and the time that threads wait for a CPU.
 //! * [`machine`]: memory limits, and the description of the machine.
 //! * [`process`]: statistics and limits of this process.
 //! * [`usage`]: CPU time and memory of any process.

@@ -18,9 +18,11 @@ use crate::portable;
 use crate::thread::Priority;
 
 mod cgroup;
+mod scheduler;
 mod stats;
 mod usage;
 
+pub use scheduler::{all_cpu_times, is_background, thread_cpu_times};
 pub use stats::process_stats;
 pub use usage::{cpu_time, memory, reset_peak};
 

@@ -13,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::machine::Description;
 use crate::process::{Limits, Stats, Times, UNLIMITED};
-use crate::thread::Priority;
+use crate::thread::{CpuTimes, Priority, ThreadId};
 use crate::usage::Memory;
 
 /// On macOS this clock runs during a suspend.
@@ -70,6 +70,18 @@ pub fn set_thread_priority(_priority: Priority) -> io::Result<()> {
 
 pub fn thread_priority() -> Option<Priority> {
     None
+}
+
+pub fn thread_cpu_times() -> Option<CpuTimes> {
+    None
+}
+
+pub fn all_cpu_times() -> Vec<(ThreadId, CpuTimes)> {
+    Vec::new()
+}
+
+pub fn is_background(_thread: ThreadId) -> bool {
+    false
 }
 
 pub fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
