@@ -65,7 +65,7 @@ pub use call::CallContext;
 pub use caller::{Caller, ClientApi, Token};
 pub use connection::Rpc;
 pub use method::{Kind, Method};
-pub use observe::{NoObserver, RpcObserver};
+pub use observe::{CallRecord, NoObserver, RpcObserver};
 pub use reply::{PieceFuture, Reply, ReplyBody};
 pub use stream::{Incoming, Outgoing};
 

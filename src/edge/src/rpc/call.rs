@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue};
 use quorate_types::{Code, Error, Status};
 use tokio::time::Instant;
 
-use super::Caller;
+use super::{CallRecord, Caller};
 use crate::peer_info::PeerInfo;
 
 /// Marks the calls of JSON gateways, also of those outside of this process.
@@ -20,6 +20,7 @@ pub struct CallContext {
     pub peer: Arc<PeerInfo>,
     /// When the caller gives up. At that time the transport fails the call and drops the handler.
     pub deadline: Option<Instant>,
+    pub record: Option<Arc<dyn CallRecord>>,
     metadata: HeaderMap,
     pub(super) is_console: bool,
     /// See [`Caller::set_user`].
@@ -31,6 +32,7 @@ impl CallContext {
         Self {
             peer,
             deadline,
+            record: None,
             metadata,
             is_console: false,
             user: OnceLock::new(),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_types::Code;
+use quorate_types::{Code, Status};
 
 use super::connection_state::ConnectionState;
-use super::{CallContext, Method};
+use super::{CallContext, CallRecord, Method};
 
 /// Reports a call to the observer exactly once, even if the call is dropped.
 pub(crate) struct CallGuard {
@@ -18,12 +18,14 @@ pub(crate) struct CallGuard {
     /// Whether the client got a response, or at least one message of it.
     pub(super) has_responded: bool,
     code: Code,
+    record: Option<Arc<dyn CallRecord>>,
 }
 
 impl CallGuard {
-    pub(crate) fn start(conn: &Arc<ConnectionState>, method: Method, call: &CallContext) -> Self {
+    pub(crate) fn start(conn: &Arc<ConnectionState>, method: Method, call: &mut CallContext) -> Self {
         conn.observer.started(method, call);
         let started = Instant::now();
+        call.record = conn.observer.record(method, call, started);
         Self {
             conn: Arc::clone(conn),
             method,
@@ -31,7 +33,15 @@ impl CallGuard {
             allowed: call.deadline.map(|deadline| deadline.into_std() - started),
             has_responded: false,
             code: Code::Canceled,
+            record: call.record.clone(),
         }
+    }
+
+    pub(crate) fn failed(self, status: &Status) {
+        if let Some(record) = &self.record {
+            record.failed(status);
+        }
+        self.done(status.code);
     }
 
     pub(crate) fn done(mut self, code: Code) {
@@ -42,7 +52,11 @@ impl CallGuard {
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
-        let lived = self.started.elapsed();
+        let ended = Instant::now();
+        let lived = ended - self.started;
+        if let Some(record) = &self.record {
+            record.ended(self.code, ended);
+        }
         if self.has_responded {
             self.conn.resets.served();
         } else {

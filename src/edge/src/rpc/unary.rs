@@ -39,12 +39,12 @@ pub(crate) async fn serve<A: Api>(
     api: Arc<A>,
     conn: Arc<ConnectionState>,
     method: Method,
-    call: CallContext,
+    mut call: CallContext,
     mut reader: MessageReader,
     mut respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
-    let guard = CallGuard::start(&conn, method, &call);
+    let guard = CallGuard::start(&conn, method, &mut call);
     let ticket = reader.ticket.clone();
     let outcome = {
         let mut work = pin!(async {
@@ -103,7 +103,7 @@ pub(crate) async fn serve<A: Api>(
         }
         Outcome::Done(Err(status)) => {
             refuse(&mut respond, &status);
-            guard.done(status.code);
+            guard.failed(&status);
         }
         Outcome::Deadline => {
             refuse(&mut respond, &Error::DeadlineExceeded.into());

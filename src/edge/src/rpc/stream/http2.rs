@@ -293,17 +293,17 @@ pub(in crate::rpc) async fn serve<A: Api>(
     api: Arc<A>,
     conn: Arc<ConnectionState>,
     method: Method,
-    call: CallContext,
+    mut call: CallContext,
     reader: MessageReader,
     respond: SendResponse<Payload>,
     _headers: HeaderCharge,
 ) {
-    let mut guard = CallGuard::start(&conn, method, &call);
+    let mut guard = CallGuard::start(&conn, method, &mut call);
     let half = Arc::new(SendHalf::new(respond));
     let ticket = reader.ticket.clone();
     if let Err(status) = admit(&*api, method, &call, &ticket, STREAM_BYTES).await {
         half.finish(Err(&status));
-        return guard.done(status.code);
+        return guard.failed(&status);
     }
     let incoming = Source {
         reader,
@@ -341,7 +341,7 @@ pub(in crate::rpc) async fn serve<A: Api>(
         }
         Outcome::Done(Err(status)) => {
             half.finish(Err(&status));
-            guard.done(status.code);
+            guard.failed(&status);
         }
         Outcome::Deadline => {
             half.finish(Err(&Error::DeadlineExceeded.into()));
