@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Only handshakes and pings carry it, so it must not enlarge every request between members.
         .boxed(".quorate.peer.Request.state")
         .boxed(".quorate.peer.Response.state")
+        .boxed(".quorate.peer.Response.delays")
         .boxed(".quorate.peer.Response.body.inspect")
         .include_file("messages.rs")
         .compile_fds(descriptors)?;

@@ -8,6 +8,7 @@ mod pending_syncs;
 mod voted_term;
 
 use crate::batch;
+use crate::proposer::Proposer;
 use crate::runtime::blocking;
 use crate::sole_voter::SoleVoter;
 use crate::types::{Entry, LogId, TypeConfig, Vote, log_id, position, to_pos};
@@ -54,6 +55,8 @@ pub struct LogStore {
     read_bytes: usize,
     timings: Arc<ElectionTimings>,
     voted: VotedTerm,
+    /// Learns when its batches are appended and synced.
+    proposer: Option<Arc<Proposer>>,
 }
 
 impl LogStore {
@@ -74,7 +77,13 @@ impl LogStore {
             sole_voter: Arc::default(),
             read_bytes: READ_BYTES,
             timings: Arc::default(),
+            proposer: None,
         }
+    }
+
+    pub(crate) fn with_proposer(self, proposer: Arc<Proposer>) -> Self {
+        let proposer = Some(proposer);
+        Self { proposer, ..self }
     }
 
     /// Sets the size of the pieces in which entries are read, instead of [`READ_BYTES`].
@@ -339,11 +348,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Entries of elections and membership changes may use reserved space, so that they work on a full disk: they
         // may be needed to free space.
         let mut reserved = true;
+        let mut own_batches = Vec::new();
         let entries: Vec<_> = entries
             .into_iter()
             .map(|entry| {
                 reserved &= !matches!(entry.payload, EntryPayload::Normal(_));
                 let pos = to_pos(entry.log_id());
+                if let (EntryPayload::Normal(batch), Some(proposer)) = (&entry.payload, &self.proposer) {
+                    own_batches.extend(proposer.progress_of(batch.origin()));
+                }
                 if let EntryPayload::Membership(_) = entry.payload {
                     // This member must stop reading without a barrier before another member can get this entry.
                     self.sole_voter.membership_appended(pos.index);
@@ -370,11 +383,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let syncs = self.syncs.clone();
         let timings = self.timings.clone();
         let begun = Instant::now();
+        own_batches.iter().for_each(|batch| batch.appended(begun.into_std()));
         let flushed = self.flushed.clone();
         let last = entries.last().map_or(0, |entry| entry.pos.index);
         let done = Box::new(move |result: Result<(), _>| {
             syncs.end();
-            timings.record_sync(begun.elapsed());
+            let ended = Instant::now();
+            timings.record_sync(ended - begun);
+            own_batches.iter().for_each(|batch| batch.synced(ended.into_std()));
             match &result {
                 Ok(()) => flushed.appended(last),
                 Err(_) => flushed.failed(),

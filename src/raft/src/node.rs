@@ -57,7 +57,7 @@ use crate::peer::Network;
 use crate::peer::clocks::Clocks;
 use crate::peer::incarnations::SeenIncarnations;
 use crate::peer::purge_holds::PurgeHolds;
-use crate::proposer::{ProposeError, Proposer};
+use crate::proposer::{ProposeError, Proposed, Proposer};
 use crate::read_index::Barrier;
 use crate::runtime::watch;
 use crate::sole_voter::SoleVoter;
@@ -159,6 +159,7 @@ pub(crate) struct Shared {
     pub voted: VotedTerm,
     pub sole_voter: Arc<SoleVoter>,
     pub lessor: Arc<Lessor>,
+    pub observer: Arc<dyn Observer>,
     pub network: Arc<dyn Network>,
     pub clocks: Arc<Clocks>,
     pub v2_clock: Arc<V2Clock>,
@@ -256,24 +257,28 @@ impl Node {
     /// up does not learn whether the command takes effect; it can still do so until [`Clocks::proposal_ttl`] is over,
     /// but not later.
     pub async fn propose(&self, command: &Command) -> Result<Outcome, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command, None, || false).await
+        let proposed = self.propose_for(&Principal::Unnamed, command, None, || false)?;
+        proposed.outcome.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// Like [`Node::propose`], for a command that a principal has given. If `is_stale` says that the request may have
+    /// Begins [`Node::propose`], for a command that a principal has given. If `is_stale` says that the request may have
     /// waited through a pause of the process, the command ends like one that has expired. The reservation outlives a
     /// caller that gives up, because the command may still be applied.
-    pub async fn propose_for(
+    pub fn propose_for(
         &self,
         principal: &Principal,
         command: &Command,
         reservation: Option<Reservation>,
         is_stale: fn() -> bool,
-    ) -> Result<Outcome, ProposeError> {
-        let response = self
-            .shared
+    ) -> Result<Proposed, ProposeError> {
+        self.shared
             .proposer
-            .propose_for(principal, command, reservation, is_stale)?;
-        response.await.unwrap_or(Err(ProposeError::Stopped))
+            .propose_for(principal, command, reservation, is_stale)
+    }
+
+    /// How long the log has completed no sync although one is due.
+    pub fn sync_pending_for(&self) -> Duration {
+        self.shared.log.stuck_for()
     }
 
     pub fn barrier(&self) -> &Barrier {

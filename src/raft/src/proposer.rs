@@ -16,21 +16,24 @@
 //! a batch that it has applied before. So the outcome of a batch is known only when this member applies it.
 //!
 //! This file admits commands. `queue` batches them, `dispatch` sends the batches, `in_flight` tracks them, and
-//! `completion` delivers the outcomes. `forwarded` is the leader's side.
+//! `completion` delivers the outcomes. `forwarded` is the leader's side, and `progress` times the stages.
 
 mod completion;
 mod dispatch;
 mod error;
 mod forwarded;
 mod in_flight;
+mod progress;
 mod queue;
 
+use crate::batch::Origin;
 use crate::log_space::{BatchVerdict, LogSpace};
 use crate::peer::clocks::Clocks;
 use crate::v2_clock::V2Clock;
 use crate::write_throttle::WriteThrottle;
 use in_flight::{InFlight, Waiter};
 use parking_lot::Mutex;
+use progress::ApplyClock;
 use queue::{Queue, Slots};
 use quorate_store::Reservation;
 use quorate_store::command::{Command, Effect, Outcome, Principal};
@@ -42,6 +45,7 @@ use tokio::time::Instant;
 
 pub(crate) use dispatch::RaftLinks;
 pub use error::ProposeError;
+pub use progress::{Progress, StageEnds};
 
 /// How often the proposer checks the log's space while a batch waits for it.
 const SPACE_POLL: Duration = Duration::from_millis(1);
@@ -57,6 +61,14 @@ pub const QUEUED_BYTES: usize = 256 << 20;
 
 /// Gets the outcome of a command when this member has applied it.
 pub type OutcomeReceiver = oneshot::Receiver<Result<Outcome, ProposeError>>;
+
+/// A command that the proposer has accepted.
+pub struct Proposed {
+    pub outcome: OutcomeReceiver,
+    pub queued_at: std::time::Instant,
+    /// That of its batch.
+    pub progress: Arc<Progress>,
+}
 
 /// This member and this start of its process, as batches name them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,6 +99,7 @@ pub struct Proposer {
     failed: AtomicU64,
     /// Bytes of all members' batches that were handed to openraft here and have no result yet.
     handed_over_bytes: AtomicUsize,
+    pub(crate) apply_clock: Arc<ApplyClock>,
 }
 
 /// Counts a batch in [`Proposer::handed_over_bytes`] until openraft calls or drops its responder.
@@ -119,6 +132,7 @@ impl Proposer {
         v2_clock: Arc<V2Clock>,
         queued_bytes_max: usize,
     ) -> Self {
+        let queue = Queue::default();
         Self {
             id,
             clocks,
@@ -127,7 +141,8 @@ impl Proposer {
             in_flight: Mutex::default(),
             space,
             throttle: Arc::default(),
-            queue: Mutex::default(),
+            apply_clock: queue.apply_clock.clone(),
+            queue: Mutex::new(queue),
             wake: Notify::new(),
             slots: Slots::default(),
             stopped: AtomicBool::new(false),
@@ -142,7 +157,8 @@ impl Proposer {
     /// Queues a command. The receiver gets the outcome when this member has applied the command. Dropping the receiver
     /// does not cancel the command.
     pub fn propose(&self, command: &Command) -> Result<OutcomeReceiver, ProposeError> {
-        self.propose_for(&Principal::Unnamed, command, None, || false)
+        let proposed = self.propose_for(&Principal::Unnamed, command, None, || false)?;
+        Ok(proposed.outcome)
     }
 
     /// Like [`Proposer::propose`], for a command that a principal has given. Only members of feature level
@@ -153,10 +169,10 @@ impl Proposer {
         command: &Command,
         reservation: Option<Reservation>,
         is_stale: fn() -> bool,
-    ) -> Result<OutcomeReceiver, ProposeError> {
+    ) -> Result<Proposed, ProposeError> {
         let (waiter, outcome) = Waiter::new(reservation);
         let grows_store = Effect::of(command) == Effect::Grows;
-        let wakes = {
+        let (queued, now) = {
             let mut queue = self.queue.lock();
             if self.stopped.load(Ordering::Acquire) {
                 return Err(ProposeError::Stopped);
@@ -173,12 +189,25 @@ impl Proposer {
                 return Err(refused);
             }
             self.pending.fetch_add(1, Ordering::Relaxed);
-            queue.push(principal, command, grows_store, waiter, now)
+            (queue.push(principal, command, grows_store, waiter, now), now)
         };
-        if wakes {
+        if queued.wakes {
             self.wake.notify_one();
         }
-        Ok(outcome)
+        Ok(Proposed {
+            outcome,
+            queued_at: now.into_std(),
+            progress: queued.progress,
+        })
+    }
+
+    /// The progress of a batch, if callers in this process wait for it.
+    pub(crate) fn progress_of(&self, origin: Origin) -> Option<Arc<Progress>> {
+        if !self.is_own(origin) {
+            return None;
+        }
+        let mut in_flight = self.in_flight.lock();
+        Some(in_flight.get_mut(origin.sequence)?.progress.clone())
     }
 
     /// Called with the queue locked, so that several callers cannot all claim the same last room.

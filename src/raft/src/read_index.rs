@@ -59,10 +59,18 @@ struct ConfirmedRound {
 /// Receives the log position up to which entries must be applied before the read.
 type Waiter = oneshot::Sender<u64>;
 
+/// How a read has passed the barrier.
+#[derive(Clone, Copy, Debug)]
+pub struct Passed {
+    /// When it got its position, if it then had to wait until this member had applied that.
+    pub awaited_apply_since: Option<std::time::Instant>,
+}
+
 /// Reads that wait until this member has applied the entries up to `upto`.
 struct AwaitingApply {
     upto: u64,
-    waiters: Vec<oneshot::Sender<()>>,
+    since: std::time::Instant,
+    waiters: Vec<oneshot::Sender<Passed>>,
 }
 
 #[derive(Default)]
@@ -70,7 +78,7 @@ struct PendingReads {
     /// Callers that need only the position.
     index: Vec<Waiter>,
     /// Callers that also wait until this member has applied the entries up to it.
-    applied: Vec<oneshot::Sender<()>>,
+    applied: Vec<oneshot::Sender<Passed>>,
 }
 
 impl PendingReads {
@@ -105,6 +113,7 @@ pub struct Barrier {
     slow_after: Duration,
     failed: AtomicU64,
     slow: AtomicU64,
+    rounds_awaiting_apply: AtomicU64,
 }
 
 /// The handles with which a round reaches the leader, or the other voters if this member leads.
@@ -148,17 +157,33 @@ impl Barrier {
             slow_after,
             failed: AtomicU64::new(0),
             slow: AtomicU64::new(0),
+            rounds_awaiting_apply: AtomicU64::new(0),
         }
     }
 
     /// Returns once this member has applied everything that was acknowledged, anywhere, before the call. The caller
     /// sets its own time limit.
     pub async fn pass(&self) -> Result<(), BarrierError> {
-        // A sole voter needs no response from another member. Its own apply preceded every acknowledgement, so local
-        // state has all acknowledged writes. And no other member can lead without an entry in this member's log.
-        if self.sole_voter.is_active() {
+        if self.is_open() {
             return Ok(());
         }
+        self.pass_round().await.map(drop)
+    }
+
+    /// Whether reads pass without a round. A sole voter needs no response from another member. Its own apply preceded
+    /// every acknowledgement, so local state has all acknowledged writes. And no other member can lead without an entry
+    /// in this member's log.
+    pub fn is_open(&self) -> bool {
+        self.sole_voter.is_active()
+    }
+
+    /// Whether reads have their position, and wait until this member has applied it.
+    pub fn awaits_apply(&self) -> bool {
+        self.rounds_awaiting_apply.load(Ordering::Relaxed) > 0
+    }
+
+    /// [`Barrier::pass`] for a caller that has found the barrier not [open](Barrier::is_open).
+    pub async fn pass_round(&self) -> Result<Passed, BarrierError> {
         let (tx, rx) = oneshot::channel();
         self.join(|waiting| waiting.applied.push(tx))?;
         rx.await.map_err(|_| BarrierError::Stopped)
@@ -245,7 +270,7 @@ impl Barrier {
         let (behind, awaiting_apply) = mpsc::unbounded_channel();
         tokio::join!(
             self.rounds(&mut links, &applied, behind),
-            release_when_applied(applied.clone(), awaiting_apply)
+            release_when_applied(applied.clone(), awaiting_apply, &self.rounds_awaiting_apply)
         );
     }
 
@@ -303,10 +328,12 @@ impl Barrier {
                         let _ = waiter.send(upto);
                     }
                     if *applied.borrow() >= upto {
-                        release(round.applied);
+                        release(round.applied, None);
                     } else if !round.applied.is_empty() {
                         let waiters = round.applied;
-                        let _ = behind.send(AwaitingApply { upto, waiters });
+                        let since = std::time::Instant::now();
+                        self.rounds_awaiting_apply.fetch_add(1, Ordering::Relaxed);
+                        let _ = behind.send(AwaitingApply { upto, since, waiters });
                     }
                 }
                 ReadIndexResult::Unconfirmed => {
@@ -379,18 +406,23 @@ async fn read_index_from_leader(network: &dyn Network, leader: u64, voted: u64) 
 }
 
 /// Releases reads when this member has applied the entries that they wait for.
-async fn release_when_applied(mut applied: watch::Receiver<u64>, mut reads: mpsc::UnboundedReceiver<AwaitingApply>) {
+async fn release_when_applied(
+    mut applied: watch::Receiver<u64>,
+    mut reads: mpsc::UnboundedReceiver<AwaitingApply>,
+    rounds: &AtomicU64,
+) {
     // Positions only grow, so the reads are ready in the order of their arrival.
-    while let Some(AwaitingApply { upto, waiters }) = reads.recv().await {
+    while let Some(AwaitingApply { upto, since, waiters }) = reads.recv().await {
         if applied.wait_for(|applied| *applied >= upto).await.is_err() {
             return;
         }
-        release(waiters);
+        rounds.fetch_sub(1, Ordering::Relaxed);
+        release(waiters, Some(since));
     }
 }
 
-fn release(waiters: Vec<oneshot::Sender<()>>) {
+fn release(waiters: Vec<oneshot::Sender<Passed>>, awaited_apply_since: Option<std::time::Instant>) {
     for waiter in waiters {
-        let _ = waiter.send(());
+        let _ = waiter.send(Passed { awaited_apply_since });
     }
 }

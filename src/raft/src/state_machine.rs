@@ -136,6 +136,7 @@ impl StateMachine {
         let ops = commands.iter().map(Op::of).collect::<Vec<_>>();
         self.outcomes.clear();
         let begun = Instant::now();
+        self.listeners.proposer.apply_clock.start(begun);
         let origin = batch.origin();
         let has_callers = self.listeners.proposer.has_callers(origin);
         let fresh = self
@@ -149,6 +150,8 @@ impl StateMachine {
                 &mut self.outcomes,
             )
             .map_err(io::Error::other)?;
+        let ended = Instant::now();
+        self.listeners.proposer.apply_clock.stop(ended);
         if !fresh {
             self.listeners.applied.send_replace(at.index);
             self.listeners.proposer.already_applied(origin);
@@ -160,7 +163,8 @@ impl StateMachine {
         {
             error!(index = at.index, %error, "a value that a response needs can't be read");
         }
-        self.listeners.observer.applied(&ops, &self.outcomes, begun.elapsed());
+        self.listeners.observer.applied(&ops, &self.outcomes, ended - begun);
+        self.listeners.observer.applied_batch(batch, ended - begun);
         for (change, outcome) in leases.into_iter().zip(&self.outcomes) {
             change.notify(&self.listeners.lessor, outcome);
             if matches!(outcome.result, Ok(Reply::Promoted)) {
@@ -173,7 +177,7 @@ impl StateMachine {
         if ops.iter().any(|op| matches!(op, Op::Membership | Op::MemberPublish)) {
             self.listeners.members_changed.send_replace(());
         }
-        self.listeners.proposer.applied(origin, self.outcomes.drain(..));
+        self.listeners.proposer.applied(origin, self.outcomes.drain(..), ended);
         Ok(())
     }
 

@@ -172,7 +172,9 @@ impl Node {
         let lessor = Arc::new(Lessor::with_checkpoints(clock, checkpoint_period));
         let members_changed = watch::Sender::new(());
         let (applied_tx, applied) = watch::channel(applier.applied().map_or(0, |applied| applied.index));
-        let log = LogStore::new(wal.clone()).with_read_bytes(options.read_bytes);
+        let log = LogStore::new(wal.clone())
+            .with_read_bytes(options.read_bytes)
+            .with_proposer(proposer.clone());
         let found = log.vote().map_err(StartError::raft)?;
         let barrier = Arc::new(Barrier::new(log.sole_voter(), options.clocks.proposal_ttl()));
         let listeners = Listeners {
@@ -217,6 +219,7 @@ impl Node {
             voted: log.voted(),
             sole_voter: log.sole_voter(),
             lessor,
+            observer: options.observer,
             network: network.clone(),
             clocks: options.clocks,
             v2_clock,

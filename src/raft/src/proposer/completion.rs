@@ -6,6 +6,7 @@ use super::{ProposeError, Proposer};
 use crate::batch::Origin;
 use quorate_store::command::Outcome;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 impl Proposer {
     /// True if a caller in this process waits for the outcomes of a batch. Once the batch is committed, no new caller
@@ -14,18 +15,19 @@ impl Proposer {
         self.is_own(origin) && self.in_flight.lock().contains(origin.sequence)
     }
 
-    fn is_own(&self, origin: Origin) -> bool {
+    pub(super) fn is_own(&self, origin: Origin) -> bool {
         origin.member == self.id.member && origin.boot == self.id.boot
     }
 
     /// Responds to the callers of a batch that was applied here.
-    pub(crate) fn applied(&self, origin: Origin, outcomes: impl Iterator<Item = Outcome>) {
+    pub(crate) fn applied(&self, origin: Origin, outcomes: impl Iterator<Item = Outcome>, at: Instant) {
         if !self.is_own(origin) {
             return;
         }
         let Some(proposal) = self.in_flight.lock().take(origin.sequence) else {
             return;
         };
+        proposal.progress.applied(at);
         self.release_batch(&proposal);
         for (waiter, outcome) in proposal.waiters.into_iter().zip(outcomes) {
             waiter.complete(Ok(outcome));

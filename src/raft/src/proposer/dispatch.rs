@@ -94,6 +94,7 @@ impl Proposer {
                 queued_at,
                 grows_store,
                 level,
+                progress,
             } = open;
             let bytes = Batch::commands_len(&buffer);
             let origin = Origin {
@@ -111,6 +112,7 @@ impl Proposer {
                 handed_over: 0,
                 returned_by: None,
                 not_before: Instant::now(),
+                progress,
             };
             // While no leader was known, its callers may have given up.
             if proposal.is_expired(self.clocks.proposal_ttl()) {
@@ -200,7 +202,7 @@ impl Proposer {
         &self,
         sequence: u64,
         leadership: Leadership,
-        handed_over: bool,
+        is_forwarded: bool,
     ) -> Option<(Batch, usize, bool, Instant)> {
         let mut in_flight = self.in_flight.lock();
         let proposal = in_flight.get_mut(sequence)?;
@@ -211,7 +213,10 @@ impl Proposer {
             return None;
         }
         proposal.sent = Some(leadership);
-        proposal.handed_over += u32::from(handed_over);
+        if is_forwarded {
+            proposal.handed_over += 1;
+            proposal.progress.forwarded(std::time::Instant::now());
+        }
         Some((
             proposal.batch.clone(),
             proposal.bytes,

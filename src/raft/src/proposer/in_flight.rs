@@ -4,6 +4,7 @@
 //! is sent to each new leader. So it may be in the log twice; the state machine applies it once.
 
 use super::error::ProposeError;
+use super::progress::Progress;
 use crate::batch::{Batch, Origin};
 use crate::leadership::Leadership;
 use quorate_store::Reservation;
@@ -11,6 +12,7 @@ use quorate_store::command::Outcome;
 #[cfg(feature = "planted")]
 use quorate_store::planted_bugs::{self, Bug};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -52,6 +54,7 @@ pub struct InFlightBatch {
     pub returned_by: Option<Leadership>,
     /// The end of that pause.
     pub not_before: Instant,
+    pub progress: Arc<Progress>,
 }
 
 impl InFlightBatch {
@@ -154,6 +157,7 @@ mod tests {
             handed_over: 1,
             returned_by: None,
             not_before: now,
+            progress: Arc::new(Progress::new(Arc::default())),
         });
         assert!(in_flight.to_resend(before, now).is_empty(), "it is there");
         assert_eq!(in_flight.to_resend(after, now), [7]);

@@ -1,11 +1,13 @@
 //! The queue of commands that wait to be sent, and the limit on batches in flight.
 
 use super::in_flight::Waiter;
+use super::progress::{ApplyClock, Progress};
 use crate::batch::Batch;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_store::command::{self, Command, FIRST_LEVEL, Principal, level_of};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -55,6 +57,15 @@ pub struct Queue {
     usual_commands: usize,
     /// Counts the batches while `usual_commands` is large. Each other batch halves it.
     large_batches: u32,
+    pub apply_clock: Arc<ApplyClock>,
+}
+
+/// A command that has joined a batch.
+pub struct Queued {
+    /// Whether the proposer has to be woken: for the first command of a batch, and once a batch that lingers has enough
+    /// commands. To wake it for every command would cost more CPU than the command.
+    pub wakes: bool,
+    pub progress: Arc<Progress>,
 }
 
 pub struct OpenBatch {
@@ -66,6 +77,7 @@ pub struct OpenBatch {
     pub grows_store: bool,
     /// The highest feature level of the commands.
     pub level: u32,
+    pub progress: Arc<Progress>,
 }
 
 impl Queue {
@@ -74,8 +86,7 @@ impl Queue {
         self.bytes + self.in_flight_bytes
     }
 
-    /// Adds a command. Returns whether the proposer has to be woken: for the first command of a batch, and once a batch
-    /// that lingers has enough commands. To wake it for every command would cost more CPU than the command.
+    /// Adds a command.
     pub fn push(
         &mut self,
         principal: &Principal,
@@ -83,7 +94,7 @@ impl Queue {
         grows_store: bool,
         waiter: Waiter,
         now: Instant,
-    ) -> bool {
+    ) -> Queued {
         let before = self.fill();
         let is_closed =
             |open: &OpenBatch| Batch::commands_len(&open.buffer) >= BATCH_BYTES || now - open.queued_at > BATCH_AGE_MAX;
@@ -94,18 +105,22 @@ impl Queue {
                 queued_at: now,
                 grows_store: false,
                 level: FIRST_LEVEL,
+                progress: Arc::new(Progress::new(self.apply_clock.clone())),
             });
         }
-        if let Some(open) = self.batches.back_mut() {
-            let before = open.buffer.len();
-            command::encode_of(principal, &mut open.buffer, command);
-            open.waiters.push(waiter);
-            open.grows_store |= grows_store;
-            open.level = open.level.max(level_of(command)).max(principal.level());
-            self.commands += 1;
-            self.bytes += open.buffer.len() - before;
+        let newest = self.batches.len() - 1;
+        let open = &mut self.batches[newest];
+        let len_before = open.buffer.len();
+        command::encode_of(principal, &mut open.buffer, command);
+        open.waiters.push(waiter);
+        open.grows_store |= grows_store;
+        open.level = open.level.max(level_of(command)).max(principal.level());
+        self.commands += 1;
+        self.bytes += open.buffer.len() - len_before;
+        Queued {
+            progress: open.progress.clone(),
+            wakes: self.fill() != before,
         }
-        self.fill() != before
     }
 
     /// Removes batches that have waited for longer than a proposal may live. They were never sent.
@@ -264,8 +279,11 @@ pub(super) mod tests {
             }
             queue.fill()
         };
-        let wakes =
-            |queue: &mut Queue| queue.push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now());
+        let wakes = |queue: &mut Queue| {
+            queue
+                .push(&Principal::Unnamed, &put(10), true, Waiter::new(None).0, Instant::now())
+                .wakes
+        };
         push(&mut queue, 100);
         queue.pop().unwrap();
         assert_eq!(push(&mut queue, 1), Some(Fill::Enough), "after a single burst");
