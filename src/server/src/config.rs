@@ -25,6 +25,7 @@ mod from_settings;
 mod settings;
 mod start_record;
 mod timeouts;
+mod trace_export;
 mod usage;
 mod validate;
 mod value;
@@ -46,6 +47,7 @@ pub use exit::Exit;
 pub use feature_gates::{
     COMPACT_HASH_CHECK, Gates, INITIAL_CORRUPT_CHECK, SET_MEMBER_LOCAL_ADDR, STOP_GRPC_SERVICE_ON_DEFRAG,
 };
+pub use trace_export::Tracing;
 pub use usage::{ETCD_VERSION, GIT_SHA, QUORATE_VERSION, go_arch, go_os};
 
 use settings::Settings;
@@ -264,6 +266,8 @@ pub struct Config {
 
     /// `--metrics`
     pub metrics: MetricsLevel,
+    /// `--enable-distributed-tracing`, and its settings
+    pub tracing: Option<Tracing>,
     /// `--log-level`, `--log-format`, `--log-outputs`, `--enable-log-rotation`, `--log-rotation-config-json`
     pub log: logging::Options,
 }

@@ -111,8 +111,6 @@ const fn dropped(name: &'static str) -> Flag {
     flag(Process, Dropped, name, Kind::Anything, "", Nowhere, "")
 }
 
-const NO_TRACING: Support = Idle("Quorate sends no traces");
-
 const LOG_ROTATION: &str = r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 
 macro_rules! at {
@@ -238,11 +236,11 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Monitoring, Full, "metrics", Kind::Text, "basic", Same, "basic, or extensive to measure the duration of every gRPC method, too."),
     flag(Monitoring, Full, "listen-metrics-urls", Kind::Urls, "", Same, "Comma-separated URLs that serve only metrics and health checks. https URLs use the certificate of the client ports."),
     flag(Monitoring, Idle("pprof shows profiles of the Go runtime; use perf to profile this process"), "enable-pprof", Kind::Bool, "false", Same, "Serve profiles."),
-    flag(Monitoring, NO_TRACING, "enable-distributed-tracing", Kind::Bool, "false", Same, "Send traces."),
-    flag(Monitoring, NO_TRACING, "distributed-tracing-address", Kind::Text, "localhost:4317", Same, "Address of the trace collector."),
-    flag(Monitoring, NO_TRACING, "distributed-tracing-service-name", Kind::Text, "etcd", Same, "Service name in traces."),
-    flag(Monitoring, NO_TRACING, "distributed-tracing-instance-id", Kind::Text, "", Same, "Instance id in traces."),
-    flag(Monitoring, NO_TRACING, "distributed-tracing-sampling-rate", Kind::Int, "0", Same, "Number of traces per million requests."),
+    flag(Monitoring, Full, "enable-distributed-tracing", Kind::Bool, "false", Same, "Send the stages of requests to a collector, as OpenTelemetry spans."),
+    flag(Monitoring, Full, "distributed-tracing-address", Kind::Text, "localhost:4317", Same, "Address of the collector, which takes OTLP over gRPC without TLS."),
+    flag(Monitoring, Full, "distributed-tracing-service-name", Kind::Text, "etcd", Same, "Service name in traces."),
+    flag(Monitoring, Full, "distributed-tracing-instance-id", Kind::Text, "", Same, "Instance id in traces."),
+    flag(Monitoring, Full, "distributed-tracing-sampling-rate", Kind::Int, "0", Same, "Traced requests per million, of those whose caller sends no trace context."),
 
     flag(Logging, Full, "logger", Kind::Text, "zap", Same, "Type of the logger. Only zap is accepted."),
     flag(Logging, Full, "log-outputs", Kind::List, "default", Same, "Comma-separated outputs: default (stderr), stderr, stdout, systemd/journal or file paths."),
@@ -253,7 +251,7 @@ pub(super) static TABLE: &[Flag] = &[
     flag(Logging, Full, "audit-log-output", Kind::Text, "", Same, "Output of the audit log: stdout, stderr or a file path. Empty: no audit log. Quorate only."),
     flag(Logging, Full, "audit-log-reads", Kind::Bool, "true", Same, "Record reads in the audit log, too. Denied reads are always recorded. Quorate only."),
     flag(Logging, Full, "audit-log-rotation-config-json", Kind::Text, r#"{"maxsize": 100, "maxbackups": 10}"#, Same, "Rotation of the audit log's file, with the settings of --log-rotation-config-json. Quorate only."),
-    flag(Logging, Full, "warning-apply-duration", Kind::Duration, "100ms", Same, "Log a warning if applying a request takes longer."),
+    flag(Logging, Full, "warning-apply-duration", Kind::Duration, "100ms", Same, "Log a request that takes longer, and warn if it is a read or an apply."),
     flag(Logging, Full, "warning-unary-request-duration", Kind::Duration, "300ms", Same, "Log a warning if a unary request takes longer. 0: 300ms."),
 
     flag(Upkeep, Full, "auto-compaction-mode", Kind::Text, "periodic", Same, "periodic: keep the history of a period. revision: keep a number of revisions."),

@@ -20,7 +20,7 @@ use self::logging::{audit_options, log_options};
 use super::settings::{Mode, Settings};
 use super::{
     AuthToken, AutoCompaction, ByteSize, Config, ConsoleMode, Exit, MetricsLevel, REQUEST_BYTES_MAX, ServeDiscovery,
-    TlsFiles, auto_compaction_flags, validate,
+    TlsFiles, Tracing, auto_compaction_flags, validate,
 };
 use quorate_types::{Url, list};
 
@@ -61,7 +61,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         &settings.text("auto-compaction-retention"),
     );
     let auth_token = AuthToken::parse(&settings.text("auth-token"), settings.uint("auth-token-ttl"), notices);
-    let config = Config {
+    let mut config = Config {
         name: settings.text("name"),
         data_dir: data_dir(settings, notices),
         wal_dir: path(settings, "wal-dir"),
@@ -153,6 +153,8 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         } else {
             MetricsLevel::Basic
         },
+        // Read below, so that its errors come in etcd's order.
+        tracing: None,
         log: log_options(settings, notices)?,
     };
     let logged = |exit: Exit| exit.logged_with(&config.log);
@@ -162,7 +164,7 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
     if let Err(auto_compaction_flags::Error::Mode(reason)) = &auto_compaction {
         return Err(logged(Exit::refused(reason)));
     }
-    check_tracing(settings).map_err(logged)?;
+    config.tracing = Tracing::of(settings).map_err(logged)?;
     if let Err(reason) = config.gates.check() {
         return Err(logged(Exit::refused(reason)));
     }
@@ -193,19 +195,6 @@ pub(super) fn config(settings: &Settings, mode: Mode, notices: &mut Vec<Record>)
         notices.push(Record::new(Level::Warn, text).field("name", DEFAULT_NAME));
     }
     Ok(config)
-}
-
-/// The texts are etcd's, with its spelling.
-fn check_tracing(settings: &Settings) -> Result<(), Exit> {
-    let rule = match settings.int("distributed-tracing-sampling-rate") {
-        _ if !settings.bool("enable-distributed-tracing") => return Ok(()),
-        0..=1_000_000 => return Ok(()),
-        ..0 => "positive",
-        _ => "less than 1000000",
-    };
-    Err(Exit::refused(format_args!(
-        "distributed tracing configurition is not valid: (tracing sampling rate must be {rule})"
-    )))
 }
 
 fn client_tls(settings: &Settings) -> TlsFiles {

@@ -60,20 +60,11 @@ fn an_invalid_value_of_an_old_flag_is_refused() {
 }
 
 #[test]
-fn tracing_and_gates_without_effect_warn_under_every_name() {
-    let mut settings = vec![
+fn gates_without_effect_warn_under_every_name() {
+    let settings = [
         ("feature-gates".to_owned(), "PriorityRequest=true"),
         ("experimental-txn-mode-write-with-shared-buffer".to_owned(), "false"),
     ];
-    for (name, value) in [
-        ("enable-distributed-tracing", "true"),
-        ("distributed-tracing-address", "collector:4317"),
-        ("distributed-tracing-service-name", "kv"),
-        ("distributed-tracing-instance-id", "one"),
-        ("distributed-tracing-sampling-rate", "100"),
-    ] {
-        settings.extend([(name.to_owned(), value), (format!("experimental-{name}"), value)]);
-    }
     for (name, value) in settings {
         let variable = format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
         for loaded in [

@@ -76,6 +76,7 @@ fn defaults_are_etcds() {
         warning_apply_duration: Duration::from_millis(100),
         warning_unary_request_duration: Duration::from_millis(300),
         metrics: MetricsLevel::Basic,
+        tracing: None,
         log: logging::Options::default(),
         console: ConsoleMode::On,
         audit: None,
