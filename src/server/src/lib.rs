@@ -9,6 +9,7 @@
 //! * `activity` — who makes which requests: statistics, the audit log and rate limits;
 //! * `api` — the gRPC services, the v2 API, the console and the HTTP endpoints;
 //! * `integrity` — finds members whose data differ from the others';
+//! * `latency` — the stages of each request: metrics, the causes of slow ones, tracing;
 //! * `lineage` — which history of writes this member belongs to;
 //! * `standby` — whether a standby is complete and current;
 //! * `member_changes` — changes of the cluster's membership;
@@ -29,6 +30,7 @@ mod config;
 mod defragment;
 mod entrypoint;
 mod integrity;
+mod latency;
 mod lineage;
 mod member;
 mod member_changes;

@@ -4,12 +4,16 @@
 use crate::access::authentication::Users;
 use crate::activity::Activity;
 use crate::bootstrap::Identity;
+use crate::latency::Latency;
+use crate::latency::record::{BarrierTimer, CommandTimer, waiting};
+use crate::latency::steps::Step;
 use crate::metrics::operation_counts::Counts;
 use crate::metrics::requests::End;
 use crate::peer::handshake::Handshake;
 use crate::quota::memory::MemoryQuota;
 use crate::request_limits::RequestLimits;
 use crate::tenants::Tenants;
+use quorate_raft::proposer::Proposed;
 use quorate_raft::read_index::BarrierError;
 use quorate_raft::{Node, ProposeError};
 use quorate_runtime::logging::Telemetry;
@@ -25,6 +29,7 @@ use quorate_types::{ClusterId, Error, MemberId, Revision, Status};
 use quorate_store::command::{Command, Op, Outcome, Principal};
 use quorate_store::watch::Hub;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
@@ -78,6 +83,7 @@ pub struct Member {
     pub users: Users,
     pub counts: Arc<Counts>,
     pub activity: Arc<Activity>,
+    pub latency: Arc<Latency>,
     pub log: Telemetry,
     /// Those of the listeners.
     pub certificates: Vec<Arc<ServerTls>>,
@@ -104,6 +110,7 @@ pub struct Member {
 pub struct Monitoring {
     pub counts: Arc<Counts>,
     pub activity: Arc<Activity>,
+    pub latency: Arc<Latency>,
     pub log: Telemetry,
     pub certificates: Vec<Arc<ServerTls>>,
 }
@@ -142,6 +149,7 @@ impl Member {
             users,
             counts: monitoring.counts,
             activity: monitoring.activity,
+            latency: monitoring.latency,
             log: monitoring.log,
             certificates: monitoring.certificates,
             backup_time_ms: AtomicI64::new(0),
@@ -211,7 +219,7 @@ impl Member {
     pub async fn propose(&self, principal: &Principal, command: &Command) -> Result<Outcome, Status> {
         let share = match self.try_reserve_share(principal, command) {
             Some(share) => share,
-            None => Box::pin(self.wait_for_share(principal, command)).await?,
+            None => waiting(Step::Limit, Box::pin(self.wait_for_share(principal, command))).await?,
         };
         let mut reservation = self.reserve_state(command).await?;
         if !share.is_empty() {
@@ -220,12 +228,26 @@ impl Member {
         let proposal = self.counts.requests.proposal(Op::of(command));
         let proposed = async {
             // If the budget is exhausted the write waits here, which slows its client down.
-            let _held = self.writes.take(command.encoded_len() + COMMAND_BYTES).await;
+            let _held = waiting(
+                Step::Memory,
+                pin!(self.writes.take(command.encoded_len() + COMMAND_BYTES)),
+            )
+            .await;
             let audited = self.activity.audit().map(|audit| audit.proposal(command, &self.store));
-            let result = self
+            let proposed = self
                 .node
-                .propose_for(principal, command, Some(reservation), pause_detection::is_stale)
-                .await;
+                .propose_for(principal, command, Some(reservation), pause_detection::is_stale);
+            let result = match proposed {
+                Ok(Proposed {
+                    outcome,
+                    queued_at,
+                    progress,
+                }) => {
+                    let _timer = CommandTimer { queued_at, progress };
+                    outcome.await.unwrap_or(Err(ProposeError::Stopped))
+                }
+                Err(refused) => Err(refused),
+            };
             if let Some(audited) = audited {
                 audited.end(&result);
             }
@@ -295,8 +317,17 @@ impl Member {
 
     /// Waits until a local read sees every write that was acknowledged before the call.
     pub async fn linearize(&self) -> Result<(), Status> {
-        match tokio::time::timeout(self.limits.request_timeout, self.node.barrier().pass()).await {
-            Ok(Ok(())) => Ok(()),
+        let barrier = self.node.barrier();
+        if barrier.is_open() {
+            return Ok(());
+        }
+        let mut timer = BarrierTimer::start(barrier);
+        let deadline = timer.began() + self.limits.request_timeout;
+        match tokio::time::timeout_at(deadline.into(), barrier.pass_round()).await {
+            Ok(Ok(passed)) => {
+                timer.passed(passed);
+                Ok(())
+            }
             Ok(Err(BarrierError::Stopped)) => Err(Error::Stopped.into()),
             Err(_) => Err(Error::Timeout.into()),
         }
@@ -329,7 +360,12 @@ impl Member {
         if !self.can_reach_level(level).await {
             return Ok(false);
         }
-        match tokio::time::timeout(self.limits.request_timeout, self.node.reach_level(level)).await {
+        // The request waits for a command that has to precede its own.
+        let raised = pin!(tokio::time::timeout(
+            self.limits.request_timeout,
+            self.node.reach_level(level)
+        ));
+        match waiting(Step::Queue, raised).await {
             Ok(reached) => reached.map_err(|error| refused(error).into()),
             Err(_) => Err(Error::Timeout.into()),
         }
@@ -348,7 +384,7 @@ impl Member {
     pub async fn wait_for_compaction(&self, revision: i64) -> Result<(), Status> {
         let (tx, rx) = tokio::sync::oneshot::channel();
         self.store.on_compacted(revision, move |result| drop(tx.send(result)));
-        match rx.await {
+        match waiting(Step::Apply, rx).await {
             Ok(result) => Ok(result?),
             Err(_) => Err(Error::Stopped.into()),
         }

@@ -12,6 +12,8 @@ mod fair_queue;
 mod hashes;
 mod idle_priority;
 
+use crate::latency::record::Timer;
+use crate::latency::steps::Step;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -128,6 +130,7 @@ impl Passwords {
         if let Some(is_correct) = cached() {
             return result(is_correct);
         }
+        let _timer = Timer::start(Step::Password);
         let attempt = self.attempts.begin(fingerprint).await;
         if let Some(is_correct) = cached() {
             return result(is_correct);
@@ -171,6 +174,7 @@ impl Passwords {
         }
         let cost = self.cost;
         let given = password.clone();
+        let _timer = Timer::start(Step::Password);
         let hash = move || hashes::hash(given.0.as_bytes(), cost);
         let hash = Bytes::from(self.run_queued(from, user, hash).await?);
         let fingerprint = self.fingerprint(user, Some(&hash), &password);

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::quality::RandomState;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_types::key_range::folder_of;
 use quorate_types::proto::inspectpb as pb;
 
@@ -27,7 +28,6 @@ pub const SLOWEST_MAX: usize = 20;
 
 /// A finished request, or a part of a long response.
 pub struct Sample<'a> {
-    pub operation: &'static str,
     pub key: Option<&'a [u8]>,
     /// A prefix of all its keys, if it concerns more than `key`.
     pub scope: Option<&'a [u8]>,
@@ -41,6 +41,8 @@ pub struct Traffic {
     hasher: RandomState,
     started: Instant,
     state: Mutex<State>,
+    /// The latency that a request must exceed to be among the slowest of the current window.
+    slowest_floor_us: AtomicU64,
 }
 
 struct State {
@@ -70,6 +72,7 @@ impl Traffic {
         Self {
             hasher: RandomState::default(),
             started,
+            slowest_floor_us: AtomicU64::new(0),
             state: Mutex::new(State {
                 since_start: Counts::default(),
                 end: started + WINDOW - Duration::from_millis(into_window as u64),
@@ -102,8 +105,7 @@ impl Traffic {
             None => *counts,
         };
         let hashes = names.map(|name| self.hasher.hash_one(name));
-        let mut state = self.state.lock();
-        state.advance(now);
+        let mut state = self.state_at(now);
         state.since_start.add(counts);
         let window = &mut state.current;
         window.total.add(counts);
@@ -113,8 +115,29 @@ impl Traffic {
                 table.add(hash, name, is_v2, counts);
             }
         }
-        if counts.latency_us > window.slowest.get(SLOWEST_MAX - 1).map_or(0, |last| last.latency_us) {
-            window.add_slow(sample);
+    }
+
+    fn state_at(&self, now: Instant) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock();
+        if now >= state.end {
+            state.advance(now);
+            self.slowest_floor_us.store(0, Ordering::Relaxed);
+        }
+        state
+    }
+
+    pub fn is_among_slowest(&self, latency_us: u64) -> bool {
+        latency_us > self.slowest_floor_us.load(Ordering::Relaxed)
+    }
+
+    pub fn add_slow(&self, slow: pb::SlowRequest) {
+        let mut state = self.state_at(Instant::now());
+        let slowest = &mut state.current.slowest;
+        let at = slowest.partition_point(|other| other.latency_us >= slow.latency_us);
+        slowest.insert(at, slow);
+        slowest.truncate(SLOWEST_MAX);
+        if let Some(last) = slowest.get(SLOWEST_MAX - 1) {
+            self.slowest_floor_us.store(last.latency_us, Ordering::Relaxed);
         }
     }
 
@@ -125,8 +148,7 @@ impl Traffic {
     /// `user`: only the slow requests of this user.
     pub fn report(&self, user: Option<&Bytes>, now: Instant) -> pb::ActivityResponse {
         let (end, windows) = {
-            let mut state = self.state.lock();
-            state.advance(now);
+            let state = self.state_at(now);
             let past = state.past.iter().map(|(_, window)| window.clone());
             (state.end, Vec::from_iter(past.chain([state.current.busiest().into()])))
         };
@@ -190,9 +212,6 @@ pub fn prefix_of(key: &[u8]) -> &[u8] {
 
 impl State {
     fn advance(&mut self, now: Instant) {
-        if now < self.end {
-            return;
-        }
         let finished = std::mem::take(&mut self.current).busiest();
         self.past.push_back((self.end, finished.into()));
         self.end += WINDOW * ((now - self.end).as_secs() / WINDOW.as_secs() + 1) as u32;
@@ -207,25 +226,6 @@ impl Window<Table> {
             tables: self.tables.each_ref().map(|table| table.busiest(ROWS_MAX)),
             slowest: self.slowest.clone(),
         }
-    }
-
-    #[cold]
-    fn add_slow(&mut self, sample: &Sample<'_>) {
-        let cut = |name: &[u8]| Bytes::copy_from_slice(&name[..name.len().min(NAME_BYTES_MAX)]);
-        let slow = pb::SlowRequest {
-            time_ms: jiff::Timestamp::now().as_millisecond(),
-            latency_us: sample.counts.latency_us,
-            operation: sample.operation.to_owned(),
-            key: cut(sample.key.unwrap_or_default()),
-            user: cut(sample.user),
-            address: sample.address.map(|address| address.to_string()).unwrap_or_default(),
-            member: String::new(),
-        };
-        let at = self
-            .slowest
-            .partition_point(|other| other.latency_us >= slow.latency_us);
-        self.slowest.insert(at, slow);
-        self.slowest.truncate(SLOWEST_MAX);
     }
 }
 
@@ -251,7 +251,6 @@ mod tests {
         let traffic = Traffic::new();
         let at = |secs| traffic.started + Duration::from_secs(secs);
         let sample = Sample {
-            operation: "Put",
             key: Some(b"a/b"),
             scope: None,
             is_v2: false,
@@ -267,6 +266,11 @@ mod tests {
         traffic.record(&sample, at(0));
         traffic.record(&sample, at(30));
         assert_eq!(requests(59), Some(2));
+        traffic.add_slow(pb::SlowRequest {
+            user: "alice".into(),
+            ..Default::default()
+        });
+        assert_eq!(traffic.report(Some(&"alice".into()), at(59)).slowest.len(), 1);
         let report = traffic.report(Some(&"bob".into()), at(59));
         assert_eq!(
             (&report.clients[0].name[..], report.slowest.len()),

@@ -16,6 +16,9 @@ use super::audit::{Entry, Line};
 use super::traffic::{Counts, Sample, prefix_of};
 use crate::access::v2::V2Caller;
 use crate::api::v2::FromConsole;
+use crate::latency::Latency;
+use crate::latency::record::{Record, timed_listing};
+use crate::latency::request::{Ending, Kind, Operation, Outcome};
 
 const KEYS: &[u8] = b"/v2/keys";
 /// The names below it are the tokens of the discovery service, which are secrets.
@@ -30,6 +33,7 @@ pub struct Tracked<'a> {
     /// Unescaped and clean.
     path: &'a [u8],
     began: Instant,
+    record: Option<Arc<Record>>,
 }
 
 impl<'a> Tracked<'a> {
@@ -40,6 +44,32 @@ impl<'a> Tracked<'a> {
             head,
             path,
             began: Instant::now(),
+            record: None,
+        }
+    }
+
+    /// Begins to record the stages of the request.
+    pub fn time(&mut self, latency: &Arc<Latency>) -> Arc<Record> {
+        let kind = match self.head.method {
+            _ if self.path.starts_with(b"/v2/auth") => Kind::Auth,
+            _ if self.key().is_none() => Kind::Admin,
+            Method::GET | Method::HEAD => Kind::Get,
+            Method::DELETE => Kind::Delete,
+            _ => Kind::Put,
+        };
+        let operation = Operation::V2(kind, self.method());
+        let record = latency.begin_v2(operation, &self.head.headers, self.caller.socket_address(), self.began);
+        record.handler_began(self.began);
+        self.record.insert(record).clone()
+    }
+
+    fn method(&self) -> &'static str {
+        match self.head.method {
+            Method::GET | Method::HEAD => "GET",
+            Method::PUT => "PUT",
+            Method::POST => "POST",
+            Method::DELETE => "DELETE",
+            _ => "OTHER",
         }
     }
 
@@ -56,9 +86,13 @@ impl<'a> Tracked<'a> {
         };
         self.record(activity, Some(&response), None);
         // A request that waits keeps no more memory than it must.
-        let is_long_listing = response.body().size_hint().exact().is_none() && !self.caller.waits();
-        let Some(key) = self.key().filter(|_| is_long_listing) else {
+        let Some(key) = self.key().filter(|_| self.is_long_listing(&response)) else {
             return response;
+        };
+        let ending = ending(&response);
+        let response = match self.record.take() {
+            Some(record) => response.map(|body| timed_listing(record, ending, body)),
+            None => response,
         };
         let activity = activity.clone();
         let prefix = prefix_of(key).to_vec();
@@ -66,7 +100,6 @@ impl<'a> Tracked<'a> {
         let address = self.caller.socket_address();
         let count = move |part: &bytes::Bytes| {
             let sample = Sample {
-                operation: "GET",
                 key: Some(&prefix),
                 scope: None,
                 is_v2: true,
@@ -82,6 +115,10 @@ impl<'a> Tracked<'a> {
         response.map(|body| Body::from_stream(body.into_data_stream().inspect_ok(count)))
     }
 
+    fn is_long_listing(&self, response: &Response) -> bool {
+        response.body().size_hint().exact().is_none() && !self.caller.waits() && self.key().is_some()
+    }
+
     fn key(&self) -> Option<&'a [u8]> {
         self.path.strip_prefix(KEYS).map(without_token)
     }
@@ -92,30 +129,35 @@ impl<'a> Tracked<'a> {
         let user = self.caller.name();
         let address = self.caller.socket_address();
         let is_read = matches!(self.head.method, Method::GET | Method::HEAD);
-        let operation = match self.head.method {
-            Method::GET | Method::HEAD => "GET",
-            Method::PUT => "PUT",
-            Method::POST => "POST",
-            Method::DELETE => "DELETE",
-            _ => "OTHER",
-        };
+        let operation = self.method();
+        let now = Instant::now();
+        let sent = response.and_then(|response| response.body().size_hint().exact());
+        // The header is the client's claim, so it must not overflow the sums.
+        let received_bytes = self.path.len() as u64 + number(&self.head.headers, CONTENT_LENGTH.as_str()).min(1 << 30);
+        if let Some(record) = &self.record {
+            record.handler_ended(now, |subject| {
+                subject.set_names(key.unwrap_or_default(), &[], user);
+                subject.is_read = is_read;
+                subject.waits = self.caller.waits();
+                subject.request_bytes = received_bytes as usize;
+                subject.response_bytes = sent.unwrap_or_default() as usize;
+            });
+            if let Some(response) = response.filter(|response| !self.is_long_listing(response)) {
+                record.end(ending(response), now);
+            }
+        }
         if key.is_some() {
-            let now = Instant::now();
             let latency_us = (now - self.began).as_micros() as u64;
-            let sent = response.and_then(|response| response.body().size_hint().exact());
             let counts = Counts {
                 requests: 1,
                 writes: u64::from(!is_read),
                 errors: u64::from(!status.is_some_and(|status| status.is_success())),
-                // The header is the client's claim, so it must not overflow the sums.
-                received_bytes: self.path.len() as u64
-                    + number(&self.head.headers, CONTENT_LENGTH.as_str()).min(1 << 30),
+                received_bytes,
                 sent_bytes: sent.unwrap_or_default(),
                 latency_us,
                 latency_max_us: latency_us,
             };
             let sample = Sample {
-                operation,
                 // Looking at a key in the console must not make it the hottest.
                 key: key.filter(|_| !is_read || self.head.extensions.get::<FromConsole>().is_none()),
                 scope: None,
@@ -166,6 +208,13 @@ impl Drop for Tracked<'_> {
             self.record(activity, None, None);
         }
     }
+}
+
+/// An error names its outcome itself, because etcd's API has the status 500 for refusals too.
+fn ending(response: &Response) -> Ending {
+    let status = response.status();
+    let outcome = response.extensions().get().copied();
+    Ending::Http(status, outcome.unwrap_or(Outcome::of_http(status)))
 }
 
 /// Encoded fields that only the handler of a request knows.

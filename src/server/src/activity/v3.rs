@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_edge::rpc::{Caller, ClientApi, Method, Reply};
+use quorate_edge::rpc::{CallContext, Caller, ClientApi, Method, Reply};
 use quorate_runtime::logging::audit::Priority;
 use quorate_runtime::metrics::GRPC_CODES;
 use quorate_types::proto::etcdserverpb::{TxnRequest, TxnResponse, WatchCreateRequest};
@@ -15,6 +15,7 @@ use super::traffic::{Counts, Sample};
 use super::wire::{field, fields, integer};
 use super::{Activity, audit_fields, scope};
 use crate::access;
+use crate::latency::record::Record;
 use crate::member::Member;
 
 /// A request in progress. One that is dropped before its end is recorded as cancelled, because it may still be applied.
@@ -22,24 +23,31 @@ pub struct Tracked<'a> {
     member: &'a Member,
     method: Method,
     caller: Caller<'a>,
+    record: Option<&'a Record>,
     /// `None` after the end.
     request: Option<Bytes>,
     began: Instant,
 }
 
 impl<'a> Tracked<'a> {
-    pub fn begin(member: &'a Member, method: Method, caller: Caller<'a>, request: Bytes) -> Self {
+    pub fn begin(member: &'a Member, method: Method, call: &'a CallContext, request: Bytes) -> Self {
         if method == Method::LeaseRevoke
             && let Some(audit) = &member.activity.audit
         {
             audit.revocations.begin(integer(&request, 1).unwrap_or_default());
         }
+        let began = Instant::now();
+        let record = Record::of(call);
+        if let Some(record) = record {
+            record.handler_began(began);
+        }
         Self {
             member,
             method,
-            caller,
+            caller: call.caller(),
+            record,
             request: Some(request),
-            began: Instant::now(),
+            began,
         }
     }
 
@@ -58,8 +66,18 @@ impl<'a> Tracked<'a> {
             Method::MaintenanceAlarm | Method::InspectLogLevel => field(&request, 1).is_none(),
             _ => access::only_reads(method),
         };
+        let now = Instant::now();
+        let (key, range_end) = first_range(method, &request);
+        let response_bytes = result.ok().flatten().map_or(0, Reply::len);
+        if let Some(record) = self.record {
+            record.handler_ended(now, |subject| {
+                subject.set_names(key.unwrap_or_default(), range_end, self.caller.name());
+                subject.is_read = is_read;
+                subject.request_bytes = request.len();
+                subject.response_bytes += response_bytes;
+            });
+        }
         if is_counted(method) {
-            let now = Instant::now();
             // These last as long as their callers want.
             let has_latency = !method.is_long_lived();
             let latency_us = if has_latency {
@@ -72,13 +90,12 @@ impl<'a> Tracked<'a> {
                 writes: u64::from(!is_read),
                 errors: u64::from(result.is_err()),
                 received_bytes: request.len() as u64,
-                sent_bytes: result.ok().flatten().map_or(0, Reply::len) as u64,
+                sent_bytes: response_bytes as u64,
                 latency_us,
                 latency_max_us: latency_us,
             };
-            let key = first_key(method, &request);
             let scope = key.and_then(|key| scope::of_request(method, &request, key));
-            activity.count(self.caller, method, key, scope, counts, now);
+            activity.count(self.caller, key, scope, counts, now);
         }
         let Some(audit) = &activity.audit else { return };
         let response = result.ok().flatten().map(Reply::head);
@@ -129,12 +146,12 @@ impl Drop for Tracked<'_> {
 
 impl Activity {
     /// Counts a part of a stream's response.
-    pub fn sent(&self, caller: Caller<'_>, method: Method, key: Option<&[u8]>, bytes: usize) {
+    pub fn sent(&self, caller: Caller<'_>, key: Option<&[u8]>, bytes: usize) {
         let counts = Counts {
             sent_bytes: bytes as u64,
             ..Counts::default()
         };
-        self.count(caller, method, key, None, counts, Instant::now());
+        self.count(caller, key, None, counts, Instant::now());
     }
 
     /// Records one request of a watch stream or a keepalive stream.
@@ -144,10 +161,8 @@ impl Activity {
             errors: u64::from(refusal.is_some()),
             ..Counts::default()
         };
-        let method = watch.map_or(Method::LeaseKeepAlive, |_| Method::Watch);
         self.count(
             caller,
-            method,
             watch.map(|watch| &watch.key[..]),
             watch.map(|watch| scope::of_range(&watch.key, &watch.range_end)),
             counts,
@@ -163,17 +178,8 @@ impl Activity {
         }
     }
 
-    fn count(
-        &self,
-        caller: Caller<'_>,
-        method: Method,
-        key: Option<&[u8]>,
-        scope: Option<&[u8]>,
-        counts: Counts,
-        now: Instant,
-    ) {
+    fn count(&self, caller: Caller<'_>, key: Option<&[u8]>, scope: Option<&[u8]>, counts: Counts, now: Instant) {
         let sample = Sample {
-            operation: method.name(),
             // Looking at a key in the console must not make it the hottest.
             key: key.filter(|_| counts.writes > 0 || !matches!(caller.api(), ClientApi::Console)),
             scope,
@@ -289,25 +295,32 @@ fn is_routine(method: Method) -> bool {
         )
 }
 
-fn first_key(method: Method, request: &[u8]) -> Option<&[u8]> {
+/// The first key of a request, and the end of its range.
+fn first_range(method: Method, request: &[u8]) -> (Option<&[u8]>, &[u8]) {
     use Method::*;
-    match method {
-        KvPut | KvRange | KvDeleteRange | KvRangeStream | LockLock | LockUnlock | ElectionCampaign | ElectionLeader
-        | ElectionObserve => field(request, 1),
-        KvTxn => match fields(request).next()? {
-            (1, compare) => field(compare, 3),
-            (_, op) => fields(op)
-                .next()
-                .filter(|(kind, _)| *kind != NESTED_TXN)
-                .and_then(|(_, op)| field(op, 1)),
+    // The message that has them, and the numbers of their fields.
+    let (message, key, range_end) = match method {
+        KvRange | KvDeleteRange | KvRangeStream => (request, 1, Some(2)),
+        KvPut | LockLock | LockUnlock | ElectionCampaign | ElectionLeader | ElectionObserve => (request, 1, None),
+        KvTxn => match fields(request).next() {
+            Some((1, compare)) => (compare, 3, Some(64)),
+            Some((_, op)) => match fields(op).next() {
+                Some((RANGE | DELETE_RANGE, range)) => (range, 1, Some(2)),
+                Some((PUT, put)) => (put, 1, None),
+                _ => return (None, &[]),
+            },
+            None => return (None, &[]),
         },
-        _ => None,
-    }
+        _ => return (None, &[]),
+    };
+    let range_end = range_end.and_then(|number| field(message, number));
+    (field(message, key), range_end.unwrap_or_default())
 }
 
 /// Field numbers in a `RequestOp`.
 const RANGE: u32 = 1;
-const NESTED_TXN: u32 = 4;
+const PUT: u32 = 2;
+const DELETE_RANGE: u32 = 3;
 
 fn txn_writes(request: &[u8]) -> bool {
     let mut ops = fields(request).filter(|(number, _)| matches!(number, 2 | 3));

@@ -27,6 +27,7 @@ mod websocket;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -41,7 +42,7 @@ use quorate_edge::http::websocket::is_upgrade;
 use quorate_edge::http::{RequestBody, paths};
 use quorate_edge::rpc::{CallContext, Kind, Method, Reply, ReplyBody, Rpc};
 use quorate_edge::stop::Signal;
-use quorate_types::schema::{self, Message};
+use quorate_types::schema;
 use quorate_types::{Code, Error, Status};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -50,6 +51,8 @@ use self::request::Decoder;
 use self::response::{StreamedBody, json, refuse, refuse_stream};
 use super::ops::node_state::State;
 use super::v3::Services;
+use crate::latency::record::Record;
+use crate::latency::steps::Step;
 use crate::member::Member;
 
 pub use self::call::context;
@@ -175,27 +178,38 @@ impl Gateway {
     /// Serves a request whose path is one of the gateway's.
     pub async fn call(&self, request: Request<RequestBody>, peer: Arc<PeerInfo>, context: ContextOf) -> Response {
         let (head, body) = request.into_parts();
-        let call = match Call::new(head, peer, body.ticket(), context) {
+        let mut call = match Call::new(head, peer, body.ticket(), context) {
             Ok(call) => call,
             Err(status) => return refuse(&status),
         };
+        let member = self.0.state.started_member();
+        let record = member.and_then(|member| member.latency.begin_call(call.method, &call.context, Instant::now()));
+        call.context.record = record.clone().map(|record| record as _);
         let admitted = self
             .0
             .rpc
             .admit(call.method, &call.context, &call.ticket, STREAM_BYTES)
             .await;
-        match (call.method.kind(), admitted) {
+        let end_record = move |error: Option<&Status>| record.iter().for_each(|record| record.end_call(error));
+        match (
+            call.method.kind(),
+            admitted.inspect_err(|status| end_record(Some(status))),
+        ) {
             (Kind::Unary, Err(status)) => refuse(&status),
             // Boxed, because a WebSocket with a stream would keep this memory, too.
-            (Kind::Unary, Ok(())) => Box::pin(self.unary(call, body))
-                .await
-                .unwrap_or_else(|status| refuse(&status)),
+            (Kind::Unary, Ok(())) => Box::pin(self.unary(call, body)).await.unwrap_or_else(|status| {
+                end_record(Some(&status));
+                refuse(&status)
+            }),
             (Kind::ServerStream | Kind::Bidi, Err(status)) => refuse_stream(&status),
             (Kind::ServerStream | Kind::Bidi, Ok(())) => {
                 let gateway = self.clone();
-                StreamedBody::spawn(async move |feed| gateway.stream(call, body, feed).await)
-                    .lines()
-                    .await
+                let serve = async move |feed| {
+                    let ended = gateway.stream(call, body, feed).await;
+                    end_record(ended.as_ref().err());
+                    ended
+                };
+                StreamedBody::spawn(serve).lines().await
             }
         }
     }
@@ -236,7 +250,7 @@ impl Gateway {
         counted.ended(replied.as_ref().err());
         let reply = replied?;
         counted.sent(reply.len());
-        self.show(call.of.output, reply, &call.ticket).await
+        self.show(&call, reply).await
     }
 
     /// Waits until the gateway may make another call.
@@ -251,7 +265,10 @@ impl Gateway {
         permit.map_err(|_| Error::Stopped.into())
     }
 
-    async fn show(&self, of: &'static Message, reply: Reply, ticket: &Ticket) -> Result<Response, Status> {
+    /// Ends the record of the call, unless it returns an error.
+    async fn show(&self, call: &Call, reply: Reply) -> Result<Response, Status> {
+        let of = call.of.output;
+        let record = Record::shared(&call.context);
         let len = reply.len();
         let mut pieces = Pieces::of(reply);
         if len <= PART_BYTES {
@@ -261,9 +278,10 @@ impl Gateway {
             while let Some(piece) = pieces.next().await {
                 writer.write(&piece?, &mut text)?;
             }
+            record.iter().for_each(|record| record.end_call(None));
             return Ok(json(text));
         }
-        let held = ticket.charge_response(HELD_BYTES).await?;
+        let held = call.ticket.charge_response(HELD_BYTES).await?;
         let mut pace = self.0.rpc.pace();
         let produced = StreamedBody::spawn(async move |feed| {
             let _held = held;
@@ -273,13 +291,16 @@ impl Gateway {
                     let mut text = Vec::with_capacity(2 * part.len());
                     writer.write(part, &mut text)?;
                     let len = text.len();
+                    record.iter().for_each(|record| record.lap(Step::Read));
                     pace.keep(feed.send(text.into())).await??;
+                    record.iter().for_each(|record| record.lap(Step::Send));
                     pace.sent(len);
                 }
             }
             if !writer.is_done() {
                 return Err(Malformed.into());
             }
+            record.iter().for_each(|record| record.end_call(None));
             Ok(())
         });
         Ok(produced.message())

@@ -49,6 +49,7 @@ use self::waiters::Waiters;
 use crate::access::v2::{V2Caller, V2Requirement};
 use crate::activity::v2::Tracked;
 use crate::api::ops::node_state::State;
+use crate::latency::record;
 use crate::member::Member;
 use crate::metrics::peers::Peers;
 use crate::metrics::v2_keys::KeyCounts;
@@ -166,10 +167,12 @@ impl Handler for V2 {
                 Err(response) => return response,
             };
             let mut tracked = Tracked::begin(&member.activity, &caller, &head, &path);
+            let record = Some(tracked.time(&member.latency));
             let response = match below(&path, b"/v2/keys") {
-                Some(rest) => self.keys(member, &caller, rest, &head, body).await,
+                Some(rest) => record::scope(record, self.keys(member, &caller, rest, &head, body)).await,
                 None => {
-                    Box::pin(self.handle_other(member, &caller, &path, Request::from_parts(head.clone(), body))).await
+                    let request = Request::from_parts(head.clone(), body);
+                    record::scope(record, Box::pin(self.handle_other(member, &caller, &path, request))).await
                 }
             };
             tracked.end(response)

@@ -24,12 +24,14 @@ mod watch;
 use super::ops::node_state::State;
 use crate::access;
 use crate::activity::v3::Tracked;
+use crate::latency::record::{self, Record, TimedBody, waiting};
+use crate::latency::steps::Step;
 use crate::member::{Member, refuse_if_stale};
 use crate::tenants::Tenant;
 use crate::tenants::watchers::Permit;
 use bytes::Bytes;
 use prost::Message;
-use quorate_edge::rpc::{self, CallContext, Caller, Incoming, Kind, Method, Outgoing, Reply};
+use quorate_edge::rpc::{self, Api as _, CallContext, Caller, Incoming, Kind, Method, Outgoing, Reply};
 use quorate_store::command::{AUTH_KNOWN, Principal};
 use quorate_types::error::transport;
 use quorate_types::proto::etcdserverpb as pb;
@@ -92,7 +94,11 @@ impl rpc::Api for Services {
 
     async fn authenticate(&self, method: Method, call: &CallContext) -> Result<(), Status> {
         let member = self.state.started_member().ok_or(Error::Stopped)?;
-        Ok(access::authenticate(member, call.caller(), method).await?)
+        Ok(record::scope(
+            Record::shared(call),
+            access::authenticate(member, call.caller(), method),
+        )
+        .await?)
     }
 
     fn refused_unread(&self, method: Method, call: &CallContext, status: &Status) {
@@ -101,12 +107,36 @@ impl rpc::Api for Services {
         }
     }
 
-    async fn unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
+    fn unary(
+        &self,
+        method: Method,
+        call: &CallContext,
+        message: Bytes,
+    ) -> impl Future<Output = Result<Reply, Status>> + Send {
+        record::scope(Record::shared(call), self.serve_unary(method, call, message))
+    }
+
+    fn stream(
+        &self,
+        method: Method,
+        call: CallContext,
+        incoming: Incoming,
+        outgoing: Outgoing,
+    ) -> impl Future<Output = Result<(), Status>> + Send {
+        record::scope(
+            Record::shared(&call),
+            self.serve_stream(method, call, incoming, outgoing),
+        )
+    }
+}
+
+impl Services {
+    async fn serve_unary(&self, method: Method, call: &CallContext, message: Bytes) -> Result<Reply, Status> {
         if self.state.member().is_none() {
-            Box::pin(self.wait_until_serving(method, call)).await?;
+            waiting(Step::Quorum, Box::pin(self.wait_until_serving(method, call))).await?;
         }
         let member = self.admit(method, call, Some(&message))?;
-        let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
+        let mut tracked = Tracked::begin(member, method, call, message.clone());
         let caller = call.caller();
         let tenant = member.tenant(caller.name(), caller.address());
         let result = match admit_tenant(tenant.as_ref(), member, method, caller, &message, tracked.began()).await {
@@ -117,10 +147,13 @@ impl rpc::Api for Services {
             tenant.charge_response(member, reply.len());
         }
         tracked.end(result.as_ref().map(Some));
-        result
+        match result {
+            Ok(Reply::Body(body)) => Ok(Reply::Body(TimedBody::wrap(body, call))),
+            whole => whole,
+        }
     }
 
-    async fn stream(
+    async fn serve_stream(
         &self,
         method: Method,
         call: CallContext,
@@ -128,7 +161,7 @@ impl rpc::Api for Services {
         outgoing: Outgoing,
     ) -> Result<(), Status> {
         if self.state.member().is_none() {
-            Box::pin(self.wait_until_serving(method, &call)).await?;
+            waiting(Step::Quorum, Box::pin(self.wait_until_serving(method, &call))).await?;
         }
         let member = self.admit(method, &call, None)?;
         let mut message = Bytes::new();
@@ -139,7 +172,7 @@ impl rpc::Api for Services {
             };
             message = only;
         }
-        let mut tracked = Tracked::begin(member, method, call.caller(), message.clone());
+        let mut tracked = Tracked::begin(member, method, &call, message.clone());
         if matches!(method, Method::MaintenanceSnapshot | Method::ReplicationFollow) {
             tracked.announce();
         }
@@ -176,7 +209,11 @@ async fn admit_tenant(
 ) -> Result<Option<Permit>, Status> {
     let Some(tenant) = tenant else { return Ok(None) };
     if !tenant.is_within_rate(member, method, message, now) {
-        Box::pin(tenant.delay_or_refuse(member, method, caller, message.clone())).await?;
+        waiting(
+            Step::Limit,
+            Box::pin(tenant.delay_or_refuse(member, method, caller, message.clone())),
+        )
+        .await?;
     }
     tenant.open_call(member, method)
 }

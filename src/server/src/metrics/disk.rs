@@ -1,5 +1,6 @@
 //! Metrics of the log and the backend.
 
+use crate::latency::conditions::Conditions;
 use prometheus::{Histogram, IntCounter, IntGauge};
 use quorate_runtime::metrics::{Registry, buckets};
 use quorate_wal::SLOW_SYNC;
@@ -22,6 +23,7 @@ pub struct Disk {
     index_pause_ms: Histogram,
     on_fatal: Arc<dyn Fn(String) + Send + Sync>,
     on_corruption: OnCorruption,
+    conditions: Arc<Conditions>,
 }
 
 /// Called before `on_fatal`, if a read may have found corruption.
@@ -32,6 +34,7 @@ impl Disk {
         registry: &Registry,
         on_fatal: Arc<dyn Fn(String) + Send + Sync>,
         on_corruption: OnCorruption,
+        conditions: Arc<Conditions>,
     ) -> prometheus::Result<Self> {
         let histogram = |name, help| registry.histogram(name, help, &buckets::REQUEST_SECONDS);
         Ok(Self {
@@ -73,6 +76,7 @@ impl Disk {
             )?,
             on_fatal,
             on_corruption,
+            conditions,
         })
     }
 }
@@ -82,6 +86,7 @@ impl quorate_wal::Observer for Disk {
         self.wal_bytes.add(bytes.try_into().unwrap_or(i64::MAX));
         self.wal_write.observe(write.as_secs_f64());
         self.wal_fsync.observe(sync.as_secs_f64());
+        self.conditions.disk.synced(write + sync);
     }
 
     fn slow_sync(&self, segment: &Path, took: Duration) {
@@ -97,6 +102,7 @@ impl quorate_wal::Observer for Disk {
 impl quorate_store::backend::Observer for Disk {
     fn committed(&self, stats: quorate_store::backend::CommitStats) {
         self.commit.observe(stats.took.as_secs_f64());
+        self.conditions.disk.committed(stats.took);
     }
 
     fn compacted(&self, slice: quorate_store::backend::CompactionSlice) {
@@ -136,6 +142,7 @@ mod tests {
             &Registry::new(),
             Arc::new(move |reason| *reported.lock() = reason),
             Arc::new(|| ()),
+            Arc::default(),
         );
         disk.unwrap().fatal(&Error::Disk {
             doing: "sync the backend file",

@@ -1,19 +1,16 @@
 //! Counts and times requests. Each is recorded when it ends, even if its client has disconnected before.
 
 use super::labelled_histogram::Timed;
+use crate::latency::slow_log;
 use prometheus::{IntCounter, IntGauge};
+use quorate_raft::batch::Batch;
 use quorate_runtime::metrics::{Registry, buckets};
 use quorate_store::command::Op;
-use quorate_types::proto::etcdserverpb as pb;
 use std::time::{Duration, Instant};
-use tracing::warn;
 
 /// Kinds of requests that are not replicated. Their indexes follow those of [`Op`].
 const RANGE: usize = Op::ALL.len();
 const READ_ONLY_TXN: usize = RANGE + 1;
-
-/// Longer keys are truncated in the log.
-const SHOWN_BYTES: usize = 256;
 
 pub struct Requests {
     took: Timed,
@@ -45,22 +42,20 @@ impl Requests {
     }
 
     /// Starts to time a Range, including its wait for the read barrier.
-    pub fn range(&self, request: &pb::RangeRequest) -> Reading<'_> {
-        let shown = (request.key.clone(), request.range_end.clone());
-        self.reading(RANGE, "Range", Some(shown))
+    pub fn range(&self) -> Reading<'_> {
+        self.reading(RANGE, "Range")
     }
 
     /// Starts to time a read-only transaction, after its read barrier.
     pub fn read_only_txn(&self) -> Reading<'_> {
-        self.reading(READ_ONLY_TXN, "ReadonlyTxn", None)
+        self.reading(READ_ONLY_TXN, "ReadonlyTxn")
     }
 
-    fn reading(&self, kind: usize, name: &'static str, keys: Option<(bytes::Bytes, bytes::Bytes)>) -> Reading<'_> {
+    fn reading(&self, kind: usize, name: &'static str) -> Reading<'_> {
         Reading {
             requests: self,
             kind,
             name,
-            keys,
             begun: Instant::now(),
             success: false,
         }
@@ -82,7 +77,6 @@ pub struct Reading<'r> {
     requests: &'r Requests,
     kind: usize,
     name: &'static str,
-    keys: Option<(bytes::Bytes, bytes::Bytes)>,
     begun: Instant,
     success: bool,
 }
@@ -100,7 +94,7 @@ impl Drop for Reading<'_> {
             .took
             .observe(self.kind, Some(self.name), self.success, took);
         if took > self.requests.slow.expected {
-            self.requests.slow.read(took, self.keys.as_ref());
+            self.requests.slow.total.inc();
         }
     }
 }
@@ -164,18 +158,6 @@ impl Slow {
         Ok(Self { expected, total })
     }
 
-    fn read(&self, took: Duration, keys: Option<&(bytes::Bytes, bytes::Bytes)>) {
-        self.total.inc();
-        let (prefix, request) = match keys {
-            Some((key, end)) => (
-                "read-only range ",
-                format!("key:\"{}\" range_end:\"{}\"", shown(key), shown(end)),
-            ),
-            None => ("read-only txn ", String::new()),
-        };
-        warn!(?took, "expected-duration" = ?self.expected, prefix, request, "apply request took too long");
-    }
-
     /// Checks the commands of one entry, which took `took` to apply.
     pub fn applied(&self, commands: usize, took: Duration) {
         if took <= self.expected {
@@ -186,14 +168,12 @@ impl Slow {
         let share = took / u32::try_from(commands).unwrap_or(u32::MAX).max(1);
         let slow = if share > self.expected { commands } else { 1 };
         self.total.inc_by(slow as u64);
-        warn!(?took, "expected-duration" = ?self.expected, commands, "apply request took too long");
     }
-}
 
-fn shown(key: &[u8]) -> String {
-    match key.get(..SHOWN_BYTES) {
-        Some(begin) if key.len() > SHOWN_BYTES => format!("{}…", begin.escape_ascii()),
-        _ => key.escape_ascii().to_string(),
+    pub fn log_entry(&self, batch: &Batch, took: Duration) {
+        if took > self.expected {
+            slow_log::slow_entry(batch, took, self.expected);
+        }
     }
 }
 
@@ -220,7 +200,7 @@ mod tests {
         drop(left);
         applied.end(End::Applied);
         refused.end(End::Refused);
-        drop(requests.range(&pb::RangeRequest::default()));
+        drop(requests.range());
         lines(
             &registry,
             &[
@@ -240,15 +220,9 @@ mod tests {
         let registry = Registry::new();
         let slow = Slow::new(&registry, Duration::ZERO).unwrap();
         let requests = Requests::new(&registry, slow.clone()).unwrap();
-        requests.range(&pb::RangeRequest::default()).done(true);
+        requests.range().done(true);
         requests.read_only_txn().done(true);
         slow.applied(3, Duration::from_millis(3));
         lines(&registry, &["etcd_server_slow_apply_total 5"]);
-    }
-
-    #[test]
-    fn long_keys_are_cut() {
-        assert_eq!(shown(b"a\n"), r"a\n");
-        assert_eq!(shown(&[b'a'; SHOWN_BYTES + 1]), format!("{}…", "a".repeat(SHOWN_BYTES)));
     }
 }

@@ -1,15 +1,15 @@
 //! Metrics of clients' calls.
 
+use crate::latency::Latency;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec};
-use quorate_edge::rpc::{CallContext, Kind, Method, RpcObserver};
+use quorate_edge::rpc::{CallContext, CallRecord, Kind, Method, RpcObserver};
 use quorate_runtime::metrics::{GrpcMetrics, MethodMetrics, Registry};
 use quorate_types::Code;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tracing::warn;
+use std::time::{Duration, Instant};
 
 /// Most client library versions that get their own label, for each kind of call. Clients choose the header's value, and
 /// each new label takes memory for ever.
@@ -18,8 +18,7 @@ const VERSIONS_MAX: usize = 32;
 /// Counts calls. The handles are looked up once, at start.
 pub struct Rpc {
     methods: Vec<Arc<MethodMetrics>>,
-    /// `--warning-unary-request-duration`
-    slow: Duration,
+    latency: Arc<Latency>,
     received: IntCounter,
     sent: IntCounter,
     requests: IntCounterVec,
@@ -30,7 +29,7 @@ pub struct Rpc {
 }
 
 impl Rpc {
-    pub fn new(registry: &Registry, extensive: bool, slow: Duration) -> prometheus::Result<Self> {
+    pub fn new(registry: &Registry, extensive: bool, latency: Arc<Latency>) -> prometheus::Result<Self> {
         let grpc = Arc::new(GrpcMetrics::new(extensive)?);
         let missing = |method: &Method| prometheus::Error::Msg(format!("no metrics for {}", method.path()));
         let methods = Method::ALL
@@ -45,7 +44,7 @@ impl Rpc {
         )?;
         Ok(Self {
             methods,
-            slow,
+            latency,
             received: registry.counter(
                 "etcd_network_client_grpc_received_bytes_total",
                 "Bytes of request messages from clients.",
@@ -110,6 +109,10 @@ impl RpcObserver for Rpc {
         }
     }
 
+    fn record(&self, method: Method, call: &CallContext, began: Instant) -> Option<Arc<dyn CallRecord>> {
+        Some(self.latency.begin_call(method, call, began)?)
+    }
+
     fn received(&self, method: Method, bytes: usize) {
         self.method(method).received(1);
         self.received.inc_by(bytes as u64);
@@ -122,9 +125,6 @@ impl RpcObserver for Rpc {
 
     fn handled(&self, method: Method, code: Code, took: Duration) {
         self.method(method).handled(i32::from(code.number()), took);
-        if took > self.slow && method.kind() == Kind::Unary {
-            warn!("response type" = method.path(), "time spent" = ?took, "expected-duration" = ?self.slow, "request stats");
-        }
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn labels_come_from_a_closed_set() {
         let registry = Registry::new();
-        let rpc = Rpc::new(&registry, false, Duration::from_secs(1)).unwrap();
+        let rpc = Rpc::new(&registry, false, Latency::for_test()).unwrap();
         for n in 0..1000 {
             rpc.count_request(false, &format!("3.{n}"));
         }

@@ -3,6 +3,7 @@
 use super::handshake::Handshake;
 use super::reverse_streams::Offers;
 use super::snapshot_slot::SnapshotSlot;
+use crate::latency::conditions::Conditions;
 use crate::metrics::peers::Peers;
 use quorate_raft::node::peer_requests::Service;
 use quorate_raft::peer::{Reason, Response};
@@ -16,16 +17,18 @@ pub struct PeerPort {
     running: Arc<OnceLock<(Service, Arc<Handshake>)>>,
     has_data: Arc<AtomicBool>,
     pub(super) metrics: Arc<Peers>,
+    pub(super) conditions: Arc<Conditions>,
     pub(super) receiving: Arc<SnapshotSlot>,
     pub(super) offers: Arc<Offers>,
 }
 
 impl PeerPort {
-    pub fn new(metrics: Arc<Peers>) -> Self {
+    pub fn new(metrics: Arc<Peers>, conditions: Arc<Conditions>) -> Self {
         Self {
             running: Arc::default(),
             has_data: Arc::default(),
             metrics,
+            conditions,
             receiving: Arc::default(),
             offers: Arc::default(),
         }
@@ -66,8 +69,16 @@ impl PeerPort {
                 ..Default::default()
             }),
         });
+        // The leader may have to explain a write before its next ping.
+        let has_delays = matches!(body, Response::Pong(_)) || self.conditions.disk.was_last_sync_slow();
+        let delays = has_delays.then(|| Box::new(self.conditions.delays()));
         let body = Some(body);
-        pb::Response { number, body, state }
+        pb::Response {
+            number,
+            body,
+            state,
+            delays,
+        }
     }
 
     pub(super) fn service(&self) -> Result<&Service, pb::Refused> {

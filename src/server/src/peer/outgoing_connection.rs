@@ -7,6 +7,7 @@ use super::local_member::LocalMember;
 use super::protocol::{LINK_PATH, NO_RESPONSE, PING_INTERVAL, open_call};
 use super::reverse_requests;
 use super::reverse_streams::Offered;
+use crate::latency::conditions::Conditions;
 use crate::metrics::peers::Peer;
 use bytes::{Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -138,6 +139,7 @@ pub(super) struct Session {
     /// Unacknowledged pings: their numbers and the times when they were sent.
     pending_pings: VecDeque<(u64, Instant)>,
     metrics: Arc<Peer>,
+    conditions: Arc<Conditions>,
     clocks: Arc<Clocks>,
     handshake: Arc<Handshake>,
     idle_timeout: Duration,
@@ -192,6 +194,7 @@ impl Session {
             pings,
             pending_pings: VecDeque::new(),
             metrics: options.metrics.clone(),
+            conditions: options.local.port.conditions.clone(),
             clocks: options.local.clocks.clone(),
             handshake: options.local.handshake.clone(),
             idle_timeout: options.idle_timeout,
@@ -372,28 +375,35 @@ impl Session {
 
     /// Removes the acknowledged ping and all older ones, because any response shows that the peer is alive. The
     /// response to a ping also gives the round-trip time.
-    fn record_pong(&mut self, number: u64) {
+    fn record_pong(&mut self, number: u64) -> Option<Duration> {
+        let mut round_trip = None;
         while let Some((of, left)) = self.pending_pings.front().copied() {
             if of > number {
                 break;
             }
             self.pending_pings.pop_front();
             if of == number {
-                self.metrics.round_trip(left.elapsed());
+                round_trip = Some(left.elapsed());
             }
         }
+        round_trip.inspect(|took| self.metrics.round_trip(*took))
     }
 
     fn handle_response(&mut self, response: pb::Response) -> Result<(), SessionEnd> {
         let body = response.body.ok_or(SessionEnd::Protocol)?;
+        let delays = response.delays.map(|delays| *delays);
         if let Response::Pong(pong) = body {
             // The lineage may have been unknown at the hello, and a copy of this member may have started since.
             let state = response.state.map(|state| *state);
             self.handshake.check(self.to, state).map_err(SessionEnd::Refused)?;
             self.handshake.record(self.to, state, None);
             self.clocks.record(self.to, pong.now);
-            self.record_pong(response.number);
+            let round_trip = self.record_pong(response.number);
+            self.conditions.heard_from(self.to, round_trip, delays);
             return Ok(());
+        }
+        if delays.is_some() {
+            self.conditions.heard_from(self.to, None, delays);
         }
         if let Response::Append(_) = body {
             self.metrics.heartbeat_acknowledged(std::time::Instant::now());

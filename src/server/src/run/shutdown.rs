@@ -60,6 +60,7 @@ pub(super) fn shut_down(
         .stop_then(CLOSE_TIMEOUT.saturating_sub(started.elapsed()), close_peers);
     member.hub.stop();
     member.activity.flush();
+    member.latency.flush();
 }
 
 /// Exits the process at [`SHUTDOWN_TIMEOUT`] if it still runs then, because a call to a hanging disk cannot be

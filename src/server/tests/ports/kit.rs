@@ -110,5 +110,5 @@ pub fn start() -> Client {
 /// A peer port whose member never gets ready.
 pub fn peer_port() -> Arc<PeerPort> {
     let metrics = PeerMetrics::new(&Registry::new(), Duration::from_millis(100));
-    Arc::new(PeerPort::new(Arc::new(metrics.unwrap())))
+    Arc::new(PeerPort::new(Arc::new(metrics.unwrap()), Arc::default()))
 }

@@ -11,6 +11,7 @@ use quorate_types::{Code, Status};
 use tokio::time::Instant;
 
 use crate::activity::audit::FORWARDING_HEADERS;
+use crate::latency::spans;
 
 /// Headers with this prefix become metadata without it.
 const METADATA: &str = "grpc-metadata-";
@@ -29,7 +30,8 @@ pub fn context(headers: &HeaderMap, peer: Arc<PeerInfo>) -> Result<CallContext, 
     };
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        if name == AUTHORIZATION || FORWARDING_HEADERS.contains(&name.as_str()) {
+        let is_passed_on = FORWARDING_HEADERS.contains(&name.as_str()) || spans::HEADERS.contains(&name.as_str());
+        if name == AUTHORIZATION || is_passed_on {
             metadata.append(name, value.clone());
         } else if let Some(name) = name.as_str().strip_prefix(METADATA)
             && let Ok(name) = HeaderName::try_from(name)

@@ -8,6 +8,7 @@ use quorate_types::{Code, Error as ApiError, Status};
 
 use super::response;
 use crate::access::v2::Refused;
+use crate::latency::request::Outcome;
 
 macro_rules! codes {
     ($($name:ident = $code:literal, $message:literal;)*) => {
@@ -43,6 +44,8 @@ pub struct KeyError {
     message: &'static str,
     cause: Vec<u8>,
     index: u64,
+    /// For the metrics, if the status does not tell it.
+    outcome: Option<Outcome>,
 }
 
 impl KeyError {
@@ -58,6 +61,7 @@ impl KeyError {
             message: refusal.message(),
             cause: cause.into(),
             index: 0,
+            outcome: None,
         }
     }
 
@@ -76,6 +80,9 @@ impl KeyError {
         body.push('\n');
         let mut response = response::json(self.status, body);
         response::number(&mut response, response::ETCD_INDEX, self.index);
+        if let Some(outcome) = self.outcome {
+            response.extensions_mut().insert(outcome);
+        }
         response
     }
 }
@@ -88,6 +95,7 @@ impl From<event::Error> for KeyError {
             message: error.code.message(),
             cause: error.cause.text().into_owned(),
             index: error.index,
+            outcome: None,
         }
     }
 }
@@ -126,12 +134,16 @@ impl From<Status> for KeyError {
         if is_above_rate || status.is(ApiError::TooManyWatchers) {
             return Self::new(Refusal::Internal, status.message.into_owned()).with_status(429);
         }
+        let outcome = Some(Outcome::of_grpc(status.code, status.kind));
         // etcd's v2 API has no error for a missing leader.
         let text = match status.code {
             Code::DeadlineExceeded => ApiError::Timeout.text().to_owned(),
             _ => status.message.into_owned(),
         };
-        Self::new(Refusal::Internal, text)
+        Self {
+            outcome,
+            ..Self::new(Refusal::Internal, text)
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use super::super::{decode_command, reply};
 use super::{ask_members, limit, restrictions};
 use crate::access;
 use crate::activity::traffic::{self, ROWS_MAX};
+use crate::latency::bottlenecks;
 use crate::member::Member;
 
 const WATCHERS_MAX: usize = 100;
@@ -59,7 +60,7 @@ fn own_status(member: &Member) -> pb::MemberStatus {
         .certificates
         .iter()
         .filter_map(|tls| tls.reload_status().not_after);
-    pb::MemberStatus {
+    let mut status = pb::MemberStatus {
         version: QUORATE_VERSION.to_owned(),
         applied_index: member.store.applied_index(),
         db_bytes: member.store.sizes().total_bytes,
@@ -73,7 +74,9 @@ fn own_status(member: &Member) -> pb::MemberStatus {
         traffic: Some(member.activity.traffic.since_start()),
         audit_error: member.activity.audit_error().unwrap_or_default(),
         ..Default::default()
-    }
+    };
+    member.latency.conditions.report(&mut status);
+    status
 }
 
 async fn all_parts(
@@ -126,9 +129,11 @@ pub async fn overview(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) 
             }
         }
     };
+    let members: Vec<_> = parts.into_iter().map(visible).collect();
     reply(&pb::OverviewResponse {
+        bottlenecks: bottlenecks::find(&members),
         header: Some(member.header_now()),
-        members: parts.into_iter().map(visible).collect(),
+        members,
         leader: member.node.leader().unwrap_or_default(),
         alarms: member.store.alarms(),
         auth_enabled: member.store.auth_revision().is_some(),
