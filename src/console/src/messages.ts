@@ -73,6 +73,7 @@ export interface Overview {
   user?: string;
   is_root?: boolean;
   quotas?: PrefixQuota[];
+  bottlenecks?: { text: string }[];
 }
 
 export interface Activity {
@@ -90,6 +91,9 @@ export interface Activity {
     user?: string;
     address?: string;
     member?: string;
+    range_end?: string;
+    stages?: { name: string; duration_us?: Int }[];
+    cause?: string;
   }[];
   watchers?: {
     key?: string;

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use quorate_client::{Client, ClientTls, Code, endpoint, server_certificate};
 use quorate_pki::text::printable_lines;
 use quorate_types::proto::etcdserverpb::*;
-use quorate_types::proto::inspectpb::OverviewRequest;
+use quorate_types::proto::inspectpb::{Bottleneck, OverviewRequest};
 use serde_json::json;
 
 use crate::common::{Dialect, GlobalFlags, Output, alarm_name, runtime, size, terminal};
@@ -25,7 +25,7 @@ const LAG_WARNING_ENTRIES: u64 = 1000;
 /// Between two columns.
 const GAP: &str = "  ";
 
-/// Show members, leader, versions, sizes, alarms and certificates
+/// Show members, leader, versions, sizes, alarms, certificates and bottlenecks
 ///
 /// The exit code is 1 if something needs attention.
 #[derive(Debug, clap::Args)]
@@ -98,9 +98,13 @@ impl Arguments {
         if self.global.write_out.as_deref() == Some("json") {
             let mut report = as_json(cluster, quorum.is_ok(), &all, &alarms);
             report["quotas"] = quotas::as_json(&overview.quotas);
+            report["bottlenecks"] = overview.bottlenecks.iter().map(bottleneck_as_json).collect();
             output.line(report);
         } else {
             print(cluster, quorum.is_ok(), &all, &alarms, output);
+            for bottleneck in &overview.bottlenecks {
+                output.line(printable_lines(&format!("bottleneck: {}", bottleneck.text)));
+            }
             output.text += &quotas::as_table(&overview.quotas);
         }
         let is_healthy = quorum.is_ok() && alarms.is_empty() && all.iter().all(|report| report.status.is_ok());
@@ -184,6 +188,10 @@ impl Arguments {
 fn sort_key(name: &str) -> (bool, String, Option<u64>) {
     let stem = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
     (name.is_empty(), stem.to_owned(), name[stem.len()..].parse().ok())
+}
+
+fn bottleneck_as_json(bottleneck: &Bottleneck) -> serde_json::Value {
+    json!({"resource": bottleneck.resource, "members": bottleneck.members, "text": bottleneck.text})
 }
 
 fn as_json(cluster: u64, has_quorum: bool, all: &[MemberReport], alarms: &[AlarmMember]) -> serde_json::Value {

@@ -10,6 +10,19 @@ import { count, duration, latency, num, plural, rate } from "../format.ts";
 import type { Activity, Traffic } from "../messages.ts";
 import { link } from "../router.ts";
 
+type SlowRequest = NonNullable<Activity["slowest"]>[number];
+
+/** The likely cause, and the stages that took a hundredth of the time or more. */
+function Why({ slow }: { slow: SlowRequest }) {
+  const stages = (slow.stages ?? []).filter((stage) => 100 * num(stage.duration_us) >= num(slow.latency_us));
+  return (
+    <div class="why">
+      {slow.cause && <div>{slow.cause}</div>}
+      <div class="muted">{stages.map((stage) => `${stage.name} ${latency(num(stage.duration_us))}`).join(", ")}</div>
+    </div>
+  );
+}
+
 const plain = (name: string | undefined, none: string): ComponentChildren =>
   name ? <span class="key">{shortKey(fromBase64(name))}</span> : <span class="muted">{none}</span>;
 
@@ -67,15 +80,20 @@ function Tables({ activity, isRoot }: { activity: Activity; isRoot?: boolean }) 
       </div>
       <Card title="Slowest requests">
         <Table
-          head={["Request", "Key", "User", "Client", "Member", "#Ago", "#Latency"]}
+          head={["Request", "Key", "User", "Client", "Member", "#Ago", "#Latency", "Why"]}
           rows={(activity.slowest ?? []).map((slow) => [
             slow.operation,
-            plain(slow.key, ""),
+            <span key="keys" class="key">
+              {slow.range_end
+                ? showRange(fromBase64(slow.key), fromBase64(slow.range_end))
+                : shortKey(fromBase64(slow.key))}
+            </span>,
             plain(slow.user, "anonymous"),
             slow.address,
             slow.member,
             ranked(-num(slow.time_ms), duration(Math.max(0, Date.now() - num(slow.time_ms)) / 1000)),
             latencyCell(num(slow.latency_us)),
+            <Why key="why" slow={slow} />,
           ])}
         />
       </Card>

@@ -119,6 +119,11 @@ export function OverviewView() {
             The audit log of {member.name} is losing lines: {member.audit_error}
           </Notice>
         ))}
+      {(overview.bottlenecks ?? []).map(({ text }) => (
+        <Notice key={text} kind="warn">
+          Bottleneck: {text}
+        </Notice>
+      ))}
       <div class="tiles">
         <Tile label="Cluster" value={health[0] ?? ""} tone={health[1]}>
           {up.length} of {plural(members.length, "member")} up

@@ -13,10 +13,12 @@ use crate::common::{GlobalFlags, Output, size};
 use crate::signals::StopSignal;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// A shorter stage would be shown as 0.0 ms.
+const STAGE_MIN_US: u64 = 50;
 
 /// Show the busiest prefixes, users, clients and keys
 ///
-/// It covers the last minute on all members, and also lists the slowest requests and the lagging watchers. In a terminal
+/// It covers the last minute on all members, and also lists the slowest requests with their causes, and the lagging watchers. In a terminal
 /// it refreshes until Ctrl-C.
 #[derive(Debug, clap::Args)]
 pub struct Top {
@@ -75,14 +77,6 @@ fn as_text(activity: &ActivityResponse) -> String {
     let secs = activity.window_ms.max(1) as f64 / 1000.0;
     let rate = |count: u64| format!("{:.1}", count as f64 / secs);
     let byte_rate = |bytes: u64| size((bytes as f64 / secs) as u64);
-    let millis = |micros: u64| format!("{:.1} ms", micros as f64 / 1000.0);
-    let name = |name: &[u8]| {
-        if name.is_empty() {
-            "(none)".to_owned()
-        } else {
-            shown(name)
-        }
-    };
     let total = activity.total.clone().unwrap_or_default();
     let mut text = format!(
         "{} requests in the last {secs:.0} s, {} failed\n",
@@ -91,11 +85,6 @@ fn as_text(activity: &ActivityResponse) -> String {
     if !activity.missing_members.is_empty() {
         text += &format!("Without the requests of {}\n", activity.missing_members.join(", "));
     }
-    let mut add = |head: &[&str], rows: Vec<Vec<String>>| {
-        if !rows.is_empty() {
-            text += &format!("\n{}", table(head, rows));
-        }
-    };
     let traffic = |row: &Traffic| {
         vec![
             rate(row.requests),
@@ -113,24 +102,12 @@ fn as_text(activity: &ActivityResponse) -> String {
         ("CLIENT", &activity.clients),
         ("KEY", &activity.keys),
     ] {
-        add(
+        text += &section(
             &["REQ/S", "WRITES/S", "FAILED", "IN/S", "OUT/S", "MEAN", title],
             rows.iter().map(traffic).collect(),
         );
     }
-    let slow = |slow: &SlowRequest| {
-        vec![
-            millis(slow.latency_us),
-            slow.operation.clone(),
-            name(&slow.user),
-            slow.address.clone(),
-            shown(&slow.key),
-        ]
-    };
-    add(
-        &["SLOWEST", "REQUEST", "USER", "CLIENT", "KEY"],
-        activity.slowest.iter().map(slow).collect(),
-    );
+    text += &slowest_as_text(&activity.slowest);
     let lagging = activity
         .watchers
         .iter()
@@ -146,11 +123,62 @@ fn as_text(activity: &ActivityResponse) -> String {
             shown(&watcher.key),
         ]
     };
-    add(
+    text += &section(
         &["REVISIONS BEHIND", "QUEUED", "USER", "CLIENT", "WATCHED KEY"],
         lagging.map(watcher).collect(),
     );
     text
+}
+
+/// A request that was slow enough to have a cause gets two more lines.
+fn slowest_as_text(slowest: &[SlowRequest]) -> String {
+    let row = |slow: &SlowRequest| {
+        let mut keys = shown(&slow.key);
+        if !slow.range_end.is_empty() {
+            keys += &format!(" .. {}", shown(&slow.range_end));
+        }
+        vec![
+            millis(slow.latency_us),
+            slow.operation.clone(),
+            name(&slow.user),
+            slow.address.clone(),
+            slow.member.clone(),
+            keys,
+        ]
+    };
+    let head = ["SLOWEST", "REQUEST", "USER", "CLIENT", "MEMBER", "KEY"];
+    let rows = section(&head, slowest.iter().map(row).collect());
+    let mut lines = rows.split_inclusive('\n');
+    let mut text: String = lines.by_ref().take(2).collect();
+    for (line, slow) in lines.zip(slowest) {
+        text += line;
+        if !slow.cause.is_empty() {
+            let stages = slow.stages.iter().filter(|stage| stage.duration_us >= STAGE_MIN_US);
+            let stages = Vec::from_iter(stages.map(|stage| format!("{} {}", stage.name, millis(stage.duration_us))));
+            text += &format!("  cause: {}\n  stages: {}\n", slow.cause, stages.join(", "));
+        }
+    }
+    text
+}
+
+/// An empty line and a table, if that has any rows.
+fn section(head: &[&str], rows: Vec<Vec<String>>) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", table(head, rows))
+}
+
+fn millis(micros: u64) -> String {
+    format!("{:.1} ms", micros as f64 / 1000.0)
+}
+
+fn name(name: &[u8]) -> String {
+    if name.is_empty() {
+        "(none)".to_owned()
+    } else {
+        shown(name)
+    }
 }
 
 fn as_json(activity: &ActivityResponse) -> Value {
@@ -168,13 +196,20 @@ fn as_json(activity: &ActivityResponse) -> Value {
         with_bytes(counts, "name", &row.name)
     };
     let slow = |slow: &SlowRequest| {
+        let stages = slow
+            .stages
+            .iter()
+            .map(|stage| json!({"name": stage.name, "duration_us": stage.duration_us}));
         let fields = json!({
             "time_ms": slow.time_ms,
+            "stages": Vec::from_iter(stages),
+            "cause": slow.cause,
             "latency_us": slow.latency_us,
             "operation": slow.operation,
             "address": slow.address,
             "member": slow.member,
         });
+        let fields = with_bytes(fields, "range_end", &slow.range_end);
         with_bytes(with_bytes(fields, "key", &slow.key), "user", &slow.user)
     };
     let watcher = |watcher: &Watcher| {
