@@ -2,8 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use quorate_kit::background::handle;
 use quorate_kit::tools::{self, require};
@@ -13,19 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 use super::{TIMEOUT, Tool, assert_has, ok};
+use crate::apiserver::{CONFIG_MAPS, Process, curl, start_apiserver};
 use crate::concurrency;
 use crate::support::{TestDir, binary};
-
-const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Forwards connections as a load balancer does. A new target ends the open ones.
 fn load_balancer(mut target: watch::Receiver<SocketAddr>) -> u16 {
@@ -47,42 +36,6 @@ fn load_balancer(mut target: watch::Receiver<SocketAddr>) -> u16 {
         }
     });
     port
-}
-
-fn start_apiserver(program: &Path, dir: &Path, port: u16, etcd_flags: &[String]) -> Process {
-    let pair = rcgen::KeyPair::generate().unwrap();
-    fs::write(dir.join("private.pem"), pair.serialize_pem()).unwrap();
-    fs::write(dir.join("public.pem"), pair.public_key_pem()).unwrap();
-    fs::write(dir.join("tokens"), "test,admin,admin,system:masters\n").unwrap();
-    let log = File::create(dir.join("apiserver.log")).unwrap();
-    let mut command = Command::new(program);
-    command
-        .current_dir(dir)
-        .args(etcd_flags)
-        .arg(format!("--secure-port={port}"))
-        .args([
-            "--bind-address=127.0.0.1",
-            "--cert-dir=certificates",
-            "--service-account-key-file=public.pem",
-            "--service-account-signing-key-file=private.pem",
-            "--service-account-issuer=https://kubernetes.default.svc",
-            "--service-cluster-ip-range=10.96.0.0/16",
-            "--token-auth-file=tokens",
-        ]);
-    Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
-}
-
-fn curl(port: u16, path: &str) -> Command {
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--insecure", "--fail", "--no-buffer", "--noproxy", "*"]);
-    curl.args([
-        "--header",
-        "Authorization: Bearer test",
-        "--header",
-        "Content-Type: application/json",
-    ]);
-    curl.arg(format!("https://127.0.0.1:{port}{path}"));
-    curl
 }
 
 #[test]

@@ -15,6 +15,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::cpu_group::CpuGroup;
 use crate::{Binary, MemoryGroup};
 
 /// The environment variable with the file in which `tests/run` collects the skipped tests.
@@ -149,6 +150,29 @@ impl Tool for MemoryLimit {
 
     fn find(self) -> Result<MemoryGroup, String> {
         MemoryGroup::with_limit(self.0).map_err(|error| format!("no control group limits the memory ({error})"))
+    }
+}
+
+/// A control group that gets this many percent of a core.
+pub struct CpuLimit(pub u64);
+
+impl Tool for CpuLimit {
+    type Found = CpuGroup;
+
+    fn find(self) -> Result<CpuGroup, String> {
+        CpuGroup::with_limit(self.0).map_err(|error| format!("no control group limits the CPU ({error})"))
+    }
+}
+
+/// The program of `tests/otlp`.
+pub struct OtlpReceiver;
+
+impl Tool for OtlpReceiver {
+    type Found = PathBuf;
+
+    fn find(self) -> Result<PathBuf, String> {
+        let program = Some(Path::new(TOOLS).join("otlp/otlp-receiver")).filter(|program| program.is_file());
+        program.ok_or_else(|| "the OTLP receiver is not built: run tests/setup".to_owned())
     }
 }
 
