@@ -3,6 +3,7 @@
 //!
 //! * [`entry`] — applies one entry: runs its commands on keys and tables;
 //! * [`txn`] — transactions: plan, check, execute;
+//! * [`operations`] — counts the operations, for metrics;
 //! * [`response_limit`] — limits the size of responses, before anything runs;
 //! * [`response_values`] — reads the old values that responses need, after the locks are released;
 //! * [`compaction_slices`] — removes compacted versions in slices between the entries; [`compacted_rows`] — the order
@@ -13,6 +14,7 @@
 mod compacted_rows;
 pub(crate) mod compaction_slices;
 mod entry;
+mod operations;
 mod response_limit;
 mod response_values;
 mod txn;
@@ -25,6 +27,7 @@ use parking_lot::Mutex;
 
 use self::compaction_slices::Walk;
 use self::entry::{Compaction, Step};
+pub use self::operations::Operations;
 use crate::backend::{self, Applied, Change, Durable, SystemTable, SystemWrite};
 use crate::command::{Commands, Outcome};
 use crate::error::Error;
@@ -307,6 +310,7 @@ impl Writer {
         }
         // Readers see the new revision only now, when its rows are in the backend.
         shared.publish(done.revision, entry.index);
+        self.sink.executed(done.operations);
         if !done.ended_leases.is_empty() {
             self.sink.leases_ended(&done.ended_leases, &done.batches);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::Revision;
 
+use crate::apply::Operations;
 use crate::tables::v2::event::Change;
 
 /// One change of one key. The order of events within a revision is the order of their sub-revisions.
@@ -49,6 +50,8 @@ pub struct LeaseEnd {
 /// implementation must hand the changes on and return.
 pub trait EventSink: Send {
     fn publish(&self, batches: Vec<Arc<EventBatch>>);
+    /// Receives the counts of an entry's operations, including those that changed nothing.
+    fn executed(&self, _operations: Operations) {}
     /// Receives the leases that an entry has ended, with all batches of that entry.
     fn leases_ended(&self, _leases: &[LeaseEnd], _batches: &[Arc<EventBatch>]) {}
     /// Receives changes of the keys of the v2 API.

@@ -1,9 +1,11 @@
-//! Counts operations on the store in this process: writes by their events, everything else by the request handlers.
+//! Counts operations on the store in this process: those of commands when they are applied, and reads in the request
+//! handlers.
 
 use super::labelled_histogram::Timed;
 use super::requests::{Requests, Slow};
 use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
 use quorate_runtime::metrics::{Registry, buckets};
+use quorate_store::apply::Operations;
 use quorate_store::event::{EventBatch, EventKind};
 use quorate_types::{Code, Status};
 use std::sync::Arc;
@@ -31,14 +33,17 @@ pub struct Counts {
     deletes: IntCounter,
     put_bytes: IntGauge,
     /// Range operations, including those of transactions.
-    pub ranges: IntCounter,
+    ranges: IntCounter,
     /// Transactions with more than one operation.
-    pub txns: IntCounter,
-    pub leases_renewed: IntCounter,
+    txns: IntCounter,
     learners_promoted: IntCounter,
     promotions_failed: IntCounterVec,
-    /// Duration of HashKV calls.
+    /// Duration of Hash calls.
     pub hash_took: Histogram,
+    /// Duration of the hashes for HashKV calls and for corruption checks.
+    pub hash_kv_took: Histogram,
+    /// Time to read a snapshot and send it.
+    pub snapshot_took: Histogram,
     /// 1 while this member's backend is defragmented.
     pub defragmenting: IntGauge,
     pub defrag_took: Histogram,
@@ -52,7 +57,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub fn new(registry: &Registry, slow: Slow) -> prometheus::Result<Self> {
+    pub fn new(registry: &Registry, slow: Slow, snapshot_took: Histogram) -> prometheus::Result<Self> {
         let counter = |name, help| registry.counter(name, help);
         let sending = |what: &str, help| {
             let name = format!("etcd_debugging_server_watch_send_loop_{what}_seconds");
@@ -66,14 +71,19 @@ impl Counts {
         )?;
         Ok(Self {
             puts: counter("etcd_mvcc_put_total", "Puts applied.")?,
-            deletes: counter("etcd_mvcc_delete_total", "Keys deleted.")?,
+            deletes: counter(
+                "etcd_mvcc_delete_total",
+                "Deletes applied, however many keys each found.",
+            )?,
             put_bytes: registry.gauge(
                 "etcd_debugging_mvcc_total_put_size_in_bytes",
                 "Bytes of keys and values put.",
             )?,
-            ranges: counter("etcd_mvcc_range_total", "Ranges read.")?,
+            ranges: counter(
+                "etcd_mvcc_range_total",
+                "Ranges read, including comparisons and previous pairs.",
+            )?,
             txns: counter("etcd_mvcc_txn_total", "Transactions of more than one operation.")?,
-            leases_renewed: counter("etcd_debugging_lease_renewed_total", "Renewals, handled as leader.")?,
             learners_promoted: counter(
                 "etcd_server_learner_promote_successes",
                 "Learners that were promoted at this member's request.",
@@ -83,7 +93,13 @@ impl Counts {
                 "Learners that could not be promoted at this member's request.",
                 &["Reason"],
             )?,
+            snapshot_took,
             hash_took: registry.histogram(
+                "etcd_mvcc_hash_duration_seconds",
+                "Time that a hash of the backend took.",
+                &buckets::HASH_SECONDS,
+            )?,
+            hash_kv_took: registry.histogram(
                 "etcd_mvcc_hash_rev_duration_seconds",
                 "Time that a hash of keys and values took.",
                 &buckets::HASH_SECONDS,
@@ -114,23 +130,25 @@ impl Counts {
         })
     }
 
-    /// Counts the events of applied entries. The applying thread calls this.
+    /// Counts the puts of applied entries. The applying thread calls this.
     pub fn applied(&self, batches: &[Arc<EventBatch>]) {
         let mut puts = 0;
-        let mut deletes = 0;
         let mut bytes = 0;
         for event in batches.iter().flat_map(|batch| &batch.events) {
-            match &event.kind {
-                EventKind::Put { value, .. } => {
-                    puts += 1;
-                    bytes += event.key.len() + value.len();
-                }
-                EventKind::Delete => deletes += 1,
+            if let EventKind::Put { value, .. } = &event.kind {
+                puts += 1;
+                bytes += event.key.len() + value.len();
             }
         }
         self.puts.inc_by(puts);
-        self.deletes.inc_by(deletes);
         self.put_bytes.add(bytes.try_into().unwrap_or(i64::MAX));
+    }
+
+    /// Counts the other operations of an applied entry.
+    pub fn executed(&self, operations: Operations) {
+        self.ranges.inc_by(operations.ranges);
+        self.deletes.inc_by(operations.deletes);
+        self.txns.inc_by(operations.txns);
     }
 
     /// Counts one range read. `took` excludes the wait for the read barrier.
@@ -139,7 +157,7 @@ impl Counts {
         self.range_took.observe(0, None, success, took);
     }
 
-    /// Counts a read-only transaction.
+    /// Counts a read-only transaction. As in etcd, `ranges` includes its comparisons.
     pub fn selected_in_txn(&self, ranges: usize) {
         self.ranges.inc_by(ranges as u64);
         if ranges > 1 {

@@ -16,6 +16,7 @@ use quorate_types::proto::quorate::Epoch;
 use quorate_types::{Error as ApiError, KeyRange, MemberId, Revision};
 
 use super::APPLY_SLICE_KEYS;
+use super::operations::Operations;
 use super::response_limit::{EarlierOps, ResponseBudget};
 use crate::backend::{Row, RowId, SystemWrite, View};
 use crate::command::{Command, Effect, Outcome, Principal, Reply};
@@ -58,6 +59,7 @@ pub(super) struct Step<'s> {
     compactions: Vec<Compaction>,
     view: Option<View>,
     unpublished: Unpublished,
+    pub(super) operations: Operations,
 }
 
 /// Changes that have no events, so that watchers have to read the history.
@@ -86,6 +88,7 @@ pub(super) struct EntryEffects {
     pub unread: Option<Error>,
     pub compactions: Vec<Compaction>,
     pub unpublished: Unpublished,
+    pub operations: Operations,
 }
 
 impl<'s> Step<'s> {
@@ -113,6 +116,7 @@ impl<'s> Step<'s> {
             compactions: Vec::new(),
             view: None,
             unpublished: Unpublished::default(),
+            operations: Operations::default(),
         }
     }
 
@@ -137,6 +141,7 @@ impl<'s> Step<'s> {
             unread: self.unread,
             compactions: self.compactions,
             unpublished: self.unpublished,
+            operations: self.operations,
         }
     }
 
@@ -193,6 +198,7 @@ impl<'s> Step<'s> {
             Err(fatal) => return Err(fatal),
         };
         self.seal();
+        self.operations.end_group();
         Ok(Outcome {
             revision: Revision(self.revision),
             result,
@@ -372,6 +378,7 @@ impl<'s> Step<'s> {
         self.rows.reserve(keys.len());
         self.events.reserve_exact(keys.len());
         for (nth, key) in keys.into_iter().enumerate() {
+            self.operations.delete();
             self.delete(&KeyRange::single(key.into_vec().into()), false);
             if (nth + 1) % APPLY_SLICE_KEYS == 0 {
                 self.yield_locks();

@@ -31,6 +31,7 @@ impl Step<'_> {
             self.check_quotas(&writes)?;
         }
         self.budget.take(ahead.response_bytes());
+        self.operations.end_group();
         self.execute_txn(request, &mut path.iter().copied())
     }
 
@@ -52,6 +53,7 @@ impl Step<'_> {
     }
 
     fn holds(&mut self, compare: &pb::Compare) -> Result<bool, Error> {
+        self.operations.range();
         let mut comparison = CompareCheck::new(compare);
         // Comparing values reads them while the locks are held, so a slice is smaller then.
         let visits = if comparison.reads_values() {
@@ -115,6 +117,8 @@ impl Step<'_> {
                     Some(Response::ResponseRange(response))
                 }
                 Some(Request::RequestPut(put)) => {
+                    // In a transaction etcd looks the pair up twice: for the check, and for the put.
+                    self.count_lookup(put);
                     let mut response = self.put(put)?;
                     response.header = self.header();
                     Some(Response::ResponsePut(response))

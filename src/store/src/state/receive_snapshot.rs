@@ -14,6 +14,7 @@
 //! renames the file, and the process has to restart.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_types::proto::quorate::peer::NewestBatch;
@@ -24,6 +25,7 @@ use super::snapshot_index::IndexThread;
 use super::{Root, Shared};
 use crate::backend::{Applied, Backend, Import};
 use crate::error::Error;
+use crate::simulation_hooks::Stopwatch;
 
 /// Takes the stream of [`crate::Image::read`]. Dropping it deletes the partial file. Its methods write and sync, so
 /// don't call them on async threads.
@@ -84,7 +86,9 @@ impl Incoming {
             slot,
             room,
         } = self;
+        let syncing = Stopwatch::start(slot.root.on_work.as_ref());
         let disk = import.finish()?;
+        let sync_time = syncing.elapsed();
         let index = indexing.finish()?;
         let options = &slot.root.options;
         let opened = Backend::open_inactive(disk, options.backend.clone(), slot.root.on_work.clone())?;
@@ -99,6 +103,7 @@ impl Incoming {
             restored,
             slot,
             is_loaded,
+            sync_time,
         })
     }
 }
@@ -114,12 +119,18 @@ pub struct Received {
     restored: Restored,
     slot: Slot,
     is_loaded: bool,
+    sync_time: Duration,
 }
 
 impl Received {
     /// False if its state does not fit into memory beside the current one. See [`crate::Applier::install`].
     pub fn is_loaded(&self) -> bool {
         self.is_loaded
+    }
+
+    /// Time that making the file durable took, after the last bytes had arrived.
+    pub fn sync_time(&self) -> Duration {
+        self.sync_time
     }
 
     /// The last entry whose effects are in the snapshot.

@@ -64,6 +64,8 @@ pub struct PartialRange {
 pub struct TxnResult {
     pub revision: Revision,
     pub succeeded: bool,
+    /// Comparisons that were evaluated. The first one that fails is the last.
+    pub compared: usize,
     pub ranges: Vec<RangeResult>,
 }
 
@@ -108,7 +110,9 @@ impl Store {
             (revision, shared.reads.pin(revision))
         };
         let mut succeeded = true;
+        let mut compared = 0;
         for compare in &request.compare {
+            compared += 1;
             if !shared.holds(compare, revision)? {
                 succeeded = false;
                 break;
@@ -141,6 +145,7 @@ impl Store {
         Ok(TxnResult {
             revision: Revision(revision),
             succeeded,
+            compared,
             ranges,
         })
     }

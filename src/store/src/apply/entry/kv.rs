@@ -24,18 +24,27 @@ impl Step<'_> {
     }
 
     /// Checks whether a put may run.
-    pub(in crate::apply) fn check_put(&self, request: &pb::PutRequest) -> Result<(), ApiError> {
+    pub(in crate::apply) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ApiError> {
         if request.lease != 0 && !self.tables.leases.exists(request.lease) {
             return Err(ApiError::LeaseNotFound);
         }
+        self.count_lookup(request);
         if (request.ignore_value || request.ignore_lease) && self.mvcc.index.newest(&request.key).is_none() {
             return Err(ApiError::KeyNotFound);
         }
         Ok(())
     }
 
+    /// Counts the range with which etcd looks up the pair that a put replaces.
+    pub(in crate::apply) fn count_lookup(&mut self, request: &pb::PutRequest) {
+        if request.prev_kv || request.ignore_value || request.ignore_lease {
+            self.operations.range();
+        }
+    }
+
     /// Writes a pair. The value of the response's `prev_kv` is filled in later.
     pub(in crate::apply) fn put(&mut self, request: &pb::PutRequest) -> Result<pb::PutResponse, Error> {
+        self.operations.put();
         let id = self.next_row();
         let (key, value) = if request.ignore_value {
             let old = self.mvcc.index.newest(&request.key);
@@ -114,6 +123,10 @@ impl Step<'_> {
         } else {
             range
         };
+        if request.prev_kv {
+            self.operations.range();
+        }
+        self.operations.delete();
         let before = self.events.len();
         let prev_kvs = self.delete(&range, request.prev_kv && self.has_waiter);
         pb::DeleteRangeResponse {
@@ -191,6 +204,7 @@ impl Step<'_> {
         if !self.has_waiter {
             return Ok(pb::RangeResponse::default());
         }
+        self.operations.range();
         let at = if request.revision > 0 {
             request.revision
         } else {

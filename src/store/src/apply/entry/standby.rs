@@ -212,6 +212,8 @@ impl Step<'_> {
         });
         let prev = old.filter(|_| version.create != id.main);
         let prev = prev.and_then(|old| self.replaced(&key, Revision(old.main)));
+        // The stream has rows, and does not tell which operations the source executed.
+        self.operations.deletes += u64::from(tombstone);
         let kind = if tombstone {
             EventKind::Delete
         } else {
