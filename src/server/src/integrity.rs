@@ -48,7 +48,9 @@ impl OwnHashes {
     /// Reads all data, on a thread that gives way to requests.
     async fn now(member: &Arc<Member>) -> anyhow::Result<Self> {
         let store = member.store.clone();
+        let timer = member.counts.hash_kv_took.start_timer();
         let hashed = quorate_runtime::background_thread::spawn("hash", move || store.hash_kv(0)).await;
+        timer.observe_duration();
         let kv = hashed.map_err(anyhow::Error::new).and_then(|hashed| Ok(hashed?))?;
         let (v2_index, v2_sum) = member
             .store

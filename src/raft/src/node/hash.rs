@@ -7,6 +7,7 @@ use quorate_store::Error;
 use quorate_types::Error as Refused;
 use quorate_types::proto::quorate::peer::{HashRequest, HashResponse, hash_response::State};
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 impl Node {
     /// Asks another member for its hash of all data up to `revision`, and of all events of v2 keys up to `v2_index`.
@@ -70,7 +71,12 @@ impl Shared {
                 store.hash_kv(revision)
             }
         };
-        match runtime::spawn_blocking(work).await {
+        let begun = Instant::now();
+        let hashed = runtime::spawn_blocking(work).await;
+        if matches!(hashed, Ok(Ok(_))) {
+            self.observer.hashed(begun.elapsed());
+        }
+        match hashed {
             Ok(Ok(hashed)) => HashResponse {
                 state: State::Hashed as i32,
                 hash: hashed.hash,

@@ -50,6 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 forbidden,
             } = shared.revoke(term, expired).await;
             if revoked > 0 {
+                shared.observer.leases_expired(revoked);
                 info!(leases = revoked, "leases expired");
             }
             if forbidden {

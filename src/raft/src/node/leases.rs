@@ -191,7 +191,11 @@ impl Shared {
                 Renewal::Renewed { ttl_secs, term } => {
                     self.confirm_leadership(term, caller).await?;
                     self.wait_committed_applied().await?;
-                    return Ok(self.is_stored(id).then_some(ttl_secs));
+                    if !self.is_stored(id) {
+                        return Ok(None);
+                    }
+                    self.observer.lease_renewed();
+                    return Ok(Some(ttl_secs));
                 }
                 Renewal::NotLeader => return Err(LeaseError::NotLeader),
                 Renewal::Unknown if !self.is_stored(id) => {

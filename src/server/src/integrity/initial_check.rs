@@ -24,7 +24,9 @@ pub async fn check(member: &Arc<Member>) -> anyhow::Result<()> {
     let time_limit = member.limits.request_timeout;
     info!("local-member-id" = %id, timeout = ?time_limit, "starting initial corruption check");
     let store = member.store.clone();
+    let timer = member.counts.hash_kv_took.start_timer();
     let own = tokio::task::spawn_blocking(move || store.hash_kv(0)).await;
+    timer.observe_duration();
     let own = own
         .map_err(anyhow::Error::new)
         .and_then(|hashed| Ok(hashed?))

@@ -49,10 +49,12 @@ struct Families {
     receives: Transfers,
     late_heartbeats: IntCounter,
     applying: IntGauge,
-    /// Time to read the backend and send it to a peer.
+    /// Time to read the backend and send it to a peer or a client.
     streamed: Histogram,
     /// Time to write a received snapshot to the disk.
     saved: Histogram,
+    /// The part of `saved` that makes the file durable.
+    synced: Histogram,
 }
 
 /// Metrics of snapshots in one direction.
@@ -151,6 +153,11 @@ impl Peers {
                 "Saving a received snapshot.",
                 &buckets::SNAPSHOT_SECONDS,
             )?,
+            synced: registry.histogram(
+                "etcd_snap_db_fsync_duration_seconds",
+                "Sync of a received snapshot.",
+                &buckets::REQUEST_SECONDS,
+            )?,
         };
         Ok(Self {
             families: Arc::new(families),
@@ -165,6 +172,11 @@ impl Peers {
         let mut known = self.known.lock();
         let new = || Arc::new(Peer::new(self.families.clone(), id));
         known.entry(id).or_insert_with(new).clone()
+    }
+
+    /// The histogram of sent snapshots. As in etcd, those for clients count in it too.
+    pub fn snapshot_duration(&self) -> Histogram {
+        self.families.streamed.clone()
     }
 
     /// Counts a malformed message from a connection that was not admitted.
@@ -307,8 +319,9 @@ impl Peer {
         self.families.streamed.observe(took.as_secs_f64());
     }
 
-    /// Records the time to write a received snapshot to the disk.
-    pub fn saved(&self, took: Duration) {
+    /// Records the time to write a received snapshot to the disk, and that of its last sync.
+    pub fn saved(&self, took: Duration, sync: Duration) {
+        self.families.synced.observe(sync.as_secs_f64());
         self.families.saved.observe(took.as_secs_f64());
     }
 

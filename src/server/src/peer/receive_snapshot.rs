@@ -146,7 +146,7 @@ async fn take_from(
         Ok(None) | Err(_) => return Err(not_taken(&"the writing thread has failed")),
     };
     let received = received.ok_or_else(replaced)?;
-    peer.saved(begun.elapsed());
+    peer.saved(begun.elapsed(), received.sync_time());
     let applying = peer.applies_snapshot();
     let vote = arrival.install(received).await?;
     drop(applying);

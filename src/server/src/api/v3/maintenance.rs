@@ -120,7 +120,9 @@ pub async fn alarm(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> 
 /// suits comparisons better.
 pub async fn hash(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<RpcReply, Status> {
     let (request, principal): (pb::HashRequest, _) = decode_command(member, caller, Method::MaintenanceHash, message)?;
+    let begun = Instant::now();
     let ((hash, revision), _slot) = range::run_blocking(member, export::hash).await?;
+    member.counts.hash_took.observe(begun.elapsed().as_secs_f64());
     access::recheck(member, caller, Method::MaintenanceHash, &request, &principal)?;
     reply(&pb::HashResponse {
         header: Some(member.header(revision)),
@@ -135,7 +137,9 @@ pub async fn hash_kv(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -
     // Runs on the blocking pool, because it reads the whole history.
     let begun = Instant::now();
     let hashed = range::run_blocking(member, move |store| store.hash_kv(request.revision)).await;
-    member.counts.hash_took.observe(begun.elapsed().as_secs_f64());
+    if hashed.is_ok() {
+        member.counts.hash_kv_took.observe(begun.elapsed().as_secs_f64());
+    }
     access::recheck(member, caller, Method::MaintenanceHashKv, &request, &principal)?;
     let (hash, _slot) = hashed?;
     reply(&pb::HashKvResponse {

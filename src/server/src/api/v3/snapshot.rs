@@ -50,6 +50,7 @@ pub async fn send(
     let (parts, mut written) = mpsc::channel(PIECES_WAITING);
     let source = member.clone();
     let writing = tokio::task::spawn_blocking(move || {
+        let _timer = source.counts.snapshot_took.start_timer();
         write(&source, &mut |part| match parts.blocking_send(part) {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
