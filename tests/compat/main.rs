@@ -14,6 +14,7 @@
 //! - [`bootstrap`]: compares how members create or join a cluster, with real etcd members
 //! - [`users`]: compares users, roles and what they may do
 //! - [`v2`]: compares the v2 API with that of etcd 3.4
+//! - [`metrics`]: compares what the metrics count
 //! - [`gateway`]: compares the JSON gateway
 //! - [`certificates`]: compares which certificates are accepted
 //! - [`commands`]: compares `quoratectl` with etcdctl
@@ -29,6 +30,7 @@ mod gateway;
 mod generate;
 mod hashes;
 mod membership;
+mod metrics;
 mod op;
 mod pair;
 mod regressions;
