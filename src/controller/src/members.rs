@@ -104,7 +104,7 @@ pub trait Member: Send + Sync {
     /// The users that [`Self::ensure_user`] has created.
     fn declared_users(&self) -> ResponseFuture<'_, Vec<String>>;
 
-    /// Deletes a user that [`Self::ensure_user`] has created, and its role.
+    /// Deletes a user that [`Self::ensure_user`] has created, with its role and its limits.
     fn delete_user<'a>(&'a self, name: &'a str) -> ResponseFuture<'a, ()>;
 }
 

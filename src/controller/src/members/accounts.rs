@@ -17,12 +17,14 @@ pub struct Account {
     pub limits: user::Limits,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// Every client could do everything.
     AuthDisabled,
     /// An administrator has created a user of this name.
     UserTaken,
+    /// The user has its password and permissions, but the cluster has not taken its limits. With the cause.
+    LimitsPending(String),
 }
 
 const ROLE_PREFIX: &str = "quorate.io/";
@@ -65,6 +67,13 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
             .map(|_| Vec::new())?,
     };
     set_permissions(client, account, granted).await?;
+    let set_limits = || limits::ensure(client, &account.name, &account.limits);
+    let has_role = user.as_ref().is_some_and(|user| user.roles.contains(&role()));
+    // A new user must never act without its limits. It has no Secret yet, so each attempt brings another password. If the
+    // limits failed after that, each attempt would make all clients log in again.
+    if !has_role {
+        set_limits().await?;
+    }
     let log_in = pb::AuthenticateRequest {
         name: name(),
         password: password(),
@@ -84,15 +93,16 @@ pub(super) async fn ensure(client: &Client, account: &Account) -> Result<Option<
         };
         client.send(change).await?;
     }
-    // Before the role, so that a new user never acts without its limits.
-    limits::ensure(client, &account.name, &account.limits).await?;
-    if !user.is_some_and(|user| user.roles.contains(&role())) {
-        let grant = pb::AuthUserGrantRoleRequest {
-            user: name(),
-            role: role(),
-        };
-        client.send(grant).await?;
+    if has_role {
+        // Last, so that a refusal holds back no new password and no revocation.
+        let refusal = set_limits().await.err();
+        return Ok(refusal.map(|status| Obstacle::LimitsPending(status.message().to_owned())));
     }
+    let grant = pb::AuthUserGrantRoleRequest {
+        user: name(),
+        role: role(),
+    };
+    client.send(grant).await?;
     Ok(None)
 }
 
@@ -135,13 +145,17 @@ async fn set_permissions(client: &Client, account: &Account, granted: Vec<Permis
     Ok(())
 }
 
+/// Includes those of which only limits are left, because `quoratectl` can't delete these.
 pub(super) async fn list(client: &Client) -> Result<Vec<String>, Status> {
     let roles = client.send(pb::AuthRoleListRequest {}).await?.roles;
-    Ok(roles
-        .iter()
-        .filter_map(|role| role.strip_prefix(ROLE_PREFIX))
-        .map(str::to_owned)
-        .collect())
+    let mut users = limits::users(client).await?;
+    users.extend(
+        roles
+            .iter()
+            .filter_map(|role| role.strip_prefix(ROLE_PREFIX))
+            .map(str::to_owned),
+    );
+    Ok(Vec::from_iter(users))
 }
 
 pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {
@@ -150,8 +164,11 @@ pub(super) async fn delete(client: &Client, name: &str) -> Result<(), Status> {
     if unless(Error::RoleNotFound, found)?.is_some() {
         let delete = pb::AuthUserDeleteRequest { name: name.to_owned() };
         unless(Error::UserNotFound, client.send(delete).await)?;
-        limits::ensure(client, name, &user::Limits::default()).await?;
         client.send(pb::AuthRoleDeleteRequest { role }).await?;
     }
-    Ok(())
+    // Also without the role, which an administrator may have deleted.
+    limits::ensure(client, name, &user::Limits::default()).await
 }
+
+#[cfg(test)]
+mod tests;

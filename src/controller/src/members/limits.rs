@@ -1,21 +1,24 @@
 //! The limits that `QuorateUser` objects declare. The cluster records the object as their owner, so the controller never
 //! changes those of an administrator or of another object.
 
+use std::collections::BTreeSet;
+
 use quorate_client::{Client, Code, Status};
 use quorate_types::proto::inspectpb::{Limit, LimitsRequest, SetLimitsRequest};
 use quorate_types::size::parse_size;
 
 use crate::crd::user::Limits;
 
+const OWNER_PREFIX: &str = "QuorateUser ";
+
 /// Writes only if something differs, because the first limit raises the cluster's feature level.
 pub(super) async fn ensure(client: &Client, user: &str, declared: &Limits) -> Result<(), Status> {
-    let owner = format!("QuorateUser {user}");
+    let owner = format!("{OWNER_PREFIX}{user}");
     let limits = entries(&owner, user, declared).map_err(Status::invalid_argument)?;
-    let present = match client.send(LimitsRequest {}).await {
-        Ok(response) => response.limits,
-        Err(status) if status.code() != Code::Unimplemented => return Err(status),
-        Err(_) if limits.is_empty() => return Ok(()),
-        Err(_) => {
+    let present = match read(client).await? {
+        Some(present) => present,
+        None if limits.is_empty() => return Ok(()),
+        None => {
             return Err(Status::failed_precondition(
                 "limits need members of 0.4 or later: upgrade them",
             ));
@@ -31,6 +34,23 @@ pub(super) async fn ensure(client: &Client, user: &str, declared: &Limits) -> Re
             .await?;
     }
     Ok(())
+}
+
+/// The users whose objects have set limits.
+pub(super) async fn users(client: &Client) -> Result<BTreeSet<String>, Status> {
+    let present = read(client).await?.unwrap_or_default();
+    let users = present
+        .iter()
+        .filter_map(|limit| limit.owner.strip_prefix(OWNER_PREFIX));
+    Ok(users.map(str::to_owned).collect())
+}
+
+/// `None`: the member is too old for limits, so its cluster has none.
+async fn read(client: &Client) -> Result<Option<Vec<Limit>>, Status> {
+    match client.send(LimitsRequest {}).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        response => Ok(Some(response?.limits)),
+    }
 }
 
 /// In the order in which the cluster lists them.

@@ -148,15 +148,20 @@ impl User {
             Err(cause) => return waits(&cause),
         };
         self.set_finalizer(user, self.uses_finalizer).await?;
-        Ok(Some(match member.ensure_user(&account).await {
-            Ok(None) => {
-                if is_new {
-                    self.write(user, &name, entries, &read).await?;
-                }
-                let text = format!("the Secret {name} has the endpoints and the credentials");
-                status.secret = Some(name);
-                Progress::ready("Created", text)
+        let ensured = member.ensure_user(&account).await;
+        // The cluster has the password now. Without the Secret, the next round would set another one.
+        if matches!(ensured, Ok(None | Some(Obstacle::LimitsPending(_)))) {
+            if is_new {
+                self.write(user, &name, entries, &read).await?;
             }
+            status.secret = Some(name.clone());
+        }
+        Ok(Some(match ensured {
+            Ok(None) => Progress::ready(
+                "Created",
+                format!("the Secret {name} has the endpoints and the credentials"),
+            ),
+            Ok(Some(Obstacle::LimitsPending(cause))) => return waits(&format!("the limits are not applied: {cause}")),
             Ok(Some(Obstacle::AuthDisabled)) => Progress::stalled(
                 "AuthDisabled",
                 format!(
