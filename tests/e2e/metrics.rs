@@ -1,7 +1,7 @@
 //! The metrics on the `/metrics` page change when they should.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_kit::background::wait_for;
 use quorate_kit::http::get as http_get;
@@ -115,6 +115,13 @@ const EXPECTED: &[&str] = &[
 const UNCHANGED: &[(&str, &[&str])] = &[
     ("this cluster is no standby", &["quorate_standby"]),
     (
+        "tracing is off",
+        &[
+            "quorate_tracing_dropped_spans_total",
+            "quorate_tracing_exported_spans_total",
+        ],
+    ),
+    (
         "they describe the member",
         &[
             "etcd_cluster_version",
@@ -134,6 +141,8 @@ const UNCHANGED: &[(&str, &[&str])] = &[
             "process_start_time_seconds",
             "process_virtual_memory_max_bytes",
             "quorate_build_info",
+            "quorate_memory_limit_bytes",
+            "quorate_volume_size_bytes",
         ],
     ),
     (
@@ -157,12 +166,12 @@ const UNCHANGED: &[(&str, &[&str])] = &[
         &["etcd_server_leader_changes_seen_total"],
     ),
     (
-        "a single member has no peers, so it sends no heartbeats and no snapshots, and promotes no learner",
+        "a single member has no peers, so it sends no heartbeats, gets no snapshots, and promotes no learner",
         &[
-            "etcd_disk_backend_snapshot_duration_seconds",
             "etcd_server_heartbeat_send_failures_total",
             "etcd_server_learner_promote_successes",
             "etcd_server_snapshot_apply_in_progress_total",
+            "etcd_snap_db_fsync_duration_seconds",
             "etcd_snap_db_save_total_duration_seconds",
         ],
     ),
@@ -175,28 +184,32 @@ const UNCHANGED: &[(&str, &[&str])] = &[
             "etcd_mvcc_db_open_read_transactions",
             "etcd_server_proposals_pending",
             "promhttp_metric_handler_requests_in_flight",
+            "quorate_leases",
             "quorate_store_pending_bytes",
+        ],
+    ),
+    (
+        "this test has no users and no v2 keys, which tests/compat/metrics has",
+        &[
+            "etcd_debugging_auth_revision",
+            "etcd_debugging_store_expires_total",
+            "etcd_debugging_store_watch_requests_total",
+            "etcd_debugging_store_watchers",
         ],
     ),
     (
         "their components don't exist here, see src/server/src/metrics/placeholders.rs",
         &[
-            "etcd_debugging_auth_revision",
             "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
             "etcd_debugging_disk_backend_commit_spill_duration_seconds",
             "etcd_debugging_disk_backend_commit_write_duration_seconds",
             "etcd_debugging_snap_save_marshalling_duration_seconds",
             "etcd_debugging_snap_save_total_duration_seconds",
-            "etcd_debugging_store_expires_total",
-            "etcd_debugging_store_watch_requests_total",
-            "etcd_debugging_store_watchers",
             "etcd_grpc_proxy_cache_hits_total",
             "etcd_grpc_proxy_cache_keys_total",
             "etcd_grpc_proxy_cache_misses_total",
             "etcd_grpc_proxy_events_coalescing_total",
             "etcd_grpc_proxy_watchers_coalescing_total",
-            "etcd_mvcc_hash_duration_seconds",
-            "etcd_snap_db_fsync_duration_seconds",
             "etcd_snap_fsync_duration_seconds",
         ],
     ),
@@ -271,14 +284,19 @@ async fn every_metric_moves() {
         same.map(|(family, _)| family.clone()).collect()
     };
     // Wait, because the backend commits only about once a second.
-    let moved = wait::until("all metrics to change", WAIT_TIMEOUT, || {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let moved = loop {
         let after = page(&own.node);
         let stuck: Vec<_> = still(&after)
             .into_iter()
             .filter(|family| !at_rest.contains(family.as_str()) && !is_of_the_process(family))
             .collect();
-        stuck.is_empty().then_some(after)
-    });
+        if stuck.is_empty() {
+            break after;
+        }
+        assert!(Instant::now() < deadline, "{stuck:?} did not change");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
     for family in EXPECTED.iter().chain(&at_rest) {
         assert!(moved.contains_key(*family), "{family} is not there");
     }
@@ -365,8 +383,14 @@ async fn leases(node: &Node, rpc: &Rpc) {
     assert_eq!(value(node, "etcd_debugging_lease_revoked_total"), 2.0);
 }
 
-/// Requests a hash and a defragmentation, and raises an alarm that stays.
+/// Requests both hashes, a snapshot and a defragmentation, and raises an alarm that stays.
 async fn maintenance(rpc: &Rpc) {
+    let _: pb::HashResponse = rpc
+        .unary("/etcdserverpb.Maintenance/Hash", &pb::HashRequest {})
+        .await
+        .unwrap();
+    let snapshot = rpc.collect::<pb::SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", &pb::SnapshotRequest {});
+    snapshot.await.unwrap();
     let hash = pb::HashKvRequest { revision: 0 };
     let _: pb::HashKvResponse = rpc.unary("/etcdserverpb.Maintenance/HashKV", &hash).await.unwrap();
     let defragment = pb::DefragmentRequest {};
@@ -587,6 +611,7 @@ fn learner(cluster: &mut Cluster, views: &mut PeerMetrics) -> usize {
         let work = [
             sum(cluster, &all, "etcd_disk_backend_snapshot_duration_seconds_count"),
             value(&cluster[learner], "etcd_snap_db_save_total_duration_seconds_count"),
+            value(&cluster[learner], "etcd_snap_db_fsync_duration_seconds_count"),
         ];
         let moved = timed.into_iter().chain(work).all(|count| count >= 1.0);
         (through && over && moved).then_some(())

@@ -5,9 +5,11 @@
 //! * [`rpc`] — clients' calls and bytes, by method;
 //! * [`requests`] — requests in progress, their outcomes and durations;
 //! * [`operation_counts`] — operations on the store, and messages on streams;
-//! * [`applied_commands`] — commands that were applied; [`v2_keys`] — operations on v2 keys;
+//! * [`applied_commands`] — commands that were applied, and what the leader does with leases;
+//! * [`v2_keys`], [`v2_requests`] — operations on v2 keys, and the requests for them;
 //! * [`labelled_histogram`] — histograms labelled by kind and success;
 //! * [`peers`] — links to other members, their traffic, snapshots and heartbeats;
+//! * [`capacity`] — the volumes and the memory limit;
 //! * [`tls`] — this member's certificates;
 //! * [`dropped_log_lines`] — log lines that were dropped;
 //! * [`placeholders`] — metrics of etcd's components that do not exist here. Dashboards expect them, so they are
@@ -15,6 +17,7 @@
 
 pub mod admission;
 pub mod applied_commands;
+pub mod capacity;
 pub mod disk;
 pub mod dropped_log_lines;
 pub mod labelled_histogram;
@@ -28,5 +31,6 @@ pub mod rpc;
 pub mod store;
 pub mod tls;
 pub mod v2_keys;
+pub mod v2_requests;
 pub mod versions;
 pub mod watch;

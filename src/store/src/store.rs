@@ -213,6 +213,10 @@ impl Store {
         !self.root.current.load().tables.read().leases.is_empty()
     }
 
+    pub fn lease_count(&self) -> usize {
+        self.root.current.load().tables.read().leases.len()
+    }
+
     /// By member, then kind.
     pub fn alarms(&self) -> Vec<AlarmMember> {
         self.root.current.load().tables.read().alarms.list()

@@ -1,5 +1,5 @@
-//! Counts commands when they are applied, on every member. So the counts include operations inside transactions,
-//! expired leases, and entries that are applied again after a restart.
+//! Counts commands when they are applied, on every member. So the counts include entries that are applied again after a
+//! restart. As in etcd, only the leader counts the renewals and the expiries of leases.
 
 use super::labelled_histogram::Timed;
 use super::requests::Slow;
@@ -7,11 +7,8 @@ use super::v2_keys::KeyCounts;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter};
 use quorate_raft::Observer;
 use quorate_runtime::metrics::{Registry, buckets};
-use quorate_types::Error;
-use quorate_types::proto::etcdserverpb as pb;
-use quorate_types::proto::etcdserverpb::response_op::Response;
-
 use quorate_store::command::{Op, Outcome, Reply};
+use quorate_types::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,23 +16,22 @@ pub struct Applied {
     took: Timed,
     slow: Slow,
     keys: Arc<KeyCounts>,
-    ranges: IntCounter,
-    txns: IntCounter,
+    hash_kv_took: Histogram,
+    leases_renewed: IntCounter,
     leases_granted: IntCounter,
     leases_revoked: IntCounter,
     leases_expired: IntCounter,
-    /// The requested times to live, in seconds.
+    /// The granted times to live, in seconds.
     lease_ttl: Histogram,
 }
 
 impl Applied {
-    /// `ranges` and `txns` are shared with the request handlers, which count reads: those are not replicated.
+    /// `hash_kv_took` is shared with the request handlers.
     pub fn new(
         registry: &Registry,
         slow: Slow,
         keys: Arc<KeyCounts>,
-        ranges: IntCounter,
-        txns: IntCounter,
+        hash_kv_took: Histogram,
     ) -> prometheus::Result<Self> {
         let counter = |name, help| registry.counter(name, help);
         // `version` is always "v3", so it is a constant label.
@@ -53,13 +49,13 @@ impl Applied {
             took: Timed::new(took, Op::ALL.len()),
             slow,
             keys,
-            ranges,
-            txns,
+            hash_kv_took,
+            leases_renewed: counter("etcd_debugging_lease_renewed_total", "Renewals, handled as leader.")?,
             leases_granted: counter("etcd_debugging_lease_granted_total", "Leases granted.")?,
             leases_revoked: counter("etcd_debugging_lease_revoked_total", "Leases that ended.")?,
             leases_expired: counter(
                 "etcd_debugging_server_lease_expired_total",
-                "Leases that ended by the leader's clock.",
+                "Expired leases that this member revoked as leader.",
             )?,
             lease_ttl: registry.histogram(
                 "etcd_debugging_lease_ttl_total",
@@ -69,59 +65,24 @@ impl Applied {
         })
     }
 
-    fn count(&self, op: Op, reply: &Reply) {
+    fn count(&self, reply: &Reply) {
         match reply {
-            Reply::Txn(response) => {
-                let ops = Ops::of(response);
-                self.ranges.inc_by(ops.ranges);
-                if ops.all > 1 {
-                    self.txns.inc();
-                }
-            }
             Reply::LeaseGrant { ttl_secs, .. } => {
                 self.leases_granted.inc();
                 self.lease_ttl.observe(*ttl_secs as f64);
             }
-            Reply::LeaseRevoke => {
-                self.leases_revoked.inc();
-                if op == Op::LeaseExpire {
-                    self.leases_expired.inc();
-                }
-            }
+            Reply::LeaseRevoke => self.leases_revoked.inc(),
             Reply::V2(kind, result) => self.keys.written(*kind, result.is_ok()),
             _ => {}
         }
     }
 }
 
-/// Operations that a transaction executed, including those of nested transactions.
-#[derive(Default)]
-struct Ops {
-    all: u64,
-    ranges: u64,
-}
-
-impl Ops {
-    fn of(response: &pb::TxnResponse) -> Self {
-        let mut ops = Self::default();
-        let mut left = vec![response];
-        while let Some(txn) = left.pop() {
-            for response in txn.responses.iter().filter_map(|op| op.response.as_ref()) {
-                match response {
-                    Response::ResponseTxn(inner) => left.push(inner),
-                    Response::ResponseRange(_) => {
-                        ops.all += 1;
-                        ops.ranges += 1;
-                    }
-                    Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => ops.all += 1,
-                }
-            }
-        }
-        ops
-    }
-}
-
 impl Observer for Applied {
+    fn applied_batch(&self, batch: &quorate_raft::batch::Batch, took: Duration) {
+        self.slow.log_entry(batch, took);
+    }
+
     fn applied(&self, ops: &[Op], outcomes: &[Outcome], took: Duration) {
         let share = took / u32::try_from(ops.len()).unwrap_or(u32::MAX).max(1);
         for (op, outcome) in ops.iter().zip(outcomes) {
@@ -131,10 +92,22 @@ impl Observer for Applied {
                 self.took.observe(*op as usize, Some(name), success, share);
             }
             if let Ok(reply) = &outcome.result {
-                self.count(*op, reply);
+                self.count(reply);
             }
         }
         self.slow.applied(ops.len(), took);
+    }
+
+    fn lease_renewed(&self) {
+        self.leases_renewed.inc();
+    }
+
+    fn leases_expired(&self, leases: usize) {
+        self.leases_expired.inc_by(leases as u64);
+    }
+
+    fn hashed(&self, took: Duration) {
+        self.hash_kv_took.observe(took.as_secs_f64());
     }
 }
 
@@ -142,16 +115,6 @@ impl Observer for Applied {
 mod tests {
     use super::*;
     use quorate_types::Revision;
-
-    fn txn(responses: Vec<Response>) -> pb::TxnResponse {
-        let op = |response| pb::ResponseOp {
-            response: Some(response),
-        };
-        pb::TxnResponse {
-            responses: responses.into_iter().map(op).collect(),
-            ..Default::default()
-        }
-    }
 
     fn outcome(reply: Reply) -> Outcome {
         Outcome {
@@ -161,20 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn operations_inside_transactions_are_counted() {
+    fn commands_are_counted_by_kind_and_expiries_only_by_the_leader() {
         let registry = Registry::new();
-        let counter = |name| registry.counter(name, name).unwrap();
-        let ranges = counter("ranges");
-        let txns = counter("txns");
         let slow = Slow::new(&registry, Duration::from_millis(100)).unwrap();
-        let applied = Applied::new(&registry, slow, Arc::default(), ranges.clone(), txns.clone()).unwrap();
-        let range = || Response::ResponseRange(Default::default());
-        let put = || Response::ResponsePut(Default::default());
-        let nested = txn(vec![Response::ResponseTxn(txn(vec![range(), put()]))]);
-        let single = txn(vec![put()]);
-        let outcomes = [outcome(Reply::Txn(nested)), outcome(Reply::Txn(single))];
+        let keys = Arc::new(KeyCounts::new(&registry).unwrap());
+        let hashes = registry.histogram("hashes", "Hashes.", &buckets::HASH_SECONDS).unwrap();
+        let applied = Applied::new(&registry, slow, keys, hashes).unwrap();
+        let outcomes = [(); 2].map(|()| outcome(Reply::Txn(Default::default())));
         applied.applied(&[Op::Txn; 2], &outcomes, Duration::from_millis(1));
-        assert_eq!((ranges.get(), txns.get()), (1, 1));
         let page = registry.scrape();
         let line = r#"etcd_server_apply_duration_seconds_count{op="Txn",success="true",version="v3"} 2"#;
         assert!(page.lines().any(|have| have == line), "{page}");
@@ -189,7 +146,7 @@ mod tests {
         for line in [
             "etcd_server_slow_apply_total 1",
             "etcd_debugging_lease_revoked_total 1",
-            "etcd_debugging_server_lease_expired_total 1",
+            "etcd_debugging_server_lease_expired_total 0",
         ] {
             assert!(page.lines().any(|have| have == line), "{line}");
         }

@@ -30,6 +30,8 @@ pub fn write(page: &mut Page, store: Option<&Store>, quota_bytes: Option<u64>) {
     );
     let keys = store.map_or(0, |store| store.live_keys());
     gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", keys as f64);
+    let leases = store.map_or(0, Store::lease_count);
+    gauge("quorate_leases", "Leases that exist.", leases as f64);
     let auth_revision = store.map_or(0, |store| store.auth(|auth| auth.revision()));
     gauge(
         "etcd_debugging_auth_revision",
@@ -42,10 +44,10 @@ pub fn write(page: &mut Page, store: Option<&Store>, quota_bytes: Option<u64>) {
         "The store's revision.",
         revision as f64,
     );
-    let compacted = store.map_or(0, |store| store.compacted().max(0));
+    let compacted = store.map_or(0, |store| store.compacted());
     gauge(
         "etcd_debugging_mvcc_compact_revision",
-        "Revision of the last compaction.",
+        "Revision of the last compaction; -1 before the first.",
         compacted as f64,
     );
     gauge(

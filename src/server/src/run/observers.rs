@@ -4,6 +4,8 @@ use super::stop_signals::Reporter;
 use crate::activity::Activity;
 use crate::api::ops::node_state::State;
 use crate::config::{ClusterState, Config, Gates, MetricsLevel};
+use crate::latency::Latency;
+use crate::latency::conditions::Conditions;
 use crate::metrics::v2_keys::KeyCounts;
 use crate::metrics::{
     self, applied_commands::Applied, disk::Disk, operation_counts::Counts, peers::Peers, requests::Slow, rpc::Rpc,
@@ -24,6 +26,7 @@ pub(super) struct Observers {
     pub v2_keys: Arc<KeyCounts>,
     pub applied: Arc<Applied>,
     pub activity: Arc<Activity>,
+    pub latency: Arc<Latency>,
     pub log: Telemetry,
 }
 
@@ -31,22 +34,30 @@ impl Observers {
     pub fn new(config: &Config, telemetry: &Telemetry, reporter: &Reporter) -> anyhow::Result<Self> {
         let registry = Arc::new(Registry::new());
         let peers = Arc::new(Peers::new(&registry, config.heartbeat_interval)?);
-        let disk = Arc::new(Disk::new(&registry, reporter.on_fatal(), on_corruption(config))?);
-        let is_extensive = config.metrics == MetricsLevel::Extensive;
-        let rpc = Arc::new(Rpc::new(
+        let conditions = Conditions::start()?;
+        let disk = Arc::new(Disk::new(
             &registry,
-            is_extensive,
-            config.warning_unary_request_duration,
+            reporter.on_fatal(),
+            on_corruption(config),
+            conditions.clone(),
         )?);
-        let slow = Slow::new(&registry, config.warning_apply_duration)?;
-        let counts = Arc::new(Counts::new(&registry, slow.clone())?);
-        let v2_keys = Arc::<KeyCounts>::default();
-        let ranges = counts.ranges.clone();
-        let txns = counts.txns.clone();
-        let applied = Arc::new(Applied::new(&registry, slow, v2_keys.clone(), ranges, txns)?);
-        registry.add_source(Arc::new(metrics::dropped_log_lines::Log(telemetry.clone())));
         let activity = Arc::new(Activity::open(config)?);
         registry.add_source(activity.clone());
+        let latency = Arc::new(Latency::start(config, conditions, activity.clone())?);
+        registry.add_source(latency.clone());
+        let is_extensive = config.metrics == MetricsLevel::Extensive;
+        let rpc = Arc::new(Rpc::new(&registry, is_extensive, latency.clone())?);
+        let slow = Slow::new(&registry, config.warning_apply_duration)?;
+        let counts = Arc::new(Counts::new(&registry, slow.clone(), peers.snapshot_duration())?);
+        let v2_keys = Arc::new(KeyCounts::new(&registry)?);
+        registry.add_source(v2_keys.clone());
+        let applied = Arc::new(Applied::new(
+            &registry,
+            slow,
+            v2_keys.clone(),
+            counts.hash_kv_took.clone(),
+        )?);
+        registry.add_source(Arc::new(metrics::dropped_log_lines::Log(telemetry.clone())));
         let state = Arc::new(State::new(&config.name, &registry)?);
         metrics::placeholders::register(&registry)?;
         registry.add_source(Arc::new(MemberMetrics {
@@ -64,6 +75,7 @@ impl Observers {
             v2_keys,
             applied,
             activity,
+            latency,
             log: telemetry.clone(),
         })
     }

@@ -32,6 +32,7 @@ use quorate_raft::peer::incarnations::SeenIncarnations;
 use quorate_raft::proposer::QUEUED_BYTES;
 use quorate_runtime::memory_plan::Plan;
 use quorate_runtime::tls::ServerTls;
+use quorate_store::apply::Operations;
 use quorate_store::command::{FIRST_LEVEL, FOUNDERS_KNOWN, LEVEL_MAX};
 use quorate_store::event::{EventBatch, LeaseEnd};
 use quorate_store::tables::v2::event::Change;
@@ -109,6 +110,7 @@ impl Starting {
         let node = Node::start(self.threads, options, wal, store.clone(), applier)
             .with_context(|| format!("recover from the data in {}", config.data_dir.display()))?;
         handshake.attach(&node);
+        self.observers.latency.conditions.attach(&node);
         if is_quarantined {
             node.quarantine();
             warn!(
@@ -133,6 +135,7 @@ impl Starting {
             Monitoring {
                 counts: self.observers.counts,
                 activity: self.observers.activity,
+                latency: self.observers.latency,
                 log: self.observers.log,
                 certificates: self.certificates,
             },
@@ -379,6 +382,10 @@ impl EventSink for EventPublisher {
         if let Some(hub) = self.hub.get() {
             hub.publish(batches);
         }
+    }
+
+    fn executed(&self, operations: Operations) {
+        self.counts.executed(operations);
     }
 
     fn leases_ended(&self, leases: &[LeaseEnd], batches: &[Arc<EventBatch>]) {

@@ -69,7 +69,9 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     tokio::spawn(tls::follow(certificates.iter().map(|(_, tls)| tls.clone()).collect()));
     state.set_listeners(certificates.clone());
     registry.add_source(Arc::new(metrics::tls::Certificates(certificates.clone())));
+    registry.add_source(Arc::new(metrics::capacity::Capacity::new(config, plan.limit)));
     let waiters = Arc::new(Waiters::new(plan.v2_history.saturating_mul(2)));
+    registry.add_source(waiters.clone());
     let (keys, changes) = KeyEvents::new(waiters.clone(), observers.v2_keys.clone());
     tokio::spawn(changes.run(state.clone()));
 
@@ -80,7 +82,7 @@ pub(super) fn bind(config: &Config, telemetry: &Telemetry, reporter: Reporter) -
     let stopping = Signal::default();
     let services = Services::new(state.clone(), config.enable_grpc_reflection);
     let rpc = Rpc::new(Arc::new(services), observers.rpc.clone(), rpc_limits(config, &plan));
-    let peers = PeerPort::new(observers.peers.clone());
+    let peers = PeerPort::new(observers.peers.clone(), observers.latency.conditions.clone());
     let ports = Ports {
         peer_server: server.with_shared_limits(),
         server,

@@ -1,6 +1,7 @@
 //! `/v2/keys`: reads, writes and waits.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -31,7 +32,10 @@ use super::{FromConsole, Page, V2, with_cluster_id};
 use crate::access::v2::{AuthVersions, Granted, Refused, V2Caller, V2Requirement};
 use crate::access::{ATTEMPTS_MAX, Access};
 use crate::activity::v2::{with_details, without_token};
+use crate::latency::record::waiting;
+use crate::latency::steps::Step;
 use crate::member::{Member, refuse_if_stale};
+use crate::metrics::v2_requests::Counted;
 use crate::tenants::Tenant;
 use crate::tenants::watchers::Permit;
 
@@ -54,15 +58,21 @@ impl V2 {
         head: &Parts,
         body: RequestBody,
     ) -> Response {
+        let mut counted = Counted::begin();
         let result = match head.method {
             Method::HEAD | Method::GET => {
                 let admitted = body.ticket().clone();
-                self.handle_read(member, caller, path, head, &admitted).await
+                self.handle_read(member, caller, path, head, &admitted, &mut counted)
+                    .await
             }
-            Method::PUT | Method::POST | Method::DELETE => self.handle_write(member, caller, path, head, body).await,
+            Method::PUT | Method::POST | Method::DELETE => {
+                self.handle_write(member, caller, path, head, body, &mut counted).await
+            }
             _ => return only_methods("HEAD,GET,PUT,POST,DELETE"),
         };
-        with_cluster_id(result.unwrap_or_else(|error| error.to_response()), member)
+        let response = result.unwrap_or_else(|error| error.to_response());
+        self.counts.requests.end(&counted, response.status());
+        with_cluster_id(response, member)
     }
 
     async fn handle_write(
@@ -72,6 +82,7 @@ impl V2 {
         path: &[u8],
         head: &Parts,
         body: RequestBody,
+        counted: &mut Counted,
     ) -> Result<Response, KeyError> {
         let access = Access::Write;
         let requirement = |recursive| V2Requirement::Keys {
@@ -91,7 +102,7 @@ impl V2 {
         let escaped_bytes_max = body.ticket().limits().body_bytes;
         let mut form = match head.method {
             Method::DELETE => Received::default(),
-            _ => read_form(&head.headers, body).await?,
+            _ => waiting(Step::Arrival, pin!(read_form(&head.headers, body))).await?,
         };
         // The command takes the place of the form in the reserved memory.
         let request = parse(head, path, &std::mem::take(&mut form.bytes))?;
@@ -103,6 +114,7 @@ impl V2 {
         if request.recursive || granted.versions != AuthVersions::of(&member.store) {
             granted = caller.check(member, requirement).await?;
         }
+        self.counts.requests.accept(counted, &head.method, false, false);
         self.write(
             member,
             caller,
@@ -120,6 +132,7 @@ impl V2 {
         path: &[u8],
         head: &Parts,
         admitted: &admission::Ticket,
+        counted: &mut Counted,
     ) -> Result<Response, KeyError> {
         let method = &head.method;
         let request = parse(head, path, &[])?;
@@ -132,8 +145,11 @@ impl V2 {
         };
         let mut granted = caller.check(member, requirement).await?;
         admitted.authenticate(Ok(()));
+        self.counts
+            .requests
+            .accept(counted, method, request.quorum, request.wait);
         if let Some(tenant) = tenant(member, caller) {
-            Box::pin(tenant.admit_v2(member, None)).await?;
+            waiting(Step::Limit, Box::pin(tenant.admit_v2(member, None))).await?;
         }
         if request.wait {
             Box::pin(admitted.keep_open(2 * path.len())).await?;
@@ -168,7 +184,7 @@ impl V2 {
         write: &mut Write,
     ) -> Result<Response, KeyError> {
         if let Some(tenant) = tenant(member, caller) {
-            Box::pin(tenant.admit_v2(member, Some(&write.command))).await?;
+            waiting(Step::Limit, Box::pin(tenant.admit_v2(member, Some(&write.command)))).await?;
         }
         if member.store.level() < V2_KNOWN && !Box::pin(member.reach_level(V2_KNOWN)).await? {
             return Err(Error::NotCapable.into());
@@ -235,7 +251,7 @@ impl V2 {
             let now = if ends { member.node.v2_time() } else { 0 };
             (keys.index(), ends, keys.get(&request.path, request.recursive, now))
         });
-        self.counts.read(found.is_ok());
+        self.counts.read(request.recursive, found.is_ok());
         let mut rest = RemainingBody {
             listing: found?,
             time: self.time(member, ends),
@@ -266,6 +282,7 @@ impl V2 {
     fn wait(&self, member: &Member, caller: &V2Caller, request: &KeyRequest) -> Result<Response, KeyError> {
         let permit = tenant(member, caller).map(|tenant| tenant.open_v2_wait(member, request.path.len()));
         let permit = permit.transpose()?;
+        self.counts.wait_requested();
         let watch = WatchRequest {
             path: request.path.clone(),
             recursive: request.recursive,

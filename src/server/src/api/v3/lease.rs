@@ -2,6 +2,8 @@
 
 use super::{decode, decode_command, decode_streamed, mismatched, reply, require_leader};
 use crate::access;
+use crate::latency::record::Timer;
+use crate::latency::steps::Step;
 use crate::member::{Member, refuse_if_stale};
 use crate::metrics::operation_counts::StreamApi;
 use bytes::Bytes;
@@ -110,6 +112,7 @@ pub async fn time_to_live(member: &Arc<Member>, caller: Caller<'_>, message: Byt
 
 pub async fn remaining(member: &Member, id: i64) -> Result<Option<TimeToLive>, Status> {
     if !member.store.is_v3_standby() {
+        let _timer = Timer::start(Step::Quorum);
         return with_timeout(member, member.node.time_to_live(id)).await;
     }
     Ok(member.store.lease(LeaseId(id)).map(|lease| TimeToLive {
@@ -177,9 +180,6 @@ async fn renew_all(
         // As in etcd, the header is built before the renewal, so its revision may be older than the renewal.
         let header = Some(member.header_now());
         let renewed = renewed(member, request.id, arrival).await?;
-        if renewed.is_some() {
-            member.counts.leases_renewed.inc();
-        }
         let response = pb::LeaseKeepAliveResponse {
             header,
             id: request.id,

@@ -4,6 +4,7 @@ use super::chunked_response::{ChunkedResponse, WHOLE_BYTES};
 use super::decode_command;
 use crate::access;
 use crate::activity::scope;
+use crate::latency::record;
 use crate::member::Member;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -29,7 +30,7 @@ const STREAM_BYTES_MAX: usize = 1 << 20;
 pub async fn range(member: &Arc<Member>, caller: Caller<'_>, message: Bytes) -> Result<Reply, Status> {
     let (request, principal): (pb::RangeRequest, _) = decode_command(member, caller, Method::KvRange, message)?;
     validate::range(&request)?;
-    let reading = member.counts.requests.range(&request);
+    let reading = member.counts.requests.range();
     let selected = linearized(member, request.clone(), ReadPace::Immediate).await;
     reading.done(selected.is_ok());
     access::recheck(member, caller, Method::KvRange, &request, &principal)?;
@@ -167,7 +168,7 @@ pub async fn read_only_txn(
     };
     access::confirm(member, principal)?;
     reading.done(true);
-    member.counts.selected_in_txn(result.ranges.len());
+    member.counts.selected_in_txn(result.compared + result.ranges.len());
     // Reserve the memory of all ranges at once. Otherwise two transactions could each hold a part and wait for the
     // other's.
     let held = reserve(member, result.ranges.iter().map(RangeResult::memory).sum()).await?;
@@ -277,7 +278,9 @@ pub async fn stream(
     let mut pace = outgoing.pace();
     loop {
         // Read a piece only when the client has room for some of it.
+        let sending = record::sending(0);
         pace.keep(outgoing.ready()).await??;
+        drop(sending);
         let piece = result.next_piece(keys, bytes_max);
         let held = reserve(member, piece.as_ref().map_or(0, Piece::encoded_len)).await?;
         let pairs = piece
@@ -296,10 +299,12 @@ pub async fn stream(
         start.extend_from_slice(&head);
         let message = vec![start.freeze(), pairs, tail.freeze()];
         let len: usize = message.iter().map(Bytes::len).sum();
+        let sending = record::sending(len);
         pace.keep(outgoing.send(message)).await??;
+        drop(sending);
         pace.sent(len);
         let scope = scope::of_range(&request.key, &request.range_end);
-        member.activity.sent(caller, Method::KvRangeStream, Some(scope), len);
+        member.activity.sent(caller, Some(scope), len);
         drop(held);
         if last {
             return Ok(());

@@ -146,9 +146,7 @@ async fn responses(
             return Err(login_required());
         }
         let ready = write_ready(first, stream, &mut permits.lock(), &header, &mut segments, needs_login);
-        member
-            .activity
-            .sent(caller, Method::Watch, prefix.lock().as_deref(), segments.len());
+        member.activity.sent(caller, prefix.lock().as_deref(), segments.len());
         let begun = Instant::now();
         let sent = outgoing.send_framed(segments.take(), ready.count).await;
         sent.inspect_err(|error| member.counts.send_failed(StreamApi::Watch, error))?;

@@ -34,7 +34,7 @@ fn a_flag_without_effect_logs_one_warning() {
         assert_eq!(warnings(&[], &[], flag.name), 0);
         count += 1;
     }
-    assert_eq!(count, 23);
+    assert_eq!(count, 18);
 }
 
 fn exit_error(args: &[&str]) -> String {

@@ -376,6 +376,20 @@ fn every_supported_flag_takes_effect() {
     assert_eq!(found.user_rate_limits, [("alice".to_owned(), 100), ("*".to_owned(), 7)]);
     assert!(found.audit.as_ref().is_some_and(|audit| !audit.has_reads));
     assert_ne!(found.audit, config(&operated[..5]).audit);
+    let traced = [
+        "--enable-distributed-tracing",
+        "--distributed-tracing-address=otel:1",
+        "--distributed-tracing-service-name=kv",
+        "--distributed-tracing-instance-id=one",
+        "--distributed-tracing-sampling-rate=7",
+    ];
+    let expected = crate::config::Tracing {
+        collector: "http://otel:1".to_owned(),
+        service_name: "kv".to_owned(),
+        instance_id: Some("one".to_owned()),
+        per_million: 7,
+    };
+    assert_eq!(config(&traced).tracing, Some(expected));
     // Every supported flag of the table must be tested here.
     for flag in TABLE.iter().filter(|flag| flag.support == Support::Full) {
         let tested = cases
@@ -392,6 +406,7 @@ fn every_supported_flag_takes_effect() {
             .chain(superseding)
             .chain(logins)
             .chain(operated)
+            .chain(traced)
             .chain(fallback);
         assert!(
             tested
