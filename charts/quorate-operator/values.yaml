@@ -67,3 +67,10 @@ podMonitor:
 alerts:
   enabled: false
   labels: {}
+  # Where you publish docs/runbook.md. Each alert links to its entry there.
+  runbookUrl: docs/runbook.md
+# A ConfigMap for Grafana's sidecar.
+dashboard:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"

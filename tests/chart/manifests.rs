@@ -39,8 +39,9 @@ fn the_manifests_are_those_of_the_charts() {
     let temp = tempfile::tempdir().unwrap();
     let done = Command::new(deploy().join("render")).arg(temp.path()).output().unwrap();
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let rendered = manifests(temp.path());
+    let mut rendered = manifests(temp.path());
     assert!(rendered.len() >= 3, "{rendered:?}");
+    rendered.push("quorate.rules.yml".into());
     for file in rendered {
         let [now, kept] =
             [temp.path(), &deploy()].map(|directory| std::fs::read_to_string(directory.join(&file)).unwrap());

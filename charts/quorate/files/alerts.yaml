@@ -1,75 +1,149 @@
-# The alerts of one cluster. The chart and the controller fill in the words between @ signs.
+# The alerts of one cluster. The chart, the controller and deploy/render fill in the words between @ signs.
+# deploy/render also leaves out the lines that name the kubelet.
+# A window of three minutes has two samples even at Prometheus's default interval of one minute.
 groups:
   - name: "@NAME@"
     rules:
       - alert: QuorateNoLeader
         expr: >-
-          max by (namespace) (etcd_server_has_leader{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}) == 0
-          or max by (namespace) (up{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}) == 0
+          max by (job, namespace) (etcd_server_has_leader{@MEMBERS@}) == 0
+          or max by (job, namespace) (up{@MEMBERS@}) == 0
         for: 1m
         labels: { severity: critical, quorate_cluster: "@NAME@" }
         annotations:
           summary: "@NAME@ has no leader. Writes wait until most members reach each other."
+          runbook_url: "docs/runbook.md#quoratenoleader"
       - alert: QuorateMemberUnreachable
         expr: >-
-          max by (namespace, pod) (etcd_network_known_peers{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} == 1
-          unless on (namespace, pod, Remote) etcd_network_active_peers{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} == 1
-          unless on (namespace, pod, Remote) label_replace(
-          max by (namespace, pod, Local) (etcd_network_known_peers{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}), "Remote", "$1", "Local", "(.*)"))
+          max by (job, namespace, pod, instance) (etcd_network_known_peers{@MEMBERS@} == 1
+          unless etcd_network_active_peers{@MEMBERS@} == 1
+          unless label_replace(max without (Remote) (etcd_network_known_peers{@MEMBERS@}), "Remote", "$1", "Local", "(.*)"))
         for: 5m
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "{{ $labels.pod }} does not reach another member. If one more member is lost, all writes may stop."
-      - alert: QuorateAlarm
+          summary: "{{ or $labels.pod $labels.instance }} does not reach another member. If one more member is lost, all writes may stop."
+          runbook_url: "docs/runbook.md#quoratememberunreachable"
+      - alert: QuorateLeaderChanges
+        # Each member that has started in the window explains two changes: it hands over, and it finds the new leader.
+        # The limit lies between two whole numbers, because `increase` extrapolates.
         expr: >-
-          max by (namespace, alarm_type) (etcd_debugging_server_alarms{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}) > 0
+          max by (job, namespace) (increase(etcd_server_leader_changes_seen_total{@MEMBERS@}[15m]))
+          - 2 * sum by (job, namespace) (
+          process_start_time_seconds{@MEMBERS@} != bool process_start_time_seconds{@MEMBERS@} offset 15m
+          or process_start_time_seconds{@MEMBERS@} > bool 0) > 3.5
+        for: 1m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "The leader of @NAME@ changes often, and restarts do not explain it. Each election holds up writes."
+          runbook_url: "docs/runbook.md#quorateleaderchanges"
+      - alert: QuorateRequestsFailing
+        # The second condition ignores a few failures on a quiet member.
+        expr: >-
+          sum by (job, namespace, pod, instance) (rate(quorate_requests_total{@MEMBERS@,outcome="failed"}[3m]))
+          / sum by (job, namespace, pod, instance) (rate(quorate_requests_total{@MEMBERS@}[3m])) > 0.05
+          and sum by (job, namespace, pod, instance) (rate(quorate_requests_total{@MEMBERS@,outcome="failed"}[3m])) > 0.1
+        for: 5m
         labels: { severity: critical, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "@NAME@ has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
-      - alert: QuorateSpaceLow
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ or $labels.pod $labels.instance }} fail or time out."
+          runbook_url: "docs/runbook.md#quoraterequestsfailing"
+      - alert: QuorateRequestsSlow
+        # Logins, compactions and administration are slow by nature. The second condition ignores a few slow requests.
         expr: >-
-          etcd_mvcc_db_total_size_in_use_in_bytes{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}
-          / etcd_server_quota_backend_bytes{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} > 0.85
-        for: 5m
-        labels: { severity: warning, quorate_cluster: "@NAME@" }
-        annotations:
-          summary: "{{ $labels.pod }} uses {{ $value | humanizePercentage }} of its quota. At 100 % all members refuse writes."
-      - alert: QuorateVolumeFull
-        expr: >-
-          kubelet_volume_stats_available_bytes{namespace="@NAMESPACE@",persistentvolumeclaim=~"data-@NAME@-[0-9]+"}
-          / kubelet_volume_stats_capacity_bytes{namespace="@NAMESPACE@",persistentvolumeclaim=~"data-@NAME@-[0-9]+"} < 0.1
-        for: 5m
-        labels: { severity: warning, quorate_cluster: "@NAME@" }
-        annotations:
-          summary: "The volume {{ $labels.persistentvolumeclaim }} has {{ $value | humanizePercentage }} of its space left."
-      - alert: QuorateSlowDisk
-        expr: >-
-          histogram_quantile(0.99,
-          rate(etcd_disk_wal_fsync_duration_seconds_bucket{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}[5m])) > 0.5
+          1 - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{@MEMBERS@,operation=~"get|put|delete|txn|lease",le="0.512"}[3m]))
+          / sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{@MEMBERS@,operation=~"get|put|delete|txn|lease"}[3m])) > 0.01
+          and sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_count{@MEMBERS@,operation=~"get|put|delete|txn|lease"}[3m]))
+          - sum by (job, namespace, pod, instance) (rate(quorate_request_duration_seconds_bucket{@MEMBERS@,operation=~"get|put|delete|txn|lease",le="0.512"}[3m])) > 0.1
         for: 10m
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "The disk of {{ $labels.pod }} takes more than half a second to sync. Each write waits for that."
-      - alert: QuorateCertificateExpires
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ or $labels.pod $labels.instance }} take more than half a second."
+          runbook_url: "docs/runbook.md#quoraterequestsslow"
+      - alert: QuorateOverloaded
         expr: >-
-          min by (namespace, pod) (quorate_tls_certificate_not_after_seconds{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"})
-          - time() < @EXPIRY_SECONDS@
-        labels: { severity: warning, quorate_cluster: "@NAME@" }
-        annotations:
-          summary: "A certificate of {{ $labels.pod }} expires soon, and has not been renewed."
-      - alert: QuorateCertificateRefused
-        expr: >-
-          max by (namespace, pod) (quorate_tls_files_refused{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}) == 1
+          sum by (job, namespace, pod, instance, cause) (rate(quorate_admission_refusals_total{@MEMBERS@}[3m])) > 0
         for: 5m
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "{{ $labels.pod }} can't use its new certificates, and keeps the old ones. Its log says why."
+          summary: "{{ or $labels.pod $labels.instance }} refuses clients to stay within its memory limit. The cause is {{ $labels.cause }}."
+          runbook_url: "docs/runbook.md#quorateoverloaded"
+      - alert: QuorateWatchersSlow
+        expr: >-
+          etcd_debugging_mvcc_slow_watcher_total{@MEMBERS@} > 0
+        for: 10m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "Watchers of {{ or $labels.pod $labels.instance }} are behind, so their clients act on old data."
+          runbook_url: "docs/runbook.md#quoratewatchersslow"
+      - alert: QuorateAlarm
+        expr: >-
+          max by (job, namespace, alarm_type) (etcd_debugging_server_alarms{@MEMBERS@}) > 0
+        labels: { severity: critical, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "@NAME@ has the alarm {{ $labels.alarm_type }}. With NOSPACE it refuses writes, with CORRUPT the data of a member differ."
+          runbook_url: "docs/runbook.md#quoratealarm"
+      - alert: QuorateSpaceLow
+        expr: >-
+          etcd_mvcc_db_total_size_in_use_in_bytes{@MEMBERS@}
+          / etcd_server_quota_backend_bytes{@MEMBERS@} > 0.85
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its quota. At 100 % all members refuse writes."
+          runbook_url: "docs/runbook.md#quoratespacelow"
+      - alert: QuorateMemoryQuotaLow
+        expr: >-
+          quorate_state_memory_bytes{@MEMBERS@}
+          / quorate_state_memory_quota_bytes{@MEMBERS@} > 0.85
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory quota ({{ $labels.part }}). At 100 % it refuses writes."
+          runbook_url: "docs/runbook.md#quoratememoryquotalow"
+      - alert: QuorateVolumeFull
+        # The kubelet also reports the volume of a member that can't start.
+        expr: >-
+          quorate_volume_available_bytes{@MEMBERS@}
+          / quorate_volume_size_bytes{@MEMBERS@} < 0.1
+          or on (namespace, pod) label_replace(kubelet_volume_stats_available_bytes{namespace="@NAMESPACE@",persistentvolumeclaim=~"data-@NAME@-[0-9]+"}
+          / kubelet_volume_stats_capacity_bytes{namespace="@NAMESPACE@",persistentvolumeclaim=~"data-@NAME@-[0-9]+"} < 0.1, "pod", "$1", "persistentvolumeclaim", "data-(.*)")
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "The volume of {{ or $labels.pod $labels.instance }} has {{ $value | humanizePercentage }} of its space left."
+          runbook_url: "docs/runbook.md#quoratevolumefull"
+      - alert: QuorateSlowDisk
+        expr: >-
+          histogram_quantile(0.99,
+          rate(etcd_disk_wal_fsync_duration_seconds_bucket{@MEMBERS@}[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "The disk of {{ or $labels.pod $labels.instance }} takes more than half a second to sync. Each write waits for that."
+          runbook_url: "docs/runbook.md#quorateslowdisk"
+      - alert: QuorateCertificateExpires
+        expr: >-
+          min by (job, namespace, pod, instance) (quorate_tls_certificate_not_after_seconds{@MEMBERS@})
+          - time() < @EXPIRY_SECONDS@
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "A certificate of {{ or $labels.pod $labels.instance }} expires soon, and has not been renewed."
+          runbook_url: "docs/runbook.md#quoratecertificateexpires"
+      - alert: QuorateCertificateRefused
+        expr: >-
+          max by (job, namespace, pod, instance) (quorate_tls_files_refused{@MEMBERS@}) == 1
+        for: 5m
+        labels: { severity: warning, quorate_cluster: "@NAME@" }
+        annotations:
+          summary: "{{ or $labels.pod $labels.instance }} can't use its new certificates, and keeps the old ones. Its log says why."
+          runbook_url: "docs/runbook.md#quoratecertificaterefused"
       - alert: QuorateAuditLinesLost
         # The second part is for lines that were lost before the first scrape.
         expr: >-
-          increase(quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"}[10m]) > 0
-          or (quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} > 0
-          unless quorate_audit_dropped_lines_total{namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"} offset 10m)
+          increase(quorate_audit_dropped_lines_total{@MEMBERS@}[10m]) > 0
+          or (quorate_audit_dropped_lines_total{@MEMBERS@} > 0
+          unless quorate_audit_dropped_lines_total{@MEMBERS@} offset 10m)
         labels: { severity: warning, quorate_cluster: "@NAME@" }
         annotations:
-          summary: "{{ $labels.pod }} has lost lines of its audit log. Its ordinary log says why."
+          summary: "{{ or $labels.pod $labels.instance }} has lost lines of its audit log. Its ordinary log says why."
+          runbook_url: "docs/runbook.md#quorateauditlineslost"

@@ -13,5 +13,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | replace "@NAME@" $name | replace "@NAMESPACE@" .Release.Namespace | replace "@EXPIRY_SECONDS@" (toString $warning) | fromYaml | toYaml | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yaml" | replace "@MEMBERS@" `namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+"` }}
+  {{- $rules = replace "docs/runbook.md" (.Values.alerts.runbookUrl | default "docs/runbook.md") $rules }}
+  {{- $rules | replace "@NAME@" $name | replace "@NAMESPACE@" .Release.Namespace | replace "@EXPIRY_SECONDS@" (toString $warning) | fromYaml | toYaml | nindent 2 }}
 {{- end }}

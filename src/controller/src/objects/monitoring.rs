@@ -25,6 +25,7 @@ pub fn alerts(cluster: &Cluster<'_>) -> DynamicObject {
     // A certificate is renewed when a third of its lifetime is left.
     let warning_secs = WEEK_SECS.min(cluster.lifetime().0.as_secs() / 4);
     let rules = RULES
+        .replace("@MEMBERS@", r#"namespace="@NAMESPACE@",pod=~"@NAME@-[0-9]+""#)
         .replace("@NAME@", &cluster.name)
         .replace("@NAMESPACE@", &cluster.namespace)
         .replace("@EXPIRY_SECONDS@", &warning_secs.to_string());
