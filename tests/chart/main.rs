@@ -6,7 +6,7 @@
 //!   others
 //! - [`upgrade`]: upgrades from earlier releases, and what they keep, on a real API server ([`apiserver`])
 //! - [`certificate_job`]: the Job that keeps certificates in Secrets, on the same server
-//! - [`monitoring`]: whether the metrics in alerts and dashboard exist
+//! - [`monitoring`]: the alerts and the dashboards, without a running cluster
 //! - [`manifests`]: the manifests in `deploy/`; [`version`]: the copies of the version
 //! - [`docs`]: the first commands of the documentation
 //! - [`helm`]: runs Helm, and reads what it renders

@@ -1,12 +1,12 @@
-//! Alerts and dashboard use only metrics that the programs have, alerts fire when they should, and the runbook has them
-//! all.
+//! Alerts and dashboards use only metrics that the programs have, alerts fire when they should, and the runbook has them
+//! all. `tests/e2e/monitoring.rs` runs both in a real Prometheus.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use quorate_kit::tools::{program, require};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::helm::{Chart, OPERATOR, Object, QUORATE, ROOT, only};
 
@@ -16,7 +16,7 @@ fn metrics(expression: &str) -> impl Iterator<Item = &str> {
     let prefixes = ["etcd_", "quorate_", "process_"];
     words
         .filter(move |word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
-        .map(|word| word.trim_end_matches("_bucket"))
+        .map(|word| word.trim_end_matches("_bucket").trim_end_matches("_count"))
 }
 
 /// The text of all sources of the programs.
@@ -46,13 +46,12 @@ fn alerts(chart: Chart) -> Option<Vec<Object>> {
 #[test]
 fn metrics_of_alerts_and_dashboard_exist() {
     let sources = sources(&Path::new(ROOT).join("src"));
-    let dashboard: serde_json::Value = serde_json::from_str(&QUORATE.read("files/dashboard.json")).unwrap();
-    let panels = dashboard["panels"].as_array().unwrap();
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
-    let mut expressions: Vec<String> = targets
-        .map(|target| target["expr"].as_str().unwrap().to_owned())
-        .collect();
+    let mut expressions = Vec::new();
     for chart in [QUORATE, OPERATOR] {
+        let dashboard = dashboard(chart);
+        let panels = dashboard["panels"].as_array().unwrap().iter();
+        let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
+        expressions.extend(targets.map(|target| target["expr"].as_str().unwrap().to_owned()));
         let Some(rules) = alerts(chart) else { return };
         expressions.extend(rules.iter().map(|rule| rule.text("/expr").to_owned()));
     }
@@ -65,14 +64,78 @@ fn metrics_of_alerts_and_dashboard_exist() {
     assert_eq!(unknown, Vec::<&str>::new());
 }
 
-/// The alerts of both charts, and those for `quoratectl backup run`.
-fn all_alerts() -> Option<Vec<Object>> {
-    let plain = crate::helm::objects(include_str!("../../deploy/backup.rules.yml")).remove(0);
+fn dashboard(chart: Chart) -> Value {
+    serde_json::from_str(&chart.read("files/dashboard.json")).unwrap()
+}
+
+#[test]
+fn the_dashboards_are_those_of_their_source() {
+    let Some(python) = require(program("python3")) else {
+        return;
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let mut write = Command::new(python);
+    write.arg("-B").arg(format!("{ROOT}/deploy/dashboards/write.py"));
+    assert!(write.arg(dir.path()).status().unwrap().success());
+    for chart in [QUORATE, OPERATOR] {
+        let written = std::fs::read_to_string(dir.path().join(chart.0).join("files/dashboard.json")).unwrap();
+        assert!(
+            written == chart.read("files/dashboard.json"),
+            "run deploy/dashboards/write.py"
+        );
+    }
+}
+
+#[test]
+fn the_dashboard_of_a_release_opens_on_that_release() {
+    let of_cluster = [("job", "prod/kv"), ("namespace", "prod"), ("cluster", "kv")];
+    for (chart, expected) in [(QUORATE, &of_cluster[..]), (OPERATOR, &of_cluster[..1])] {
+        let Some(all) = chart.rendered(&["dashboard.enabled=true"]) else {
+            return;
+        };
+        let map = only(&all, "ConfigMap/kv-dashboard");
+        assert_eq!(map.text("/metadata/labels/grafana_dashboard"), "1");
+        let text = map.at("/data").as_object().unwrap().values().next().unwrap();
+        let copy: Value = serde_json::from_str(text.as_str().unwrap()).unwrap();
+        let variables = copy["templating"]["list"].as_array().unwrap().iter();
+        let chosen: Vec<_> = variables
+            .filter_map(|variable| Some((variable["name"].as_str()?, variable["current"]["value"].as_str()?)))
+            .filter(|(_, value)| *value != "$__all")
+            .collect();
+        assert_eq!(chosen, expected);
+        // Grafana refuses a longer one.
+        assert!(copy["uid"].as_str().unwrap().len() <= 40);
+        assert_ne!(copy["uid"], dashboard(chart)["uid"]);
+    }
+}
+
+#[test]
+fn alerts_link_to_a_published_runbook() {
+    let values = [
+        "alerts.enabled=true",
+        r#"alerts.runbookUrl="https://wiki.example/a?b=c&d""#,
+    ];
+    for chart in [QUORATE, OPERATOR] {
+        let Some(all) = chart.rendered(&values) else { return };
+        let link = only(&all, "PrometheusRule").text("/spec/groups/0/rules/0/annotations/runbook_url");
+        assert!(link.starts_with("https://wiki.example/a?b=c&d#quorate"), "{link}");
+    }
+}
+
+fn plain_alerts(file: &str) -> Vec<Object> {
+    let plain = crate::helm::objects(file).remove(0);
     let groups = plain.at("/groups").as_array().unwrap().iter();
-    let plain = groups
-        .flat_map(|group| group["rules"].as_array().unwrap().clone())
-        .map(Object);
-    Some([alerts(QUORATE)?, alerts(OPERATOR)?, plain.collect()].concat())
+    let rules = groups.flat_map(|group| group["rules"].as_array().unwrap().clone());
+    rules.map(Object).collect()
+}
+
+/// The alerts of both charts, those for `quoratectl backup run`, and the plain ones that the chart lacks.
+fn all_alerts() -> Option<Vec<Object>> {
+    let of_chart = alerts(QUORATE)?;
+    let mut plain = plain_alerts(include_str!("../../deploy/quorate.rules.yml"));
+    plain.retain(|rule| of_chart.iter().all(|other| other.at("/alert") != rule.at("/alert")));
+    let of_backup = plain_alerts(include_str!("../../deploy/backup.rules.yml"));
+    Some([of_chart, alerts(OPERATOR)?, plain, of_backup].concat())
 }
 
 /// Each line of `alerts.tsv` names an alert, says how many instances of it fire after 20 minutes, and gives the series.
@@ -83,6 +146,7 @@ fn alerts_fire_when_they_should() {
     };
     let cases = include_str!("alerts.tsv")
         .lines()
+        .filter(|line| !line.starts_with('#'))
         .map(|line| line.split('\t').collect::<Vec<_>>());
     let cases: Vec<_> = cases.collect();
     for rule in &rules {
@@ -140,8 +204,13 @@ fn the_runbook_has_each_alert_and_each_reason() {
     let read = |page: &str| std::fs::read_to_string(Path::new(ROOT).join("docs").join(page)).unwrap();
     let runbook = read("runbook.md");
     let normal = read("controller.md");
-    for alert in rules.iter().map(|rule| rule.text("/alert")) {
-        assert!(runbook.contains(&format!("`{alert}`")), "{alert}");
+    let listed = read("monitoring.md");
+    for rule in &rules {
+        let alert = rule.text("/alert");
+        let link = format!("docs/runbook.md#{}", alert.to_lowercase());
+        assert_eq!(rule.text("/annotations/runbook_url"), link);
+        assert!(runbook.contains(&format!("\n### {alert}\n")), "{alert}");
+        assert!(listed.contains(&format!("`{alert}`")), "{alert}");
     }
     // In these files, each text of one capitalised word is a condition, a reason, or a word of Kubernetes.
     let files = [

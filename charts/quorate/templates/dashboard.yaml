@@ -13,5 +13,11 @@ data:
   {{- /* Grafana needs another file name and uid for each copy. */}}
   {{- $id := printf "%s/%s" .Release.Namespace (include "quorate.name" .) }}
   {{- $own := dict "uid" (printf "quorate-%s" (sha256sum $id | trunc 12)) "title" (printf "Quorate %s" $id) }}
-  quorate-{{ replace "/" "." $id }}.json: {{ merge $own (.Files.Get "files/dashboard.json" | fromJson) | toJson | toJson }}
+  {{- $dashboard := merge $own (.Files.Get "files/dashboard.json" | fromJson) }}
+  {{- /* Each copy opens on its own cluster. The job is the one that the Prometheus operator gives to the PodMonitor. */}}
+  {{- $selected := dict "job" $id "namespace" .Release.Namespace "cluster" (include "quorate.name" .) }}
+  {{- range $variable := $dashboard.templating.list }}
+  {{- with get $selected $variable.name }}{{ $_ := set $variable "current" (dict "text" . "value" .) }}{{ end }}
+  {{- end }}
+  quorate-{{ replace "/" "." $id }}.json: {{ $dashboard | toJson | toJson }}
 {{- end }}
