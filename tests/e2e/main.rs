@@ -11,6 +11,7 @@
 //! - [`watch`]: watchers that are slow, start in the future or start at a compacted revision;
 //! - [`inspect`]: usage, activity, the audit log, rate limits and quotas; [`console`]: the web console;
 //! - [`browsers`]: requests of foreign web pages;
+//! - [`latency`]: the metrics of requests, the causes of slow ones, and tracing;
 //! - [`users`]: users, and what they may do;
 //! - [`malformed_requests`], [`connections`]: requests and connections that no normal client makes.
 //!
@@ -38,6 +39,7 @@
 //! - [`leases`]: leases whose leader is killed or paused; [`compaction`]: automatic compaction;
 //! - [`endurance`]: all APIs under faults, for as long as requested;
 //! - [`upgrade`]: a rolling upgrade from the last release;
+//! - [`monitoring`]: the dashboard and the alerts, in a real Prometheus;
 //! - [`fault_reports`]: metrics and log lines that report faults.
 //!
 //! Every test starts its own nodes on free loopback ports, waits for conditions instead of fixed times, and has a time
@@ -45,6 +47,7 @@
 //! hangs.
 #![allow(clippy::unwrap_used)]
 
+mod apiserver;
 mod auto;
 mod bootstrap;
 mod browsers;
@@ -75,6 +78,7 @@ mod handover;
 mod http;
 mod import;
 mod inspect;
+mod latency;
 mod leases;
 mod libraries;
 mod lifecycle;
@@ -86,6 +90,7 @@ mod members;
 mod membership;
 mod memory;
 mod metrics;
+mod monitoring;
 mod mounts;
 mod older;
 mod overload;

@@ -14,6 +14,7 @@
 //! - [`rpc`]: a gRPC client that shows every byte, status and trailer
 //! - [`raw`]: an HTTP/2 client that lets the test choose every frame
 //! - [`http`]: an HTTP/1.1 client that shows every byte
+//! - [`prometheus`]: a Prometheus server, and the dashboards that query it
 //! - [`latency`]: measurements for the benchmark, in place of assertions about speed
 //! - [`wait`]: waits for a condition, with a deadline
 //! - [`background`]: the runtime of the kit's own tasks
@@ -57,6 +58,8 @@ pub mod binary;
 pub mod check;
 pub mod client;
 pub mod cluster;
+mod control_group;
+pub mod cpu_group;
 pub mod etcdctl;
 pub mod http;
 pub mod latency;
@@ -66,6 +69,7 @@ mod log_writer;
 pub mod memory_group;
 pub mod node;
 pub mod ports;
+pub mod prometheus;
 pub mod raw;
 mod reaper;
 pub mod rpc;

@@ -7,6 +7,7 @@ mod backups;
 mod fake_api;
 mod fake_pods;
 mod isolation;
+mod monitoring;
 mod tasks;
 mod volumes;
 
@@ -43,8 +44,11 @@ impl Drop for Running {
 
 /// One replica of the controller.
 fn controller(api: &FakeApi, pods: &FakePods, name: &'static str) -> Running {
+    controller_with(api, pods, name, Arc::new(Registry::new()))
+}
+
+fn controller_with(api: &FakeApi, pods: &FakePods, name: &'static str, registry: Arc<Registry>) -> Running {
     let client = api.client(name);
-    let registry = Arc::new(Registry::new());
     let metrics = Metrics::new(&registry).unwrap();
     let health = Arc::new(Health::new(registry));
     let mut election = LeaderElection::new(client.clone(), "quorate-system", "quorate-controller", name, health);
