@@ -84,3 +84,64 @@ jobs:
         run: >
           gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --title "Quorate ${GITHUB_REF_NAME#v}"
           --notes "See the [changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+
+  # A pushed tag can't be taken back, so give the environment a required reviewer.
+  publish:
+    needs: draft
+    environment: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      packages: write
+      id-token: write
+      attestations: write
+    outputs:
+      subjects: ${{ steps.push.outputs.subjects }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: dist
+          path: dist
+      - uses: azure/setup-helm@v4
+      - run: sudo apt-get update && sudo apt-get install -y skopeo
+      - name: Push the images and the charts
+        id: push
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          subjects=$(deploy/publish dist "ghcr.io/${GITHUB_REPOSITORY,,}")
+          echo "subjects=$subjects" >>"$GITHUB_OUTPUT"
+      - name: Attest the provenance of the files
+        uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: dist/SHA256SUMS
+
+  attest:
+    needs: publish
+    strategy:
+      fail-fast: false
+      matrix:
+        subject: ${{ fromJSON(needs.publish.outputs.subjects) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: read
+      packages: write
+      id-token: write
+      attestations: write
+    steps:
+      - name: Log in to the registry
+        env:
+          TOKEN: ${{ github.token }}
+        run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+      - name: Attest the provenance of an image or a chart
+        uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ matrix.subject.name }}
+          subject-digest: ${{ matrix.subject.digest }}
+          push-to-registry: true

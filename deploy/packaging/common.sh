@@ -11,9 +11,25 @@ packaging=$root/deploy/packaging
 version=$(sed -n '/^\[workspace\.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")
 programs=(quorate quoratectl quorate-controller)
 
+# The version for etcd's installers. kubeadm compares tags as semantic versions, so it begins with the etcd release that
+# we serve. It reads `_rc.1` as build metadata, whereas `-rc.1` would make the final release a downgrade.
+etcd_version=$(sed -n 's/^pub const ETCD_VERSION: &str = "\(.*\)";/\1/p' "$root/src/types/src/version.rs")
+etcd_tag=$etcd_version-quorate.${version/-/_}
+
+# STAGE=NAME:TAG, with the stages of the Dockerfile.
+images=("node=quorate:$version" "etcd=quorate:$version-etcd" "etcd=etcd:$etcd_tag" "controller=quorate-controller:$version")
+
+# image_archive NAME:TAG ARCHITECTURE: prints the name of an image's file in a release.
+image_archive() { echo "${1/:/-}-linux-$2.oci.tar"; }
+
 fail() {
   echo "${0##*/}: $*" >&2
   exit 1
+}
+
+require() {
+  local tool
+  for tool in "$@"; do command -v "$tool" >/dev/null || fail "$tool is missing, see docs/releasing.md"; done
 }
 
 # Prints the comment at the head of the running script.

@@ -38,6 +38,7 @@ fn one_command_sets_all_copies_and_a_stale_one_is_reported() {
     }
     assert!(version(root, &["--set", "98.7.6-rc.1"]).status.success());
     assert!(version(root, &["--check"]).status.success());
+    assert!(read(root, "docs/installation.md").contains("-quorate.98.7.6_rc.1-linux"));
 
     let stale = [
         "Dockerfile",

@@ -75,8 +75,9 @@ fn version_has_etcds_four_lines_and_ours() {
     let text = &printed.stdout;
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(printed.status.code(), Some(0));
-    assert_eq!(lines.len(), 5, "etcd's four lines, then our own version: {text}");
+    assert_eq!(lines.len(), 6, "etcd's four lines, then our own versions: {text}");
     assert!(lines[4].starts_with("Quorate Version: "), "{text}");
+    assert!(lines[5].starts_with("Installer Version: 3.7.1-quorate."), "{text}");
     assert_eq!(lines[0], "etcd Version: 3.7.1");
     for (line, start) in lines[1..4].iter().zip(["Git SHA: ", "Go Version: ", "Go OS/Arch: "]) {
         assert!(line.starts_with(start), "{text}");

@@ -67,14 +67,18 @@ pub(super) fn flags() -> String {
     text
 }
 
-/// The output of `--version`: etcd's four lines, which tools parse, and one for Quorate.
+/// The output of `--version`: etcd's four lines, which tools parse, and two for Quorate. The last is the version in
+/// the names of the tarball and the image for etcd's installers. kubespray restarts a member unless it finds that here.
 pub(super) fn versions() -> String {
+    // As `etcd_tag` in deploy/packaging/common.sh.
+    let tag = QUORATE_VERSION.replace('-', "_");
     format!(
         "etcd Version: {ETCD_VERSION}\n\
          Git SHA: {GIT_SHA}\n\
          Go Version: {GO_VERSION} (for compatibility; this program is built with Rust)\n\
          Go OS/Arch: {}/{}\n\
-         Quorate Version: {QUORATE_VERSION}\n",
+         Quorate Version: {QUORATE_VERSION}\n\
+         Installer Version: {ETCD_VERSION}-quorate.{tag}\n",
         go_os(),
         go_arch(),
     )

@@ -167,7 +167,7 @@ fn help_and_version_win() {
         let exit = load_with(&args, &[("ETCD_NAME", "a"), ("ETCD_HEARTBEAT_INTERVAL", "x")]).unwrap_err();
         assert_eq!((exit.code, exit.stderr.as_str(), exit.records.len()), (0, "", 0));
         let lines: Vec<_> = exit.stdout.lines().collect();
-        assert_eq!(lines.len(), 5);
+        assert_eq!(lines.len(), 6);
         assert_eq!(lines[0], "etcd Version: 3.7.1");
         assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: go"));
         assert!(lines[3].starts_with("Go OS/Arch: ") && lines[3].contains('/'));
