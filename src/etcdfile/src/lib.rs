@@ -18,12 +18,14 @@
 //! the v2 API.
 //!
 //! * [`wal`] — reads its log; [`raft`] and [`v3`] — what the log contains;
-//! * [`v2`] — reads the keys of the v2 API from its raft snapshots.
+//! * [`v2`] — reads the keys of the v2 API from its raft snapshots;
+//! * [`raft_state`] — writes the log and the raft snapshot with which a member starts on a database.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod page;
 pub mod raft;
+pub mod raft_state;
 pub mod reader;
 pub mod schema;
 pub mod snapshot;

@@ -35,6 +35,8 @@ pub const REQUEST: i32 = 0;
 pub struct HardState {
     #[prost(uint64, tag = "1")]
     pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub vote: u64,
     #[prost(uint64, tag = "3")]
     pub commit: u64,
 }

@@ -7,6 +7,7 @@ use quorate_types::proto::etcdserverpb::{AlarmMember, Member};
 use serde_json::json;
 
 use crate::Writer;
+use crate::raft_state::ConfState;
 use crate::reader::Error;
 
 /// The bucket of all versions of all keys. Its keys are revisions.
@@ -38,8 +39,8 @@ pub struct Tables {
     pub applied: (u64, u64),
     /// The last compaction. A member that opens the file finishes it.
     pub compacted: Option<i64>,
-    /// The version of the storage layout, such as `3.7.0`.
-    pub storage_version: String,
+    /// The version of the storage layout, such as `3.7.0`. Without one it is that of 3.5, which all versions open.
+    pub storage_version: Option<String>,
     /// The value of [`ANCESTRY`].
     pub ancestry: Option<Vec<u8>>,
 }
@@ -123,8 +124,16 @@ impl Tables {
         let mut meta = vec![
             (b"consistent_index".to_vec(), index.to_be_bytes().to_vec()),
             (b"term".to_vec(), term.to_be_bytes().to_vec()),
-            (b"storageVersion".to_vec(), self.storage_version.clone().into_bytes()),
         ];
+        meta.push(match &self.storage_version {
+            Some(version) => (b"storageVersion".to_vec(), version.clone().into_bytes()),
+            // By this key etcd 3.6 recognises the layout of 3.5.
+            None => {
+                let ConfState { voters, learners } = ConfState::of(&self.members);
+                let state = json!({ "voters": voters, "learners": learners, "auto_leave": false });
+                (b"confState".to_vec(), state.to_string().into_bytes())
+            }
+        });
         if let Some(compacted) = self.compacted {
             let (key, len) = revision(compacted, 0, false);
             meta.push((b"scheduledCompactRev".to_vec(), key[..len].to_vec()));
@@ -157,6 +166,8 @@ pub struct StoredMember {
     pub name: String,
     #[serde(rename = "peerURLs")]
     pub peer_urls: Option<Vec<String>>,
+    #[serde(rename = "clientURLs")]
+    pub client_urls: Option<Vec<String>>,
     pub is_learner: bool,
     /// Only in the log: the change promotes a learner.
     pub is_promote: bool,

@@ -20,11 +20,11 @@ use crate::raft::{Entry, HardState, Owner, REQUEST, Record, SnapshotRecord};
 use crate::reader::Error;
 
 /// Kinds of records.
-const OWNER: i64 = 1;
-const ENTRY: i64 = 2;
-const STATE: i64 = 3;
-const CHECKSUM: i64 = 4;
-const SNAPSHOT: i64 = 5;
+pub(crate) const OWNER: i64 = 1;
+pub(crate) const ENTRY: i64 = 2;
+pub(crate) const STATE: i64 = 3;
+pub(crate) const CHECKSUM: i64 = 4;
+pub(crate) const SNAPSHOT: i64 = 5;
 
 /// A log whose records were all checked. Entries are read again when they are requested.
 #[derive(Debug, Default)]
@@ -36,6 +36,8 @@ pub struct Log {
     pub owner: Option<Owner>,
     /// The last entry that the log records as committed. Later ones may be committed, too.
     pub commit: u64,
+    /// The last term that the member knew of.
+    pub term: u64,
     /// The committed raft snapshots, by ascending index.
     pub snapshots: Vec<SnapshotRecord>,
     /// The log ends with a write that a crash interrupted.
@@ -114,6 +116,7 @@ impl Log {
                 // The entry of a request decodes as a state of term 0.
                 let state = HardState::decode(data).ok().filter(|state| state.term > 0)?;
                 self.commit = self.commit.max(state.commit);
+                self.term = self.term.max(state.term);
             }
             ENTRY => {
                 let Entry {
@@ -182,6 +185,11 @@ impl Log {
             decoded.map_err(|error| Error::corrupt(&self.dir, format!("entry {}: {error}", location.index)))
         }))
     }
+}
+
+/// Whether a file has the name of a segment.
+pub fn is_segment(name: &str) -> bool {
+    sequence(name).is_some()
 }
 
 /// The sequence number in the name of a segment.

@@ -63,7 +63,15 @@ impl Written {
     }
 
     fn commit(&mut self, commit: u64) {
-        self.record(3, HardState { term: 3, commit }.encode_to_vec());
+        self.record(
+            3,
+            HardState {
+                term: 3,
+                vote: 0,
+                commit,
+            }
+            .encode_to_vec(),
+        );
     }
 
     fn store(&self, dir: &Path) {

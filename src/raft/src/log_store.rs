@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 use byte_marks::ByteMarks;
 pub use flushed::Flushed;
-pub use force_new_cluster::{begin_after, force_sole_voter};
+pub use force_new_cluster::{begin_after, force_sole_voter, vote_for_self};
 use pending_syncs::PendingSyncs;
 pub use voted_term::VotedTerm;
 
@@ -462,7 +462,7 @@ fn encode_vote(vote: &Vote) -> Bytes {
     out.freeze()
 }
 
-fn decode_vote(mut raw: Bytes) -> io::Result<Vote> {
+pub(crate) fn decode_vote(mut raw: Bytes) -> io::Result<Vote> {
     if raw.len() != 17 {
         let why = format!("vote of {} bytes, expected 17", raw.len());
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));

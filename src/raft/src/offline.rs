@@ -9,6 +9,7 @@ use quorate_store::{Applied, Applier, Store};
 use quorate_wal::{Entry, LogPos, Wal};
 
 use crate::batch;
+use crate::log_store::decode_vote;
 use crate::snapshot::{decode_stored, encode_stored};
 use crate::types::{StoredMembership, log_id};
 
@@ -27,8 +28,45 @@ pub fn last_entry(wal: &Wal, store: &Store) -> LogPos {
 /// Applies every entry that the store does not have. The last of them may not have been acknowledged; a member that
 /// continues alone keeps them, too. The effects are those of [`StateMachine`](crate::state_machine::StateMachine).
 pub fn replay(wal: &Wal, applier: &mut Applier) -> io::Result<()> {
+    let applied = applier.applied().map_or(0, |applied| applied.index);
+    each_entry_after(wal, applied, |entry| apply_entry(entry, applier))
+}
+
+/// An entry whose commit a member has not learned.
+pub struct Undecided {
+    pub pos: LogPos,
+    /// Whether it has commands. The others only mark a term, or change raft's own membership.
+    pub has_commands: bool,
+}
+
+/// Applies the entries that are known to be committed, and returns the others.
+pub fn replay_committed(wal: &Wal, applier: &mut Applier) -> io::Result<Vec<Undecided>> {
+    let applied = applier.applied().map_or(0, |applied| applied.index);
+    let committed = wal.committed().map_or(0, |committed| committed.index);
+    let mut undecided = Vec::new();
+    each_entry_after(wal, applied, |entry| {
+        if entry.pos.index <= committed {
+            return apply_entry(entry, applier);
+        }
+        let payload = batch::decode(entry.payload).map_err(io::Error::other)?;
+        undecided.push(Undecided {
+            pos: entry.pos,
+            has_commands: matches!(payload, EntryPayload::Normal(_)),
+        });
+        Ok(())
+    })?;
+    Ok(undecided)
+}
+
+/// The term of the last vote, and the member that got it.
+pub fn last_vote(wal: &Wal) -> io::Result<Option<(u64, u64)>> {
+    let vote = wal.vote().map(decode_vote).transpose()?;
+    Ok(vote.map(|vote| (vote.leader_id.term, vote.leader_id.voted_for)))
+}
+
+fn each_entry_after(wal: &Wal, after: u64, mut each: impl FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
     let Some(last) = wal.state().1 else { return Ok(()) };
-    let mut next = applier.applied().map_or(1, |applied| applied.index + 1);
+    let mut next = after + 1;
     while next <= last.index {
         let entries = wal.read(next..last.index + 1, READ_BYTES).map_err(io::Error::other)?;
         if entries.is_empty() {
@@ -36,7 +74,7 @@ pub fn replay(wal: &Wal, applier: &mut Applier) -> io::Result<()> {
         }
         for entry in entries {
             next = entry.pos.index + 1;
-            apply_entry(entry, applier)?;
+            each(entry)?;
         }
     }
     Ok(())

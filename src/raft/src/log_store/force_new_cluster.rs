@@ -40,8 +40,13 @@ pub fn begin_after(wal: &Wal, member: u64, applied: LogPos, entries: &[quorate_w
     for some in entries.chunks(64) {
         finish(|done| wal.append(some.to_vec(), done))?;
     }
+    vote_for_self(wal, member, entries.last().map_or(applied.term, |last| last.pos.term))
+}
+
+/// Saves a vote in a log that has none, so that the member's first election is of a later term. Blocks.
+pub fn vote_for_self(wal: &Wal, member: u64, term: u64) -> io::Result<()> {
     let leader_id = LeaderId {
-        term: entries.last().map_or(applied.term, |last| last.pos.term),
+        term,
         voted_for: member,
     };
     let vote = Vote {

@@ -121,7 +121,7 @@ impl History {
         self.events.into_iter()
     }
 
-    pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
+    pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().map(|event| &**event)
     }
 

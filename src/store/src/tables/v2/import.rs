@@ -117,6 +117,22 @@ impl Tree {
             .filter_map(|(path, _)| self.value(&path).map(|value| (path, value)))
     }
 
+    /// All nodes and their paths. Directories come before what is in them.
+    pub fn exported_nodes(&self) -> impl Iterator<Item = (Vec<u8>, ImportedNode)> {
+        let mut paths = Vec::new();
+        walk(&self.root, &mut Vec::new(), &mut paths);
+        paths.into_iter().filter_map(|(path, end)| {
+            let node = self.find(&path).ok()?;
+            let node = ImportedNode {
+                value: node.value().cloned(),
+                created: node.created,
+                modified: node.modified,
+                end,
+            };
+            Some((path, node))
+        })
+    }
+
     /// Whether no client has written anything, as far as the events reach back.
     pub fn is_unused(&self) -> bool {
         self.root.is_empty() && self.history.events().all(|event| *event.node.path == *b"/")
